@@ -1,7 +1,7 @@
 //! `ALTER TABLE … ADD COLUMN`.
 //!
-//! Contract: a table gets all new columns, their defaults and their values in one commit. Its rows are rewritten only for a default.
-//! A topic's declared columns change under the lock of their entry.
+//! Contract: a table receives all new columns, their defaults and their values in one commit. Its rows are rewritten only if a new column
+//! has a default or is `NOT NULL`. A topic's declared columns are changed under the lock of its catalog entry.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,21 +29,22 @@ use crate::{
     topic::hidden,
 };
 
-/// What `ALTER TABLE` asks for.
+/// The columns that an `ALTER TABLE` statement adds.
 #[derive(Clone)]
 pub(crate) struct NewColumns {
     table: String,
     if_exists: bool,
-    /// Each with its `IF NOT EXISTS`.
+    /// Each new column, with a flag that is true if it has `IF NOT EXISTS`.
     columns: Vec<(Arc<Field>, bool)>,
-    /// SQL, by column.
+    /// The SQL text of each default value, keyed by column name.
     defaults: BTreeMap<String, String>,
 }
 
 impl NewColumns {
-    /// Those that the table lacks. Delta does not tell names apart by case.
-    fn beside<'a>(&self, old: impl Iterator<Item = &'a str>) -> Result<Vec<Arc<Field>>> {
-        let (mut names, mut added): (Vec<_>, _) = (old.map(str::to_lowercase).collect(), Vec::new());
+    /// Returns the new columns that are not among `existing`, and fails for a duplicate without `IF NOT EXISTS`. Names are compared
+    /// case-insensitively, as in Delta.
+    fn missing_from<'a>(&self, existing: impl Iterator<Item = &'a str>) -> Result<Vec<Arc<Field>>> {
+        let (mut names, mut added): (Vec<_>, _) = (existing.map(str::to_lowercase).collect(), Vec::new());
         for (field, if_not_exists) in &self.columns {
             if !names.contains(&field.name().to_lowercase()) {
                 names.push(field.name().to_lowercase());
@@ -62,7 +63,7 @@ impl NewColumns {
 
 impl Scope {
     pub(crate) async fn plan_alter(&self, statement: &AlterTable) -> Result<NewColumns> {
-        let (mut columns, mut conditions) = (Vec::<ColumnDef>::new(), Vec::new());
+        let (mut columns, mut if_not_exists_flags) = (Vec::<ColumnDef>::new(), Vec::new());
         for operation in &statement.operations {
             let AlterTableOperation::AddColumn { if_not_exists, column_def, column_position: None, .. } =
                 operation
@@ -78,7 +79,7 @@ impl Scope {
                 return plan_err!("a new column can have DEFAULT and NOT NULL, and not {other}");
             }
             columns.push(column_def.clone());
-            conditions.push(*if_not_exists);
+            if_not_exists_flags.push(*if_not_exists);
         }
         let defaults = defaults_of(&columns);
         let table = CreateTableBuilder::new(Ident::new("new table").into()).columns(columns).build();
@@ -86,7 +87,7 @@ impl Scope {
         Ok(NewColumns {
             table: name_of(&statement.name)?,
             if_exists: statement.if_exists,
-            columns: fields.iter().cloned().zip(conditions).collect(),
+            columns: fields.iter().cloned().zip(if_not_exists_flags).collect(),
             defaults,
         })
     }
@@ -95,7 +96,7 @@ impl Scope {
         let name = &new.table;
         let entry = match self.entry(name).await? {
             Some(entry) => entry,
-            None if self.has_topic(name).await? => return not_declared(name),
+            None if self.has_topic(name).await? => return reject_undeclared_columns(name),
             None if new.if_exists => return Ok(()),
             None => return Err(self.not_found(name).await),
         };
@@ -115,7 +116,7 @@ impl Scope {
 
     async fn add_to_table(&self, table: DeltaTable, new: &NewColumns) -> Result<()> {
         let (old, mut properties) = (table.snapshot()?.snapshot().arrow_schema(), Properties::of(&table)?);
-        let added = new.beside(old.fields().iter().map(|field| &**field.name()))?;
+        let added = new.missing_from(old.fields().iter().map(|field| &**field.name()))?;
         if added.is_empty() {
             return Ok(());
         }
@@ -129,7 +130,7 @@ impl Scope {
             let default = new.defaults.get(column);
             let value = default.map_or(Ok(lit(ScalarValue::Null)), |sql| self.default_value(sql))?;
             let value = cast(value, data_type.clone()).alias(column);
-            if self.gives_null(&value).await? && !field.is_nullable() && has_rows(rows.clone()).await? {
+            if self.evaluates_to_null(&value).await? && !field.is_nullable() && has_rows(rows.clone()).await? {
                 return plan_err!(
                     "the column {column} is NOT NULL, and {} has rows: give it a DEFAULT",
                     new.table
@@ -144,8 +145,9 @@ impl Scope {
         Box::pin(delta::redefine(&table, Arc::new(Schema::new(fields)), &properties, rows)).await
     }
 
-    /// It fails for a default that does not fit its column, also if the table is empty.
-    async fn gives_null(&self, value: &Expr) -> Result<bool> {
+    /// Returns true if the default value evaluates to NULL. Evaluating it also rejects a default that does not fit its column, even if the
+    /// table is empty.
+    async fn evaluates_to_null(&self, value: &Expr) -> Result<bool> {
         let row = self.context.read_empty()?.select([value.clone()])?.collect().await?;
         Ok(row.iter().any(|row| row.column(0).logical_null_count() > 0))
     }
@@ -175,10 +177,10 @@ impl Scope {
                 {
                     &mut layout.columns
                 }
-                _ => return not_declared(name),
+                _ => return reject_undeclared_columns(name),
             };
-            for field in new.beside(columns.iter().map(|(name, _)| &**name).chain(hidden::ALL))? {
-                // There, the precision of a timestamp tells the unit of numbers.
+            for field in new.missing_from(columns.iter().map(|(name, _)| &**name).chain(hidden::ALL))? {
+                // A Debezium table keeps the exact declared type, because a timestamp's precision determines the unit of numeric values.
                 match is_debezium {
                     true => columns.push((field.name().clone(), field.data_type().to_string())),
                     false => columns.extend(declared.iter().find(|(name, _)| name == field.name()).cloned()),
@@ -197,7 +199,7 @@ async fn has_rows(rows: DataFrame) -> Result<bool> {
     Ok(rows.limit(0, Some(1))?.count().await? > 0)
 }
 
-fn not_declared(name: &str) -> Result<()> {
+fn reject_undeclared_columns(name: &str) -> Result<()> {
     plan_err!(
         "the columns of {name} come from its records or its schema, and only declared ones can be added to: CREATE OR REPLACE TABLE declares them"
     )

@@ -1,25 +1,26 @@
-//! The loop that runs a statement again when the data prove its guesses wrong.
+//! The loop that retries a statement when the data disproves its assumptions, such as inferred column types.
 //!
-//! Contract: that of `guess`. A statement has a bounded number of attempts.
+//! Contract: the retry rules are those of the `guess` module. A statement has a bounded number of attempts.
 
 use datafusion::error::{DataFusionError, Result};
 use futures_util::future::BoxFuture;
 
 use crate::{Error, ErrorKind, scope::Scope, topic::TopicTable};
 
-/// Widening takes a few steps at most: a whole number, a double, a decimal, text.
+/// The maximum number of attempts for one statement. A column widens only a few times: from integer to double, decimal and text.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// Whether DataFusion has found text where it needs another type. It names the offending type only in its message.
-fn is_about_text(error: &DataFusionError) -> bool {
+/// Returns true if DataFusion found text where it needs another type. It names the offending type only in its message.
+fn is_text_type_error(error: &DataFusionError) -> bool {
     let root = error.find_root();
     matches!(root, DataFusionError::Plan(_) | DataFusionError::Internal(_) | DataFusionError::Execution(_))
         && root.message().contains("Utf8")
 }
 
 impl Scope {
-    /// Calls `attempt` until its assumptions hold. It calls [`Guesses::stop_retrying`](crate::guess::Guesses::stop_retrying) before it writes rows that it can't take back.
-    pub(crate) async fn attempts<'a, T>(
+    /// Calls `attempt` until its assumptions hold. `attempt` must call [`Guesses::stop_retrying`](crate::guess::Guesses::stop_retrying)
+    /// before it writes rows that cannot be rolled back.
+    pub(crate) async fn run_with_retries<'a, T>(
         &'a self,
         attempt: impl Fn() -> BoxFuture<'a, Result<T>>,
     ) -> Result<T> {
@@ -37,11 +38,12 @@ impl Scope {
                 return outcome;
             }
             let Some(passes) = guesses.prepare_retry(outcome.as_ref().err()) else {
-                // If text does not fit either, the statement has meant the times.
+                // If the retry with timestamps as text also has a type error, the statement meant them as timestamps, so report the first
+                // error.
                 return outcome.map_err(|error| match error_with_times {
-                    _ if !is_about_text(&error) => error,
+                    _ if !is_text_type_error(&error) => error,
                     Some(first) => first,
-                    None => self.explained(error),
+                    None => self.explain_text_columns(error),
                 });
             };
             match outcome {
@@ -52,11 +54,11 @@ impl Scope {
                 pass.await?;
             }
         }
-        unreachable!("the last attempt is not open")
+        unreachable!("the last attempt cannot be retried")
     }
 
-    /// Adds to an error about a text why inferred columns are text.
-    fn explained(&self, error: DataFusionError) -> DataFusionError {
+    /// Extends a type error about text with the reasons why inferred columns have the type text.
+    fn explain_text_columns(&self, error: DataFusionError) -> DataFusionError {
         if !self.progress.guesses.has_inferred() {
             return error;
         }

@@ -1,6 +1,6 @@
-//! Opens a database: its threads, its memory pools, its store, and the views that run.
+//! Opens a database: its threads, memory pools and store, and its running materialized views.
 //!
-//! Invariant: all work on SQL happens on the database's own threads. Views have others than statements.
+//! Invariant: all SQL work runs on the database's own threads. Views and statements use separate thread pools.
 
 use std::sync::Arc;
 
@@ -24,34 +24,34 @@ use crate::{
     view_metrics::{ViewMetricsRegistry, ViewMetrics},
 };
 
-/// How a database is set up.
+/// The configuration of a `Database`.
 pub struct Settings {
-    /// The URL of the store for tables and views, or `memory:`. Without one, there are only topics and files.
+    /// The URL of the store for tables and views, or `memory:`. Without a store, only topics and files can be queried.
     pub store: Option<String>,
-    /// Opens stores by URL.
+    /// The function that opens an object store from its URL.
     pub open: Arc<OpenStore>,
     /// The files that statements may read and write.
     pub files: FileAccess,
-    /// Whether materialized views run in this process. Otherwise none can be created here.
+    /// Whether materialized views run in this process. If false, they cannot be created here either.
     pub runs_views: bool,
-    /// What statements may use.
+    /// The resource limits for statements.
     pub limits: Limits,
 }
 
-/// Topics, tables and views. Dropping it ends its statements and stops its views.
+/// A SQL database of topics, tables and views. Dropping it cancels its statements and stops its views.
 pub struct Database {
     shared: Arc<Shared>,
     _threads: [ThreadPool; 2],
 }
 
 impl Database {
-    /// Opens a database, and starts its views. It makes no request to the store yet.
+    /// Opens a database, and starts its views. It does not send any request to the store yet.
     ///
     /// # Errors
-    /// If a URL is wrong, or threads can't be started.
+    /// Fails if a URL is invalid, or if the threads can't be started.
     pub fn open(env: Env, host: impl Host, settings: Settings) -> Result<Self, Error> {
         let Settings { store, open, files, runs_views, limits } = settings;
-        // A query sees the files that a folder has by then.
+        // Disable the listing cache, so that each query sees the current files of a directory.
         let caches = CacheManagerConfig::default().with_list_files_cache_limit(0);
         let runtime = RuntimeEnvBuilder::new().with_cache_manager(caches).build_arc()?;
         let with_pool = |pool: Arc<dyn MemoryPool>| {
@@ -59,7 +59,7 @@ impl Database {
         };
         let store = store.map(|url| Store::open(&url, &*open, &runtime)).transpose()?;
         let files = FileStores::new(files, open, Arc::clone(&runtime))?;
-        let (threads, of_views) =
+        let (threads, view_threads) =
             (ThreadPool::start("klamm-sql", limits.gives_way)?, ThreadPool::start("klamm-views", false)?);
         let shared = Arc::new(Shared {
             env,
@@ -81,23 +81,23 @@ impl Database {
             && shared.store.is_some()
             && let Ok(client) = shared.internal_client()
         {
-            of_views.handle().spawn(continuous::supervise(Arc::clone(&shared), client));
+            view_threads.handle().spawn(continuous::supervise(Arc::clone(&shared), client));
         }
-        of_views.handle().spawn(gc::sweep_periodically(Arc::clone(&shared)));
-        Ok(Self { shared, _threads: [threads, of_views] })
+        view_threads.handle().spawn(gc::sweep_periodically(Arc::clone(&shared)));
+        Ok(Self { shared, _threads: [threads, view_threads] })
     }
 
-    /// The files of the catalog and the tables, for backups; None without a store.
+    /// Returns the files of the catalog and the tables, for backups, or `None` if there is no store.
     pub fn store_files(&self) -> Option<StoreFiles> {
         self.shared.store.as_ref().map(Store::files)
     }
 
-    /// The counts of the materialized views that run in this process.
+    /// Returns the metrics of the materialized views that run in this process.
     pub fn view_metrics(&self) -> Vec<ViewMetrics> {
         self.shared.view_metrics.all()
     }
 
-    /// A session of the caller. `dialect` adds the habits of another database.
+    /// Creates a session for the caller. `dialect` adds compatibility with another database's SQL.
     pub fn session(&self, caller: Caller, dialect: Option<Arc<dyn Dialect>>) -> Session {
         Session::new(Arc::clone(&self.shared), caller, dialect)
     }

@@ -1,10 +1,11 @@
-//! A topic of Debezium's change events as a table of the current rows.
+//! Presents a topic of Debezium change events as a table of the current rows.
 //!
-//! Contract: each scan reads the whole topic. Columns that are not declared are those of all its events. A statement is planned with those of
-//! the newest events and of the last scan, and runs again if its own scan finds others (see `guess`).
+//! Contract: each scan reads the entire topic. Unless the columns are declared, they are the union of the columns of all events. A
+//! statement is planned with the columns of the newest events and of the previous scan, and is retried if its own scan finds others (see
+//! `guess`).
 //!
-//! Code map: `event` reads a record, with the types in `connect`, and `shape` learns columns from it. `scan` sorts the events, and `current`
-//! folds those of a key. `unseen` finds declared columns that no event has.
+//! Code map: `event` parses a record, using the types in `connect`, and `shape` infers the columns from it. `scan` sorts the events, and
+//! `current` folds the events of each key into its current row. `unseen` finds declared columns that no event has.
 
 mod connect;
 mod current;
@@ -32,7 +33,7 @@ use klamm_client::Isolation;
 use parking_lot::Mutex;
 
 use self::{
-    connect::Type,
+    connect::ConnectType,
     event::Parser,
     scan::Scan,
     shape::{COLUMNS_MAX, Shape},
@@ -47,16 +48,16 @@ use crate::{
     topic::{TopicTable, in_microseconds},
 };
 
-/// So many of the newest records of each partition are looked at before a statement is planned.
+/// The number of newest records that are sampled from each partition before a statement is planned.
 const SAMPLE_RECORDS: i64 = 10;
 const SAMPLE_PARTITIONS_MAX: usize = 50;
-const SHAPES_MAX: usize = 256;
+const CACHED_SHAPES_MAX: usize = 256;
 
-/// What the last scans have found, by topic, the oldest first.
+/// The columns that recent scans found in each topic, oldest entry first.
 #[derive(Default)]
-struct Shapes(Mutex<VecDeque<(String, Shape)>>);
+struct ShapeCache(Mutex<VecDeque<(String, Shape)>>);
 
-impl Shapes {
+impl ShapeCache {
     fn get(&self, topic: &str) -> Shape {
         self.0
             .lock()
@@ -69,14 +70,14 @@ impl Shapes {
     fn put(&self, topic: &str, shape: Shape) {
         let mut all = self.0.lock();
         all.retain(|(known, _)| known != topic);
-        if all.len() == SHAPES_MAX {
+        if all.len() == CACHED_SHAPES_MAX {
             all.pop_front();
         }
         all.push_back((topic.to_owned(), shape));
     }
 }
 
-/// Checks a `CREATE TABLE` with the format `debezium`.
+/// Validates a `CREATE TABLE` with the format `debezium`, and returns its catalog entry.
 pub(crate) async fn define(scope: &Scope, name: &str, columns: &Fields, options: &Options) -> Result<Entry> {
     if let Some(other) =
         ["schema", "schema_id", "partitions"].iter().find(|name| options.text(name).is_some())
@@ -110,21 +111,21 @@ pub(crate) async fn define(scope: &Scope, name: &str, columns: &Fields, options:
     Ok(Entry::Topic { topic, layout, debezium: Some(debezium) })
 }
 
-/// The table, for one caller. The broker checks the caller's rights.
+/// A table of the current rows in a Debezium topic, opened for one caller. The broker checks the caller's permissions.
 pub(crate) struct ChangesTable {
-    source: Arc<Source>,
+    source: Arc<ChangeSource>,
     schema: SchemaRef,
 }
 
-/// The topic, and how it is read.
-struct Source {
-    /// The table's.
+/// The topic of change events, with the settings for reading it.
+struct ChangeSource {
+    /// The name of the table.
     name: String,
     topic: TopicTable,
-    /// Empty if the columns come from the events.
+    /// The declared columns. Empty if the columns are inferred from the events.
     declared: Fields,
     has_base64_decimals: Option<bool>,
-    shapes: Arc<Shapes>,
+    shapes: Arc<ShapeCache>,
     progress: Arc<Progress>,
 }
 
@@ -144,7 +145,7 @@ impl ChangesTable {
     ) -> Result<Self> {
         let declared =
             debezium.columns.iter().map(|(name, data_type)| Ok(Field::new(name, data_type.parse()?, true)));
-        let source = Arc::new(Source {
+        let source = Arc::new(ChangeSource {
             name: name.to_owned(),
             topic: TopicTable::pinned(scope, topic, layout).await?,
             declared: declared.collect::<Result<_>>()?,
@@ -156,7 +157,7 @@ impl ChangesTable {
         if fields.is_empty() {
             let mut shape = source.sample(scope).await?;
             if shape.fields(false).is_empty() {
-                shape = source.survey(&scope.context.state()).await?;
+                shape = source.infer_from_all_events(&scope.context.state()).await?;
             }
             scope.progress.guesses.note_inferred(shape.has_inferred_times());
             fields = source.fields(&shape)?;
@@ -170,31 +171,31 @@ impl ChangesTable {
     }
 }
 
-impl Source {
-    fn parser(&self, wanted: &Fields, shape: Shape) -> Parser {
-        let declared = wanted.iter().filter_map(|field| self.declared.find(field.name()));
-        let types = declared.map(|(_, field)| Type::of_declared(field.data_type(), self.has_base64_decimals));
-        Parser::new(wanted.clone(), (!self.declared.is_empty()).then(|| types.collect()), shape)
+impl ChangeSource {
+    fn parser(&self, projected: &Fields, shape: Shape) -> Parser {
+        let declared = projected.iter().filter_map(|field| self.declared.find(field.name()));
+        let types = declared.map(|(_, field)| ConnectType::from_declared(field.data_type(), self.has_base64_decimals));
+        Parser::new(projected.clone(), (!self.declared.is_empty()).then(|| types.collect()), shape)
     }
 
-    /// The columns of the last scan, and of the newest events.
+    /// Returns the columns that the previous scan found, merged with those of the newest events.
     async fn sample(&self, scope: &Scope) -> Result<Shape> {
         let (client, topic) = (scope.client()?, &self.topic.name);
         let mut parser = self.parser(&Fields::empty(), self.shapes.get(topic));
         let mut partitions = client.partitions(topic, None).await.map_err(broker_error)?;
         partitions.truncate(SAMPLE_PARTITIONS_MAX);
-        for (of, offset) in client.tail(&partitions, SAMPLE_RECORDS).await.map_err(broker_error)? {
-            for record in client.read(&of, offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records
+        for (partition, offset) in client.tail(&partitions, SAMPLE_RECORDS).await.map_err(broker_error)? {
+            for record in client.read(&partition, offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records
             {
-                self.refuse_framed(record.value.as_deref(), || format!("{of} offset {}", record.offset))?;
+                self.reject_registry_framing(record.value.as_deref(), || format!("{partition} offset {}", record.offset))?;
                 let _ = parser.event(record.value.as_deref(), 0);
             }
         }
         Ok(parser.shape)
     }
 
-    /// The columns of all events.
-    async fn survey(&self, state: &dyn Session) -> Result<Shape> {
+    /// Reads the entire topic, and returns the columns of all its events.
+    async fn infer_from_all_events(&self, state: &dyn Session) -> Result<Shape> {
         let mut parser = self.parser(&Fields::empty(), Shape::default());
         let mut records = execute_stream(self.records(state).await?, state.task_ctx())?;
         while let Some(batch) = records.try_next().await? {
@@ -205,7 +206,7 @@ impl Source {
 
     async fn records(&self, state: &dyn Session) -> Result<Arc<dyn ExecutionPlan>> {
         let schema = self.topic.schema();
-        let projection = scan::READ.iter().map(|name| schema.index_of(name)).collect::<Result<_, _>>()?;
+        let projection = scan::TOPIC_COLUMNS.iter().map(|name| schema.index_of(name)).collect::<Result<_, _>>()?;
         self.topic.scan(state, Some(&projection), &[], None).await
     }
 
@@ -220,8 +221,9 @@ impl Source {
         check_types(&fields).map(|()| fields)
     }
 
-    /// Fails, and has the statement run again, unless all events together have the `assumed` columns.
-    fn confirm(&self, shape: &Shape, assumed: &Fields) -> Result<()> {
+    /// Checks that the columns found in all events are among the `assumed` ones. Otherwise it caches them, and fails with a request to
+    /// retry the statement.
+    fn check_assumed_columns(&self, shape: &Shape, assumed: &Fields) -> Result<()> {
         if !self.declared.is_empty() {
             return Ok(());
         }
@@ -231,21 +233,21 @@ impl Source {
         }
         self.shapes.put(&self.topic.name, shape.clone());
         let Some(new) = found.iter().find(|field| !assumed.iter().any(|old| old == *field)) else {
-            // Columns have gone or moved, and the rows are still right.
+            // Columns were only removed or reordered, so the rows are still correct.
             return Ok(());
         };
         let (name, column, data_type) = (&self.name, new.name(), new.data_type());
-        let why = format!(
+        let message = format!(
             "the events of {name} need the column {column} as {data_type}; run the statement again, or declare the columns"
         );
-        Err(self.progress.guesses.retry_error(why, None))
+        Err(self.progress.guesses.retry_error(message, None))
     }
 
-    fn refuse_framed(&self, value: Option<&[u8]>, place: impl FnOnce() -> String) -> Result<()> {
-        match value.is_some_and(event::is_framed) {
+    fn reject_registry_framing(&self, value: Option<&[u8]>, location: impl FnOnce() -> String) -> Result<()> {
+        match value.is_some_and(event::has_registry_framing) {
             true => plan_err!(
                 "{} is Avro or Protobuf with a schema registry's id, and the format debezium reads JSON: set the connector's value.converter to JsonConverter, or query the events in the topic itself",
-                place()
+                location()
             ),
             false => Ok(()),
         }
@@ -271,7 +273,7 @@ impl TableProvider for ChangesTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let source = &self.source;
         if source.progress.guesses.writes() && source.declared.is_empty() {
-            source.confirm(&source.survey(state).await?, self.schema.fields())?;
+            source.check_assumed_columns(&source.infer_from_all_events(state).await?, self.schema.fields())?;
         }
         let scan = Scan {
             source: Arc::clone(source),
@@ -285,9 +287,9 @@ impl TableProvider for ChangesTable {
 }
 
 impl Scope {
-    /// Refuses a materialized view of this query if it reads change events.
-    pub(crate) async fn check_reads_no_changes(&self, query: &str) -> Result<()> {
-        // It looks the names up. Any error comes again when the view is planned.
+    /// Rejects `query` as a materialized view if it reads a table of change events.
+    pub(crate) async fn reject_change_event_tables(&self, query: &str) -> Result<()> {
+        // Plan the query only to resolve its table names. Any error recurs when the view itself is planned.
         let _ = self.plan_text(query).await;
         match self.resolved.lock().tables.iter().find(|(_, table)| table.is::<ChangesTable>()) {
             Some((name, _)) => plan_err!(

@@ -1,7 +1,7 @@
 //! `CREATE`, `DROP`, `PAUSE` and `RESUME`.
 //!
-//! Invariant: something exists exactly while the catalog has its entry. Its data are written before the entry, and removed after it.
-//! An entry is read again and changed under the lock of its name, so concurrent statements take effect one after the other.
+//! Invariant: a table or view exists exactly while the catalog has its entry. Its data is written before the entry is added, and deleted
+//! after the entry is removed. An entry is read again and changed under the lock of its name, so concurrent statements are serialized.
 
 use std::sync::Arc;
 
@@ -21,11 +21,12 @@ use crate::{
     table,
 };
 
-/// An id, and the topic with a view's state, are longer than the name.
+/// The maximum length of a table or view name. It leaves space for the id and a view's state topic name, which are derived from it and
+/// longer.
 const NAME_LENGTH_MAX: usize = 200;
 
 impl Scope {
-    pub(crate) async fn create(&self, name: &str, if_exists: IfExists, what: NewObject) -> Result<()> {
+    pub(crate) async fn create(&self, name: &str, if_exists: IfExists, object: NewObject) -> Result<()> {
         let store = self.shared.store()?;
         if !is_valid_name(name) || name.len() > NAME_LENGTH_MAX {
             return plan_err!(
@@ -37,19 +38,19 @@ impl Scope {
         if !may_define(name, if_exists, old.as_ref(), self.check(Access::Delete, name))? {
             return Ok(());
         }
-        // The entry hides the topic of its name, so it must be about that topic.
+        // An entry hides the topic with the same name, so it is allowed only if it refers to that topic.
         self.check(Access::Describe, name)?;
         if self.has_topic(name).await? {
-            match &what {
+            match &object {
                 NewObject::Topic { options, .. } | NewObject::Materialized { options, .. }
                     if options.text("topic").is_none_or(|topic| topic == name) =>
                 {
                     self.check(Access::Alter, name)?;
                 }
-                _ => return taken(name, if_exists, "topic"),
+                _ => return name_in_use(name, if_exists, "topic"),
             }
         }
-        let (entry, staged) = self.make(name, what).await?;
+        let (entry, staged) = self.build_entry(name, object).await?;
         let may_delete = self.check(Access::Delete, name);
         let publish = publish(
             Arc::clone(&self.shared),
@@ -64,15 +65,15 @@ impl Scope {
         self.discard(replaced).await
     }
 
-    async fn make(&self, name: &str, what: NewObject) -> Result<(Entry, Option<StagedData>)> {
-        Ok(match what {
+    async fn build_entry(&self, name: &str, object: NewObject) -> Result<(Entry, Option<StagedData>)> {
+        Ok(match object {
             NewObject::Entry(entry) => (entry, None),
             NewObject::Table { plan, defaults } => {
                 let (table, staged) = Box::pin(table::create(self, name, plan, defaults)).await?;
                 (Entry::Table(table), Some(staged))
             }
             NewObject::Materialized { query, options } => {
-                Box::pin(self.check_reads_no_changes(&query)).await?;
+                Box::pin(self.reject_change_event_tables(&query)).await?;
                 let (view, staged) = Box::pin(View::create(self, name, query, &options)).await?;
                 (Entry::Materialized(Box::new(view)), Some(staged))
             }
@@ -130,14 +131,15 @@ impl Scope {
             }
         }
         for name in found {
-            let unlink = unlink(Arc::clone(&self.shared), self.caller.clone(), name.clone(), if_exists);
-            let dropped = with_lock(&self.shared, name, unlink).await?;
+            let remove_entry = remove_entry(Arc::clone(&self.shared), self.caller.clone(), name.clone(), if_exists);
+            let dropped = with_lock(&self.shared, name, remove_entry).await?;
             self.discard(dropped).await?;
         }
         Ok(())
     }
 
-    /// Deletes data that the catalog does not have any more. It also sweeps, since a process may end before its periodic sweep.
+    /// Deletes data that the catalog no longer refers to. It also runs a garbage collection sweep, because a process may exit before its
+    /// periodic sweep.
     async fn discard(&self, data: Option<EntryData>) -> Result<()> {
         if let Some(data) = data {
             data.delete(&self.shared).await?;
@@ -147,7 +149,7 @@ impl Scope {
     }
 
     pub(crate) async fn pause(&self, name: &str, is_paused: bool) -> Result<()> {
-        materialized(name, self.entry(name).await?)?;
+        expect_materialized_view(name, self.entry(name).await?)?;
         self.check(Access::Alter, name)?;
         let change = set_paused(Arc::clone(&self.shared), self.caller.clone(), name.to_owned(), is_paused);
         let view = with_lock(&self.shared, name, change).await?;
@@ -155,25 +157,25 @@ impl Scope {
     }
 }
 
-/// The outcome of a `CREATE` whose name is taken.
-fn taken(name: &str, if_exists: IfExists, kind: &str) -> Result<()> {
+/// Returns the outcome of a `CREATE` whose name is already in use: success with `IF NOT EXISTS`, and otherwise an error.
+fn name_in_use(name: &str, if_exists: IfExists, kind: &str) -> Result<()> {
     match if_exists {
         IfExists::Keep => Ok(()),
         _ => Err(ErrorKind::Exists.because(format!("there is a {kind} {name} already"))),
     }
 }
 
-/// Whether a `CREATE` takes the place of `old`. False if it succeeds without effect.
+/// Returns true if a `CREATE` may proceed, given the existing entry `old`, and false if it must succeed without effect.
 fn may_define(name: &str, if_exists: IfExists, old: Option<&Entry>, may_delete: Result<()>) -> Result<bool> {
     match old {
         None => Ok(true),
-        Some(old) if if_exists != IfExists::Replace => taken(name, if_exists, old.kind()).map(|()| false),
+        Some(old) if if_exists != IfExists::Replace => name_in_use(name, if_exists, old.kind()).map(|()| false),
         Some(Entry::Materialized(_)) => plan_err!("{name} is a materialized view: DROP it first"),
         Some(_) => may_delete.map(|()| true),
     }
 }
 
-/// Writes an entry, under its lock. Returns the data of the entry that it replaced.
+/// Writes a catalog entry, and returns the data of the entry that it replaced. The caller must hold the lock of the name.
 async fn publish(
     shared: Arc<Shared>,
     caller: Caller,
@@ -198,17 +200,17 @@ async fn publish(
     if old.is_some() {
         store.replace(&name, &entry).await?;
     } else if !store.add(&name, &entry).await? {
-        // Earlier releases take no lock.
+        // Earlier releases take no lock, so one of them may have added the entry concurrently.
         EntryData::mark_dropped(&shared, &entry).await?;
-        return taken(&name, if_exists, "table").map(|()| None);
+        return name_in_use(&name, if_exists, "table").map(|()| None);
     }
     shared.host.audit(&caller, if old.is_some() { "replaced" } else { "created" }, entry.kind(), &name);
     shared.views_changed.notify_one();
     Ok(replaced)
 }
 
-/// Removes an entry, under its lock. Returns its data.
-async fn unlink(shared: Arc<Shared>, caller: Caller, name: String, if_exists: bool) -> Result<Option<EntryData>> {
+/// Removes a catalog entry, and returns its data. The caller must hold the lock of the name.
+async fn remove_entry(shared: Arc<Shared>, caller: Caller, name: String, if_exists: bool) -> Result<Option<EntryData>> {
     let store = shared.store()?;
     let entry = match store.entry(&name).await? {
         Some(entry) => entry,
@@ -221,10 +223,10 @@ async fn unlink(shared: Arc<Shared>, caller: Caller, name: String, if_exists: bo
     Ok(dropped)
 }
 
-/// Changes a view's entry, under its lock.
+/// Pauses or resumes a view in its catalog entry. The caller must hold the lock of the name.
 async fn set_paused(shared: Arc<Shared>, caller: Caller, name: String, is_paused: bool) -> Result<Box<View>> {
     let store = shared.store()?;
-    let mut view = materialized(&name, store.entry(&name).await?)?;
+    let mut view = expect_materialized_view(&name, store.entry(&name).await?)?;
     view.is_paused = is_paused;
     store.replace(&name, &Entry::Materialized(view.clone())).await?;
     shared.host.audit(&caller, if is_paused { "paused" } else { "resumed" }, "materialized view", &name);
@@ -232,7 +234,7 @@ async fn set_paused(shared: Arc<Shared>, caller: Caller, name: String, is_paused
     Ok(view)
 }
 
-fn materialized(name: &str, entry: Option<Entry>) -> Result<Box<View>> {
+fn expect_materialized_view(name: &str, entry: Option<Entry>) -> Result<Box<View>> {
     match entry {
         Some(Entry::Materialized(view)) => Ok(view),
         _ => Err(ErrorKind::NotFound

@@ -1,6 +1,8 @@
-//! One Delta table, by delta-rs. `properties` has its indexes, `index` says what they are, and `rewrite` changes them and the columns.
+//! One Delta table, implemented with delta-rs. `properties` stores its index definitions, `index` maps them to Parquet features, and
+//! `rewrite` changes indexes and columns.
 //!
-//! Invariant: a write commits only on the version that it has read, so writes are serializable. One that loses against another process runs again.
+//! Invariant: a write commits only on top of the version that it read, so writes are serializable. A write that conflicts with another
+//! process is retried.
 
 mod index;
 mod properties;
@@ -30,33 +32,33 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 pub(crate) use self::{
-    index::writer_of,
+    index::table_writer_properties,
     properties::{Index, Properties},
     rewrite::redefine,
 };
 use crate::scans::nan::NanSafeTable;
 
-/// How often a write is tried while other processes write, too.
-const TRIES: u32 = 30;
-/// After so many versions, small files are merged, and files that no version needs any more are deleted.
-const TIDY_VERSIONS: u64 = 50;
-/// Merging makes files of this size, and leaves larger ones alone.
-const MERGED_BYTES: NonZeroU64 = NonZeroU64::new(16 << 20).unwrap();
+/// The maximum number of retries for a write that conflicts with other processes.
+const WRITE_RETRIES_MAX: u32 = 30;
+/// The number of table versions between compactions, which merge small files and delete those that no version needs.
+const COMPACTION_INTERVAL_VERSIONS: u64 = 50;
+/// The target size of merged files. Larger files are not merged.
+const MERGED_FILE_BYTES: NonZeroU64 = NonZeroU64::new(16 << 20).unwrap();
 
 #[derive(Debug)]
 pub(crate) struct Delta {
-    /// Only the log after this version has to be read.
-    known: Mutex<DeltaTable>,
-    /// The writers of this process take turns.
-    writing: tokio::sync::Mutex<()>,
+    /// The latest loaded version of the table. Only the log after it has to be read.
+    cached: Mutex<DeltaTable>,
+    /// Serializes the writers within this process.
+    write_lock: tokio::sync::Mutex<()>,
 }
 
 impl Delta {
     pub(crate) fn new(table: DeltaTable) -> Self {
-        Self { known: Mutex::new(table), writing: tokio::sync::Mutex::default() }
+        Self { cached: Mutex::new(table), write_lock: tokio::sync::Mutex::default() }
     }
 
-    /// Writes the first version. Old versions can be read for the time `history`.
+    /// Creates the table by writing its first version. Old versions stay readable for the duration `history`.
     pub(crate) async fn create(
         &self,
         schema: &Schema,
@@ -65,7 +67,7 @@ impl Delta {
     ) -> Result<()> {
         let columns: StructType = schema.try_into_kernel()?;
         let history = Some(format!("interval {} seconds", history.as_secs()));
-        let create = self.known.lock().create();
+        let create = self.cached.lock().create();
         create
             .with_columns(columns.fields().cloned())
             .with_partition_columns(partitioned_by)
@@ -76,64 +78,64 @@ impl Delta {
         Ok(())
     }
 
-    /// The newest version.
+    /// Loads the latest version of the table.
     pub(crate) async fn load(&self) -> Result<DeltaTable> {
-        let mut table = self.known.lock().clone();
+        let mut table = self.cached.lock().clone();
         Box::pin(table.update_state()).await?;
-        self.known.lock().clone_from(&table);
+        self.cached.lock().clone_from(&table);
         Ok(table)
     }
 
-    /// Calls `write` with the newest version, until it wins. It must commit with [`on_this_version`].
+    /// Calls `write` with the latest version of the table, and retries on a commit conflict. `write` must commit with [`fail_on_conflict`].
     pub(crate) async fn write<'a, T>(
         self: &Arc<Self>,
         state: &Arc<SessionState>,
         write: impl Fn(DeltaTable) -> BoxFuture<'a, Result<T>>,
     ) -> Result<T> {
-        let _turn = self.writing.lock().await;
-        let mut tries = 0;
+        let _guard = self.write_lock.lock().await;
+        let mut retries = 0;
         loop {
             let table = self.load().await?;
-            let is_untidy =
-                table.version().is_some_and(|version| (version + 1).is_multiple_of(TIDY_VERSIONS));
+            let is_compaction_due =
+                table.version().is_some_and(|version| (version + 1).is_multiple_of(COMPACTION_INTERVAL_VERSIONS));
             match write(table).await {
-                Err(error) if has_lost(&error) && tries < TRIES => tries += 1,
+                Err(error) if is_commit_conflict(&error) && retries < WRITE_RETRIES_MAX => retries += 1,
                 written => {
-                    if is_untidy && written.is_ok() {
-                        tokio::spawn(Arc::clone(self).tidy(Arc::clone(state)));
+                    if is_compaction_due && written.is_ok() {
+                        tokio::spawn(Arc::clone(self).vacuum_and_compact(Arc::clone(state)));
                     }
                     return written;
                 }
             }
-            tokio::time::sleep(Duration::from_millis(10) * tries).await;
+            tokio::time::sleep(Duration::from_millis(10) * retries).await;
         }
     }
 
-    /// Deletes the files that no version of the history needs, and merges small ones.
-    pub(crate) async fn tidy(self: Arc<Self>, state: Arc<SessionState>) {
-        let _turn = self.writing.lock().await;
-        let tidied = async {
+    /// Deletes the files that no retained version needs, and merges small files.
+    pub(crate) async fn vacuum_and_compact(self: Arc<Self>, state: Arc<SessionState>) {
+        let _guard = self.write_lock.lock().await;
+        let compacted = async {
             let (table, _) = self.load().await?.vacuum().with_mode(VacuumMode::Full).await?;
             let properties = Properties::of(&table)?;
             if !properties.indexes.is_empty() {
                 return Box::pin(rewrite::merge_sorted(&table, &properties, state)).await;
             }
-            table.optimize().with_target_size(MERGED_BYTES).with_session_state(state).await?;
+            table.optimize().with_target_size(MERGED_FILE_BYTES).with_session_state(state).await?;
             Ok(())
         };
-        if let Err(error) = tidied.await {
-            let table = self.known.lock().table_url().path().to_owned();
+        if let Err(error) = compacted.await {
+            let table = self.cached.lock().table_url().path().to_owned();
             tracing::warn!(table, %error, "can't merge the files of a table; trying again after further writes");
         }
     }
 }
 
-/// Has a commit fail if another came first.
-pub(crate) fn on_this_version() -> CommitProperties {
+/// Returns commit properties with which a commit fails if another writer has committed first.
+pub(crate) fn fail_on_conflict() -> CommitProperties {
     CommitProperties::default().with_max_retries(0)
 }
 
-fn has_lost(error: &DataFusionError) -> bool {
+fn is_commit_conflict(error: &DataFusionError) -> bool {
     let DataFusionError::External(error) = error else { return false };
     matches!(
         error.downcast_ref(),
@@ -156,47 +158,48 @@ pub(crate) fn append(table: DeltaTable, rows: DataFrame, commit: CommitPropertie
     table.write([]).with_input_plan(plan).with_session_state(Arc::new(state)).with_commit_properties(commit)
 }
 
-/// A column of the table in a condition of [`upsert`].
-pub(crate) fn old(column: &str) -> Expr {
+/// Refers to a column of the target table in a condition of [`upsert`].
+pub(crate) fn target_column(column: &str) -> Expr {
     Column::new(Some("old"), column).into()
 }
 
-/// A column of the new rows in a condition of [`upsert`].
-pub(crate) fn new(column: &str) -> Expr {
+/// Refers to a column of the incoming rows in a condition of [`upsert`].
+pub(crate) fn source_column(column: &str) -> Expr {
     Column::new(Some("new"), column).into()
 }
 
-/// Each row replaces the same one of the table, or is added. One that `is_gone` only deletes.
+/// Builds a merge in which each row replaces the table row that satisfies `is_match`, or is inserted. A row for which `is_deleted` holds
+/// only deletes its match.
 pub(crate) fn upsert(
     table: DeltaTable,
     rows: DataFrame,
-    is_same: Expr,
-    is_gone: Expr,
+    is_match: Expr,
+    is_deleted: Expr,
     commit: CommitProperties,
 ) -> Result<MergeBuilder> {
     let (schema, state) = (table.snapshot()?.schema(), Arc::new(rows.clone().into_parts().0));
-    let values = || schema.fields().map(|field| (Column::from_name(field.name()), new(field.name())));
-    let writer = writer_of(&table)?;
+    let values = || schema.fields().map(|field| (Column::from_name(field.name()), source_column(field.name())));
+    let writer = table_writer_properties(&table)?;
     let merge = table
-        .merge(rows, is_same)
+        .merge(rows, is_match)
         .with_source_alias("new")
         .with_target_alias("old")
-        .when_matched_delete(|delete| delete.predicate(is_gone.clone()))?
+        .when_matched_delete(|delete| delete.predicate(is_deleted.clone()))?
         .when_matched_update(|update| {
             values().fold(update, |update, (column, value)| update.update(column, value))
         })?
         .when_not_matched_insert(|insert| {
-            values().fold(insert.predicate(!is_gone), |insert, (column, value)| insert.set(column, value))
+            values().fold(insert.predicate(!is_deleted), |insert, (column, value)| insert.set(column, value))
         })?;
     Ok(merge.with_writer_properties(writer).with_session_state(state).with_commit_properties(commit))
 }
 
-/// The same rows with the nearest types that Delta has. A column such as `sum(orders.price)` gets the name `sum_orders_price`.
+/// Casts the rows to the nearest types that Delta supports. A column such as `sum(orders.price)` is renamed to `sum_orders_price`.
 pub(crate) fn storable(rows: DataFrame) -> Result<DataFrame> {
     let column = |(table, field): (_, &Arc<Field>)| {
         let words: Vec<_> = field
             .name()
-            .split(|sign: char| !sign.is_alphanumeric())
+            .split(|character: char| !character.is_alphanumeric())
             .filter(|word| !word.is_empty())
             .collect();
         let name =
@@ -207,7 +210,7 @@ pub(crate) fn storable(rows: DataFrame) -> Result<DataFrame> {
     rows.select(columns)
 }
 
-/// The type that a column has in a table.
+/// Returns the type with which a column is stored in a table, or fails if Delta has no suitable type.
 pub(crate) fn stored_type(field: &Field) -> Result<DataType> {
     let stored = storable_type(field.data_type());
     let in_delta: Result<DeltaType, _> = (&stored).try_into_kernel();
@@ -237,7 +240,7 @@ fn storable_type(data_type: &DataType) -> DataType {
             DataType::List(field(item))
         }
         DataType::Struct(fields) => DataType::Struct(fields.iter().map(field).collect()),
-        // Any other map keeps its type, which the state of a view may have.
+        // Convert only maps that Delta rejects. Other maps keep their type, because the stored state of a view may depend on it.
         DataType::Map(entries, is_sorted) if Result::<DeltaType, _>::is_err(&data_type.try_into_kernel()) => {
             DataType::Map(field(entries), *is_sorted)
         }

@@ -116,7 +116,7 @@ impl Session {
     ) -> BoxFuture<'_, Result<Description, Error>> {
         let mut task = self.spawn(async move |scope, _permit| {
             scope
-                .attempts(|| {
+                .run_with_retries(|| {
                     async { scope.plan(&statement).await?.describe(&scope.context.state(), given.clone()) }
                         .boxed()
                 })
@@ -161,7 +161,7 @@ impl Session {
     async fn submit(&self, request: Request) -> Result<Answer, Error> {
         let ((started, schema), (sender, rows)) = (oneshot::channel(), mpsc::channel(1));
         let mut task = self.spawn(async move |scope, mut permit| {
-            let (is_query, mut batches) = scope.attempts(|| scope.start(&request).boxed()).await?;
+            let (is_query, mut batches) = scope.run_with_retries(|| scope.start(&request).boxed()).await?;
             let _ = started.send((batches.schema(), is_query));
             while let Some(batch) = batches.next().await {
                 if timeout(STALL_TIMEOUT, sender.reserve()).await.is_err()

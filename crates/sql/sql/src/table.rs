@@ -74,7 +74,7 @@ pub(crate) async fn create(
     let staged = StagedData::start(&scope.shared, EntryData { id: id.clone(), is_view: false }).await?;
     table.create(&schema, None, HISTORY_RETENTION).await?;
     if !is_declared {
-        let written = delta::append(table.load().await?, rows, delta::on_this_version()).await?;
+        let written = delta::append(table.load().await?, rows, delta::fail_on_conflict()).await?;
         write::check_unique(
             scope.context.read_table(delta::provider(&written, &state).await?)?,
             &primary_key,
@@ -163,7 +163,7 @@ impl TableProvider for StoredTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         self.may_read.as_ref().map_err(|error| error.kind.because(error))?;
         for index in &self.properties.indexes {
-            if let Some(method) = self.properties.use_of(index, &self.schema(), filters) {
+            if let Some(method) = self.properties.method_for_filters(index, &self.schema(), filters) {
                 let line =
                     format!("{} on {} ({}): {method}", index.name, self.name, index.columns.join(", "));
                 self.used_indexes.lock().insert(line);

@@ -82,7 +82,7 @@ impl Outbox {
             (Arc::clone(&self.scope), Arc::clone(&self.table), self.scope.shared.env.clock.monotonic());
         if self.pending.is_empty() {
             if started > self.next_write + results::HISTORY_RETENTION && !std::mem::replace(&mut self.is_vacuumed, true) {
-                tokio::spawn(table.tidy(Arc::new(scope.context.state())));
+                tokio::spawn(table.vacuum_and_compact(Arc::new(scope.context.state())));
             }
         } else if self.write_task.is_empty() && (started >= self.next_write || self.is_full()) {
             let (emit, waiting) = (self.emit, self.pending.clone());

@@ -30,7 +30,7 @@ use klamm_client::Record;
 
 use super::{Emit, View, drift::EXACT_INTEGER_MAX};
 use crate::{
-    delta::{Delta, append, new, old, on_this_version, provider, upsert},
+    delta::{Delta, append, fail_on_conflict, provider, source_column, target_column, upsert},
     scope::Scope,
     topic::to_text_array,
 };
@@ -99,7 +99,7 @@ async fn widen_table(scope: &Scope, table: DeltaTable, results: &Schema) -> Resu
     };
     let columns: Vec<_> = table.snapshot()?.schema().fields().map(|field| column(field.name())).collect();
     let rows = all_rows(scope, &table).await?.select(columns)?;
-    let rewrite = append(table, rows, on_this_version());
+    let rewrite = append(table, rows, fail_on_conflict());
     Ok(rewrite.with_save_mode(SaveMode::Overwrite).with_schema_mode(SchemaMode::Overwrite).await?)
 }
 
@@ -154,14 +154,14 @@ async fn write_to(
     let written = table.snapshot()?.transaction_version(&*table.log_store(), DELTA_APP_ID).await?;
     let (numbers, batches): (Vec<i64>, Vec<_>) = results.range(written.map_or(0, |last| last + 1)..).unzip();
     let Some(last) = numbers.last() else { return Ok(()) };
-    let commit = on_this_version().with_application_transaction(Transaction::new(DELTA_APP_ID, *last));
+    let commit = fail_on_conflict().with_application_transaction(Transaction::new(DELTA_APP_ID, *last));
     let rows = concat_widened(&batches)?;
     let table = Box::pin(widen_table(scope, table, rows.schema_ref())).await?;
     if emit == Emit::Final {
         return Ok(append(table, scope.context.read_batch(rows)?, commit).await.map(drop)?);
     }
-    let matches_row = old(OPEN_COLUMN).eq(lit(true)).and(old(KEY_COLUMN).eq(new(KEY_COLUMN)));
-    Ok(upsert(table, scope.context.read_batch(last_of_each_key(&rows)?)?, matches_row, new(DELETED_COLUMN), commit)?
+    let matches_row = target_column(OPEN_COLUMN).eq(lit(true)).and(target_column(KEY_COLUMN).eq(source_column(KEY_COLUMN)));
+    Ok(upsert(table, scope.context.read_batch(last_of_each_key(&rows)?)?, matches_row, source_column(DELETED_COLUMN), commit)?
         .await
         .map(drop)?)
 }

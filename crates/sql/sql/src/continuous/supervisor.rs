@@ -68,7 +68,7 @@ async fn run_with_restarts(shared: Arc<Shared>, client: Client, id: String) {
                 tracing::warn!(
                     view = id,
                     ?error,
-                    "a materialized view failed; it goes on from its last commit"
+                    "a materialized view failed; it restarts from its last commit"
                 );
             }
             checkpoint::write_error(&client, &format!("{VIEW_PREFIX}{id}"), error).await;

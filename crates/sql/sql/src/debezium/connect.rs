@@ -1,6 +1,7 @@
-//! The types of Kafka Connect and Debezium, and their values as plain JSON.
+//! The types of Kafka Connect and Debezium, and the conversion of their values to plain JSON.
 //!
-//! Contract: a plain value means the same without its schema. Times are ISO 8601, decimals are digits, and bytes are in their text form.
+//! Contract: a plain JSON value can be interpreted without its schema. Times are ISO 8601, decimals are digits, and bytes are in their text
+//! form.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -17,55 +18,55 @@ use klamm_sql_core::{
 };
 use serde_json::{Value, value::RawValue};
 
-/// Longer decimals would take long to print.
+/// The maximum size of an encoded decimal. Longer ones would be slow to format.
 const DECIMAL_BYTES_MAX: usize = 1024;
-/// As in PostgreSQL.
+/// The maximum scale of a decimal, as in PostgreSQL.
 const SCALE_MAX: u32 = 16_383;
-/// How PostgreSQL's driver writes infinite timestamps.
+/// The values with which PostgreSQL's driver represents infinite timestamps.
 const INFINITIES: [(i64, &str); 2] =
     [(9_223_372_036_825_200_000, "infinity"), (-9_223_372_036_832_400_000, "-infinity")];
 
-/// How a column's values are written.
+/// The encoding of a column's values in change events.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Type {
-    /// They are plain already.
+pub(super) enum ConnectType {
+    /// Values that are already plain JSON.
     Plain(DataType),
-    /// In base64.
+    /// Bytes in base64.
     Bytes,
-    /// The unscaled number in base64, with this scale.
+    /// A decimal with this scale, whose unscaled value is in base64.
     Decimal(i32),
-    /// An object with `scale` and `value`.
+    /// A decimal that is encoded as an object with `scale` and `value`.
     VariableDecimal,
     /// Days since 1970.
     Date,
-    /// Since midnight.
+    /// A time of day, in this unit since midnight.
     Time(TimeUnit),
-    /// Since 1970, without a zone.
+    /// A timestamp without a time zone, in this unit since 1970.
     Timestamp(TimeUnit),
-    List(Box<Type>),
-    Struct(Vec<(String, Type)>),
-    /// Without a schema: a text might be the number itself, or its base64.
-    UnsureNumber,
-    /// Without a schema: a number has an unknown unit.
-    UnsureTime,
+    List(Box<ConnectType>),
+    Struct(Vec<(String, ConnectType)>),
+    /// A numeric column without a schema, in which a string might be either the number itself or its base64 encoding.
+    AmbiguousNumber,
+    /// A time column without a schema, in which the unit of a number is unknown.
+    AmbiguousTime,
 }
 
-/// The most digits of a column's decimals, before and after the point.
+/// The maximum number of digits before and after the point in a column's decimals.
 pub(super) type Digits = (u32, u32);
 
-/// The fields of a JSON object, not parsed yet.
-pub(super) type Object<'a> = BTreeMap<String, &'a RawValue>;
+/// The fields of a JSON object, with their values still unparsed.
+pub(super) type RawObject<'a> = BTreeMap<String, &'a RawValue>;
 
-impl Type {
-    /// From a schema as `JsonConverter` writes it. What is unknown stays JSON text.
-    pub(super) fn of_schema(schema: &Value) -> Self {
+impl ConnectType {
+    /// Returns the type for a field schema in `JsonConverter`'s format. Values of unknown types remain JSON text.
+    pub(super) fn from_schema(schema: &Value) -> Self {
         use TimeUnit::{Microsecond, Millisecond, Nanosecond};
         let name = schema["name"].as_str().unwrap_or_default();
-        let spaces = ["io.debezium.time.", "io.debezium.data.", "org.apache.kafka.connect.data."];
-        let name = spaces.iter().find_map(|space| name.strip_prefix(space)).unwrap_or_default();
+        let namespaces = ["io.debezium.time.", "io.debezium.data.", "org.apache.kafka.connect.data."];
+        let name = namespaces.iter().find_map(|namespace| name.strip_prefix(namespace)).unwrap_or_default();
         let scale = schema["parameters"]["scale"].as_str().and_then(|scale| scale.parse().ok());
         match (schema["type"].as_str().unwrap_or_default(), name) {
-            ("bytes", "Decimal") => scale.map_or(Self::UnsureNumber, Self::Decimal),
+            ("bytes", "Decimal") => scale.map_or(Self::AmbiguousNumber, Self::Decimal),
             ("struct", "VariableScaleDecimal") => Self::VariableDecimal,
             (_, "Date") => Self::Date,
             (_, "Time") => Self::Time(Millisecond),
@@ -82,34 +83,34 @@ impl Type {
             ("float" | "float32", _) => Self::Plain(DataType::Float32),
             ("double" | "float64", _) => Self::Plain(DataType::Float64),
             ("bytes", _) => Self::Bytes,
-            ("array", _) => Self::List(Box::new(Self::of_schema(&schema["items"]))),
+            ("array", _) => Self::List(Box::new(Self::from_schema(&schema["items"]))),
             ("struct", _) if fields(schema).next().is_some() => Self::Struct(
-                fields(schema).map(|(name, field)| (name.to_owned(), Self::of_schema(field))).collect(),
+                fields(schema).map(|(name, field)| (name.to_owned(), Self::from_schema(field))).collect(),
             ),
             _ => Self::Plain(DataType::Utf8),
         }
     }
 
-    /// From a declared column, for events without a schema.
-    pub(super) fn of_declared(data_type: &DataType, has_base64_decimals: Option<bool>) -> Self {
+    /// Returns the type for a declared column, which is used for events without a schema.
+    pub(super) fn from_declared(data_type: &DataType, has_base64_decimals: Option<bool>) -> Self {
         match (data_type, has_base64_decimals) {
             (DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale), Some(true)) => {
                 Self::Decimal((*scale).into())
             }
-            (number, None | Some(true)) if number.is_numeric() => Self::UnsureNumber,
+            (number, None | Some(true)) if number.is_numeric() => Self::AmbiguousNumber,
             (DataType::Binary, _) => Self::Bytes,
             (DataType::Date32, _) => Self::Date,
-            // A TIMESTAMP without a precision has this type, too.
+            // A TIMESTAMP without a precision also has nanoseconds, so this unit says nothing about the source.
             (DataType::Timestamp(TimeUnit::Nanosecond, _) | DataType::Time32(_) | DataType::Time64(_), _) => {
-                Self::UnsureTime
+                Self::AmbiguousTime
             }
             (DataType::Timestamp(unit, _), _) => Self::Timestamp((*unit).max(TimeUnit::Millisecond)),
             (DataType::List(item), _) => {
-                Self::List(Box::new(Self::of_declared(item.data_type(), has_base64_decimals)))
+                Self::List(Box::new(Self::from_declared(item.data_type(), has_base64_decimals)))
             }
             (DataType::Struct(fields), _) => {
                 let field = |field: &Field| {
-                    (field.name().clone(), Self::of_declared(field.data_type(), has_base64_decimals))
+                    (field.name().clone(), Self::from_declared(field.data_type(), has_base64_decimals))
                 };
                 Self::Struct(fields.iter().map(|one| field(one)).collect())
             }
@@ -117,7 +118,7 @@ impl Type {
         }
     }
 
-    /// The type that holds its values.
+    /// Returns the Arrow type that holds the values of this type.
     pub(super) fn data_type(&self, digits: Digits) -> DataType {
         let decimal = |scale: i32| decimal_type(digits.0.max(1), digits.1.max(scale.max(0).cast_unsigned()));
         match self {
@@ -132,14 +133,14 @@ impl Type {
             Self::Struct(fields) => DataType::Struct(
                 fields.iter().map(|(name, field)| Field::new(name, field.data_type(digits), true)).collect(),
             ),
-            Self::UnsureNumber | Self::UnsureTime => DataType::Utf8,
+            Self::AmbiguousNumber | Self::AmbiguousTime => DataType::Utf8,
         }
     }
 
-    /// A value as plain JSON. `digits` grow to hold its decimals.
-    pub(super) fn plain(&self, json: &str, digits: &mut Digits) -> Result<String, UncertainValue> {
+    /// Converts a value to plain JSON, and increases `digits` to cover any decimals in it.
+    pub(super) fn to_plain_json(&self, json: &str, digits: &mut Digits) -> Result<String, UncertainValue> {
         if let Some((scale, unscaled)) = variable_decimal(json).filter(|_| !matches!(self, Self::Struct(_))) {
-            return Self::Decimal(scale).plain(unscaled, digits);
+            return Self::Decimal(scale).to_plain_json(unscaled, digits);
         }
         let (ticks, is_text) = (json.parse::<i64>().ok(), json.starts_with('"'));
         Ok(match (self, ticks) {
@@ -148,7 +149,7 @@ impl Type {
             }
             (Self::Decimal(scale), _) => {
                 let plain = match is_text {
-                    true => decimal(&base64(json).ok_or(UncertainValue::NotBase64)?, *scale)
+                    true => format_decimal(&base64(json).ok_or(UncertainValue::NotBase64)?, *scale)
                         .ok_or(UncertainValue::UnreadableDecimal)?,
                     false => json.to_owned(),
                 };
@@ -167,7 +168,7 @@ impl Type {
                         .date()
                 )
             }
-            (Self::Time(unit), Some(ticks)) => time(ticks, *unit),
+            (Self::Time(unit), Some(ticks)) => format_time(ticks, *unit),
             (Self::Timestamp(_), Some(ticks))
                 if let Some((_, name)) = INFINITIES.iter().find(|(at, _)| *at == ticks) =>
             {
@@ -182,21 +183,21 @@ impl Type {
                 format!("\"{:?}\"", time.ok_or(UncertainValue::DateOutOfRange)?)
             }
             (Self::List(item), _) if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json) => {
-                let items = items.iter().map(|one| item.plain(one.get(), digits));
+                let items = items.iter().map(|one| item.to_plain_json(one.get(), digits));
                 format!("[{}]", items.collect::<Result<Vec<_>, _>>()?.join(","))
             }
-            (Self::Struct(fields), _) if let Ok(object) = serde_json::from_str::<Object<'_>>(json) => {
+            (Self::Struct(fields), _) if let Ok(object) = serde_json::from_str::<RawObject<'_>>(json) => {
                 let given =
-                    fields.iter().filter_map(|(name, field)| Some((name, field, field_of(&object, name)?)));
+                    fields.iter().filter_map(|(name, field)| Some((name, field, find_field(&object, name)?)));
                 let given = given.map(|(name, field, value)| {
-                    Ok(format!("{}:{}", Value::from(&**name), field.plain(value.get(), digits)?))
+                    Ok(format!("{}:{}", Value::from(&**name), field.to_plain_json(value.get(), digits)?))
                 });
                 format!("{{{}}}", given.collect::<Result<Vec<_>, UncertainValue>>()?.join(","))
             }
-            (Self::UnsureNumber, _) if base64(json).is_some() => {
+            (Self::AmbiguousNumber, _) if base64(json).is_some() => {
                 return Err(UncertainValue::AmbiguousDecimal);
             }
-            (Self::UnsureTime, Some(_)) => {
+            (Self::AmbiguousTime, Some(_)) => {
                 return Err(UncertainValue::UnknownTimeUnit);
             }
             _ => json.to_owned(),
@@ -204,14 +205,14 @@ impl Type {
     }
 }
 
-/// Why a value has no certain meaning. The message continues a sentence that quotes the value.
+/// The reason why a value cannot be interpreted with certainty. The message continues a sentence that quotes the value.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UncertainValue {
-    #[error("is no base64")]
+    #[error("is not valid base64")]
     NotBase64,
     #[error("is no decimal that can be read")]
     UnreadableDecimal,
-    #[error("is beyond the calendar")]
+    #[error("is outside the supported range of dates")]
     DateOutOfRange,
     #[error(
         "may be a decimal in base64; declare a DECIMAL with the source's scale, and give the connector's decimal_handling_mode = 'precise' or 'string'"
@@ -223,7 +224,7 @@ pub(super) enum UncertainValue {
     UnknownTimeUnit,
 }
 
-/// The names and schemas of a struct's fields.
+/// Returns the names and schemas of the fields in a struct's schema.
 pub(super) fn fields(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
     schema["fields"]
         .as_array()
@@ -232,31 +233,31 @@ pub(super) fn fields(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
         .filter_map(|field| Some((field["field"].as_str()?, field)))
 }
 
-/// SQL folds declared names to lower case.
-pub(super) fn field_of<'a>(object: &Object<'a>, name: &str) -> Option<&'a RawValue> {
-    let alike = || object.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| value);
-    object.get(name).or_else(alike).copied()
+/// Looks up a field by name. It falls back to a case-insensitive match, because SQL folds declared names to lower case.
+pub(super) fn find_field<'a>(object: &RawObject<'a>, name: &str) -> Option<&'a RawValue> {
+    let ignoring_case = || object.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| value);
+    object.get(name).or_else(ignoring_case).copied()
 }
 
-/// The scale and the unscaled value of a `VariableScaleDecimal`, which is recognised without a schema.
+/// Returns the scale and the unscaled value of a `VariableScaleDecimal`, which can be recognized without a schema.
 pub(super) fn variable_decimal(json: &str) -> Option<(i32, &str)> {
-    let object: Object<'_> = json.starts_with('{').then(|| serde_json::from_str(json).ok())??;
+    let object: RawObject<'_> = json.starts_with('{').then(|| serde_json::from_str(json).ok())??;
     let (scale, value) = (object.get("scale")?.get().parse().ok()?, object.get("value").copied()?.get());
     (object.len() == 2 && base64(value).is_some()).then_some((scale, value))
 }
 
-/// The bytes in a JSON string.
+/// Decodes a JSON string as base64.
 pub(super) fn base64(json: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(json.starts_with('"').then(|| serde_json::from_str::<String>(json).ok())??).ok()
 }
 
-/// The digits of a big-endian two's complement, divided by 10 to the power of `scale`.
-fn decimal(unscaled: &[u8], scale: i32) -> Option<String> {
+/// Formats a big-endian two's complement integer, divided by 10 to the power of `scale`, as a decimal number.
+fn format_decimal(unscaled: &[u8], scale: i32) -> Option<String> {
     if unscaled.len() > DECIMAL_BYTES_MAX || scale.unsigned_abs() > SCALE_MAX {
         return None;
     }
     let is_negative = *unscaled.first()? >= 0x80;
-    // The least significant first.
+    // The decimal digits, least significant first.
     let mut digits: Vec<u8> = Vec::new();
     let mut multiply_and_add = |factor: u32, mut carry: u32| {
         for digit in &mut digits {
@@ -276,14 +277,14 @@ fn decimal(unscaled: &[u8], scale: i32) -> Option<String> {
     let scale = scale.max(0) as usize;
     digits.resize(digits.len().max(scale + 1), 0);
     let mut text = String::from(if is_negative { "-" } else { "" });
-    for (place, digit) in digits.iter().enumerate().rev() {
-        let _ = write!(text, "{}{digit}", if place + 1 == scale { "." } else { "" });
+    for (position, digit) in digits.iter().enumerate().rev() {
+        let _ = write!(text, "{}{digit}", if position + 1 == scale { "." } else { "" });
     }
     Some(text)
 }
 
-/// MySQL's times may be negative, or longer than a day.
-fn time(ticks: i64, unit: TimeUnit) -> String {
+/// Formats a time of day as a JSON string. MySQL's times may be negative, or longer than a day.
+fn format_time(ticks: i64, unit: TimeUnit) -> String {
     let places = match unit {
         TimeUnit::Nanosecond => 9,
         TimeUnit::Microsecond => 6,

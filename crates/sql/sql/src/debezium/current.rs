@@ -1,21 +1,21 @@
-//! Decides what the current row of a key is.
+//! Determines the current row of each key from its change events.
 //!
-//! Contract: events come sorted by key, partition and offset. Within a partition, the offset orders them. Between partitions their
-//! [`Position`] does, which matters for a truncation, and for a key that has moved when partitions were added.
+//! Contract: events arrive sorted by key, partition and offset. Within a partition, the offset orders them. Across partitions their
+//! [`SourcePosition`] does, which matters for a truncation, and for a key that moved when partitions were added.
 
 use std::{cmp::Ordering, collections::BTreeMap, mem::replace};
 
-use super::event::{Cell, Change, Event, Position, Row};
+use super::event::{Cell, Change, Event, SourcePosition, Row};
 
-/// Where an event is in its topic, and in its source.
+/// The location of an event in its topic, and its position in the source database.
 #[derive(Clone, Copy)]
-pub(super) struct Origin {
+pub(super) struct EventOrigin {
     pub(super) partition: i32,
     pub(super) offset: i64,
-    pub(super) position: Position,
+    pub(super) position: SourcePosition,
 }
 
-impl Origin {
+impl EventOrigin {
     fn compare(&self, other: &Self) -> Ordering {
         match self.partition == other.partition {
             true => self.offset.cmp(&other.offset),
@@ -24,16 +24,16 @@ impl Origin {
     }
 }
 
-/// The state of a key after some of its events.
-struct Version {
-    origin: Origin,
-    /// None if it is deleted.
+/// The state of a key after its events in one partition.
+struct KeyVersion {
+    origin: EventOrigin,
+    /// The key's row, or `None` if it is deleted.
     row: Option<Row>,
 }
 
-impl Version {
-    /// Takes the values that its event has left out.
-    fn following(mut self, earlier: Option<Self>) -> Self {
+impl KeyVersion {
+    /// Fills in the values that this version's event marked as unchanged, from the `earlier` version.
+    fn inherit_unchanged(mut self, earlier: Option<Self>) -> Self {
         let earlier = earlier.and_then(|earlier| earlier.row).unwrap_or_default();
         for (cell, earlier) in self.row.iter_mut().flatten().zip(earlier) {
             if matches!(cell, Cell::Unchanged) && !matches!(earlier, Cell::Absent) {
@@ -45,26 +45,26 @@ impl Version {
 }
 
 #[derive(Default)]
-pub(super) struct Current {
-    /// The last one of each partition.
-    truncations: BTreeMap<i32, Origin>,
+pub(super) struct CurrentRows {
+    /// The latest truncation in each partition.
+    truncations: BTreeMap<i32, EventOrigin>,
     key: Vec<u8>,
-    /// The last one of each partition that has the key.
-    versions: Vec<Version>,
-    /// The rows that are decided.
-    pub(super) rows: Vec<(Origin, Row)>,
-    /// The events that have the position of a rival in another partition.
-    pub(super) ties: Vec<Origin>,
+    /// The latest version of the current key in each partition that has the key.
+    versions: Vec<KeyVersion>,
+    /// The final rows of the keys that are finished.
+    pub(super) rows: Vec<(EventOrigin, Row)>,
+    /// The events whose order is ambiguous, because a competing event in another partition has the same position.
+    pub(super) ties: Vec<EventOrigin>,
 }
 
-impl Current {
-    /// A truncation has the empty key, so it comes before all other events.
+impl CurrentRows {
+    /// Applies the next event in sort order. A truncation has the empty key, so it precedes all other events.
     pub(super) fn push(&mut self, key: &[u8], partition: i32, offset: i64, event: Event) {
         if key != self.key {
             self.finish();
             key.clone_into(&mut self.key);
         }
-        let mut origin = Origin { partition, offset, position: event.position };
+        let mut origin = EventOrigin { partition, offset, position: event.position };
         let earlier = self.versions.pop_if(|version| version.origin.partition == partition);
         let row = match event.change {
             Change::Truncate => {
@@ -74,16 +74,16 @@ impl Current {
             Change::Insert(row) | Change::Update(row) => Some(row),
             Change::Delete => None,
             Change::Tombstone => {
-                // It has no position of its own in the source.
+                // A tombstone has no source position of its own, so it takes that of the delete before it.
                 let delete = earlier.as_ref().filter(|earlier| earlier.row.is_none());
                 origin.position = delete.map_or(origin.position, |delete| delete.origin.position);
                 None
             }
         };
-        self.versions.push(Version { origin, row }.following(earlier));
+        self.versions.push(KeyVersion { origin, row }.inherit_unchanged(earlier));
     }
 
-    /// Decides the key whose events came last.
+    /// Finishes the current key, and adds its final row to `rows` unless it was deleted or truncated.
     pub(super) fn finish(&mut self) {
         let Some(mut last) = self.versions.pop() else { return };
         let mut is_tied = false;
@@ -91,7 +91,7 @@ impl Current {
             let order = other.origin.compare(&last.origin);
             is_tied |= order.is_eq();
             let earlier = if order.is_gt() { replace(&mut last, other) } else { other };
-            last = last.following(Some(earlier));
+            last = last.inherit_unchanged(Some(earlier));
         }
         let orders = || self.truncations.values().map(|truncation| truncation.compare(&last.origin));
         if orders().any(Ordering::is_gt) {

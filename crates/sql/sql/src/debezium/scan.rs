@@ -1,6 +1,7 @@
-//! Makes the current rows of a topic's records: parses them, sorts the events by key, and keeps the last of each.
+//! Computes the current rows from a topic's records: parses them, sorts the events by key, and keeps the last event of each key.
 //!
-//! Invariant: the sort takes all events before it gives one, so wrong columns are noticed before the first row. It spills to temporary files.
+//! Invariant: the sort consumes all events before it returns any, so wrongly assumed columns are detected before the first row. The sort
+//! spills to temporary files.
 
 use std::{mem::take, sync::Arc};
 
@@ -22,24 +23,24 @@ use klamm_sql_core::{FaultKind, json::Reader};
 use parking_lot::Mutex;
 
 use super::{
-    Source,
-    current::{Current, Origin},
+    ChangeSource,
+    current::{CurrentRows, EventOrigin},
     event::{self, Cell, Change, Parser, Row},
     shape::Shape,
 };
 use crate::{ErrorKind, streamed::StreamSource, topic::hidden};
 
 /// The columns of the topic that a scan reads.
-pub(super) const READ: [&str; 5] = ["key", "value", hidden::PARTITION, hidden::OFFSET, hidden::TIMESTAMP];
+pub(super) const TOPIC_COLUMNS: [&str; 5] = ["key", "value", hidden::PARTITION, hidden::OFFSET, hidden::TIMESTAMP];
 
-/// One scan of a table.
+/// One scan of a Debezium table.
 pub(super) struct Scan {
-    pub(super) source: Arc<Source>,
+    pub(super) source: Arc<ChangeSource>,
     /// All columns that the statement was planned with.
     pub(super) assumed: SchemaRef,
     pub(super) wanted: SchemaRef,
     pub(super) records: Arc<dyn ExecutionPlan>,
-    /// What all events have shown, once they are read.
+    /// The columns found in all events. Set once the last event is parsed.
     pub(super) shape: Mutex<Shape>,
 }
 
@@ -64,7 +65,7 @@ impl Scan {
         let sorted =
             SortExec::new(LexOrdering::new([0, 1, 2].map(by)).expect("it has columns"), events.plan()?);
         let rows = StreamSource::new(Arc::clone(&self.wanted), move |context| {
-            let state = (Arc::clone(&self), Some((sorted.execute(0, context)?, Current::default())));
+            let state = (Arc::clone(&self), Some((sorted.execute(0, context)?, CurrentRows::default())));
             Ok(try_unfold(state, async |(scan, state)| {
                 let Some((mut events, mut current)) = state else { return Ok(None) };
                 let next = events.try_next().await?;
@@ -72,14 +73,15 @@ impl Scan {
                     Some(events) => fold(events, &mut current)?,
                     None => current.finish(),
                 }
-                let rows = scan.rows(&mut current)?;
+                let rows = scan.take_rows(&mut current)?;
                 Ok(Some((rows, (scan, next.map(|_| (events, current))))))
             }))
         });
         rows.plan()
     }
 
-    /// It ends with an error if the events have other columns than the statement assumes.
+    /// Parses the records into a stream of events. The stream ends with an error if the events have columns that the statement did not
+    /// assume.
     fn events(
         self: Arc<Self>,
         records: impl Stream<Item = Result<RecordBatch>> + Unpin,
@@ -88,15 +90,15 @@ impl Scan {
         try_unfold((self, records, parser), async |(scan, mut records, mut parser)| {
             match records.try_next().await? {
                 Some(batch) => Ok(Some((scan.parse(&batch, &mut parser)?, (scan, records, parser)))),
-                None => scan.conclude(parser).map(|()| None),
+                None => scan.finish_parsing(parser).map(|()| None),
             }
         })
     }
 
-    fn conclude(&self, parser: Parser) -> Result<()> {
+    fn finish_parsing(&self, parser: Parser) -> Result<()> {
         let (shape, unseen) = (parser.shape, parser.unseen);
-        let Source { name, progress, .. } = &*self.source;
-        self.source.confirm(&shape, self.assumed.fields())?;
+        let ChangeSource { name, progress, .. } = &*self.source;
+        self.source.check_assumed_columns(&shape, self.assumed.fields())?;
         let remarks = self.wanted.fields().iter().flat_map(|field| shape.remarks(field.name(), name));
         remarks.chain(unseen.remarks("", name)).for_each(|remark| progress.warnings.note(&remark));
         *self.shape.lock() = shape;
@@ -107,27 +109,27 @@ impl Scan {
         let (mut keys, mut events) = (BinaryBuilder::new(), BinaryBuilder::new());
         let (mut partitions, mut offsets) = (Int32Builder::new(), Int64Builder::new());
         let (given_keys, values) = (records["key"].as_binary::<i32>(), records["value"].as_binary::<i32>());
-        let places = records[hidden::PARTITION].as_primitive::<Int32Type>().values().iter();
-        let places = places.zip(records[hidden::OFFSET].as_primitive::<Int64Type>().values());
+        let positions = records[hidden::PARTITION].as_primitive::<Int32Type>().values().iter();
+        let positions = positions.zip(records[hidden::OFFSET].as_primitive::<Int64Type>().values());
         let times = records[hidden::TIMESTAMP].as_primitive::<TimestampNanosecondType>();
         for (((key, value), time), (&partition, &offset)) in
-            given_keys.iter().zip(values).zip(times).zip(places)
+            given_keys.iter().zip(values).zip(times).zip(positions)
         {
-            let place = || self.place(partition, offset);
+            let place = || self.location(partition, offset);
             let event = match parser.event(value, time.unwrap_or(0)) {
                 Ok(event) => event,
-                Err(why) => {
-                    self.source.refuse_framed(value, place)?;
+                Err(error) => {
+                    self.source.reject_registry_framing(value, place)?;
                     self.warn("records that are no change events and were skipped", || {
-                        format!("{}: {why}", place())
+                        format!("{}: {error}", place())
                     });
                     continue;
                 }
             };
-            let key = match (&event.change, event::identity(key)) {
+            let key = match (&event.change, event::canonical_key(key)) {
                 (Change::Truncate, _) => Vec::new(),
                 (_, Some(key)) => key,
-                // Its table has no primary key. No JSON begins with this byte.
+                // The source table has no primary key, so give each insert a unique key. No JSON key starts with this byte.
                 (Change::Insert(_), None) => {
                     [&[0xff][..], &partition.to_be_bytes(), &offset.to_be_bytes()].concat()
                 }
@@ -151,20 +153,20 @@ impl Scan {
         Ok(RecordBatch::try_new(events_schema(), columns)?)
     }
 
-    /// Takes the rows that are decided.
-    fn rows(&self, current: &mut Current) -> Result<RecordBatch> {
+    /// Takes the finished rows from `current`, and decodes them into a batch.
+    fn take_rows(&self, current: &mut CurrentRows) -> Result<RecordBatch> {
         for tie in take(&mut current.ties) {
-            let what = "rows that may be outdated, since an event in another partition has the same time";
-            self.warn(what, || self.place(tie.partition, tie.offset));
+            let problem = "rows that may be outdated, since an event in another partition has the same time";
+            self.warn(problem, || self.location(tie.partition, tie.offset));
         }
         let rows = take(&mut current.rows);
         let objects =
-            rows.iter().map(|(origin, row)| self.object(origin, row)).collect::<Result<Vec<_>>>()?;
+            rows.iter().map(|(origin, row)| self.row_json(origin, row)).collect::<Result<Vec<_>>>()?;
         let reader = Reader::declared(self.wanted.fields());
         let decoded = reader.decode(objects.iter().map(|object| Some(object.as_bytes())))?;
-        let place = |row: usize| self.place(rows[row].0.partition, rows[row].0.offset);
-        if let Some((row, why)) = decoded.errors.first() {
-            return exec_err!("the row in {} can't be read: {why}", place(*row));
+        let place = |row: usize| self.location(rows[row].0.partition, rows[row].0.offset);
+        if let Some((row, reason)) = decoded.errors.first() {
+            return exec_err!("the row in {} can't be read: {reason}", place(*row));
         }
         for fault in &decoded.faults {
             let (column, value, place) = (&fault.column, &fault.value, place(fault.row));
@@ -184,9 +186,9 @@ impl Scan {
         Ok(RecordBatch::try_new_with_options(Arc::clone(&self.wanted), decoded.columns, &options)?)
     }
 
-    /// A row as plain JSON.
-    fn object(&self, origin: &Origin, row: &Row) -> Result<String> {
-        let (place, mut fields) = (|| self.place(origin.partition, origin.offset), Vec::new());
+    /// Formats a row as a plain JSON object, and warns about values that are missing from it.
+    fn row_json(&self, origin: &EventOrigin, row: &Row) -> Result<String> {
+        let (location, mut fields) = (|| self.location(origin.partition, origin.offset), Vec::new());
         for (field, cell) in self.wanted.fields().iter().zip(row) {
             let column = field.name();
             let mut value = "null";
@@ -195,14 +197,14 @@ impl Scan {
                 Cell::Absent if !self.shape.lock().has_default(column) => {}
                 Cell::Absent => self.warn(
                     &format!("rows with NULL for the source's default in the column {column}, which their last event lacks (take a new snapshot)"),
-                    place,
+                    location,
                 ),
                 Cell::Unchanged => self.warn(
                     &format!("rows with NULL for a large value in the column {column} that no event has (set REPLICA IDENTITY FULL)"),
-                    place,
+                    location,
                 ),
-                Cell::Unreadable(why) => {
-                    return exec_err!("the column {column} of {} has in {} the value {why}", self.source.name, place());
+                Cell::Unreadable(reason) => {
+                    return exec_err!("the column {column} of {} has in {} the value {reason}", self.source.name, location());
                 }
             }
             fields.push(format!("{}:{value}", serde_json::Value::from(&**column)));
@@ -210,16 +212,16 @@ impl Scan {
         Ok(format!("{{{}}}", fields.join(",")))
     }
 
-    fn place(&self, partition: i32, offset: i64) -> String {
+    fn location(&self, partition: i32, offset: i64) -> String {
         format!("{}[{partition}] offset {offset}", self.source.topic.name)
     }
 
-    fn warn(&self, what: &str, example: impl FnOnce() -> String) {
-        self.source.progress.warnings.count(&format!("{}: {what}", self.source.name), 1, example);
+    fn warn(&self, problem: &str, example: impl FnOnce() -> String) {
+        self.source.progress.warnings.count(&format!("{}: {problem}", self.source.name), 1, example);
     }
 }
 
-fn fold(events: &RecordBatch, current: &mut Current) -> Result<()> {
+fn fold(events: &RecordBatch, current: &mut CurrentRows) -> Result<()> {
     let (keys, texts) = (events["key"].as_binary::<i32>(), events["event"].as_binary::<i32>());
     let (partitions, offsets) =
         (events["partition"].as_primitive::<Int32Type>(), events["offset"].as_primitive::<Int64Type>());

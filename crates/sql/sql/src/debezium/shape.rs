@@ -1,81 +1,81 @@
-//! The columns of a topic's events: those of their schemas, and inferred ones for events without.
+//! The columns of a topic's change events. They come from the events' schemas, or are inferred for events without a schema.
 //!
-//! Invariant: each value that was observed fits its column, and the columns don't depend on the order of the events.
+//! Invariant: every observed value fits its column, and the columns don't depend on the order of the events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use datafusion::arrow::datatypes::{DataType, Field, Fields};
 use klamm_sql_core::{infer::Inference, number::decimal_type};
 
-use super::connect::{Digits, Type, UncertainValue, base64};
+use super::connect::{Digits, ConnectType, UncertainValue, base64};
 
-/// As in PostgreSQL.
+/// The maximum number of columns in a table, as in PostgreSQL.
 pub(super) const COLUMNS_MAX: usize = 1600;
-/// A column that had more types is text.
+/// The maximum number of distinct types that are tracked for a column. A column with more becomes text.
 const TYPES_MAX: usize = 16;
 
-/// A column in an event's schema.
-pub(super) struct Described {
-    pub(super) place: usize,
-    pub(super) kind: Type,
-    /// Whether the source has a value for it in rows that are older than the column.
+/// A column as an event's schema describes it.
+pub(super) struct SchemaColumn {
+    pub(super) ordinal: usize,
+    pub(super) kind: ConnectType,
+    /// True if the source database has a value for this column in rows that are older than the column.
     pub(super) has_default: bool,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Shape {
-    columns: BTreeMap<String, Column>,
-    /// Whether there are more than [`COLUMNS_MAX`].
+    columns: BTreeMap<String, ObservedColumn>,
+    /// True if the events have more than [`COLUMNS_MAX`] columns.
     pub(super) is_too_wide: bool,
 }
 
 #[derive(Clone, Default)]
-struct Column {
-    /// The first that it has in a schema.
-    place: Option<usize>,
+struct ObservedColumn {
+    /// The lowest position that the column has in any schema.
+    ordinal: Option<usize>,
     has_default: bool,
-    kinds: BTreeSet<Type>,
+    kinds: BTreeSet<ConnectType>,
     digits: Digits,
-    /// Whether it has an integer that a double may round.
+    /// True if the column has an integer that a double may not represent exactly.
     has_long_integer: bool,
-    /// Of the values without a schema, as the field `v`. None if all are NULL.
+    /// The type inferred from the values without a schema, as the field `v`. `None` if all of them are NULL.
     inference: Option<Inference>,
-    /// Whether one of them is base64 with padding, and whether one is no base64.
+    /// True if a value without a schema ends in base64 padding. `has_other_text` is true if such a value is not base64.
     has_padding: bool,
     has_other_text: bool,
 }
 
 impl Shape {
-    fn column(&mut self, name: &str) -> Option<&mut Column> {
+    fn column(&mut self, name: &str) -> Option<&mut ObservedColumn> {
         if !self.columns.contains_key(name) {
             if self.columns.len() == COLUMNS_MAX {
                 self.is_too_wide = true;
                 return None;
             }
-            self.columns.insert(name.to_owned(), Column::default());
+            self.columns.insert(name.to_owned(), ObservedColumn::default());
         }
         self.columns.get_mut(name)
     }
 
-    pub(super) fn describe(&mut self, name: &str, described: &Described) {
+    pub(super) fn describe(&mut self, name: &str, described: &SchemaColumn) {
         let Some(column) = self.column(name) else { return };
-        column.place = Some(column.place.map_or(described.place, |place| place.min(described.place)));
+        column.ordinal = Some(column.ordinal.map_or(described.ordinal, |place| place.min(described.ordinal)));
         column.has_default |= described.has_default;
         column.add(&described.kind);
     }
 
-    /// Learns from a value, and gives it as plain JSON.
+    /// Updates the column's type with a value, and returns the value as plain JSON.
     pub(super) fn observe(
         &mut self,
         name: &str,
-        kind: Option<&Type>,
+        kind: Option<&ConnectType>,
         json: &str,
     ) -> Result<String, UncertainValue> {
         let Some(column) = self.column(name).filter(|_| json != "null") else { return Ok(json.to_owned()) };
         column.has_long_integer = column.has_long_integer || has_long_integer(json);
         if let Some(kind) = kind {
             column.add(kind);
-            return kind.plain(json, &mut column.digits);
+            return kind.to_plain_json(json, &mut column.digits);
         }
         column.inference.get_or_insert_default().observe_json(format!("{{\"v\":{json}}}").as_bytes());
         column.has_other_text = column.has_other_text || base64(json).is_none();
@@ -83,17 +83,17 @@ impl Shape {
         Ok(json.to_owned())
     }
 
-    /// In the order of the schemas, and then by name.
+    /// Returns the columns in schema order, followed by the inferred ones in order of name.
     pub(super) fn fields(&self, keeps_times_as_text: bool) -> Fields {
         let mut columns: Vec<_> = self.columns.iter().collect();
-        columns.sort_by_key(|(_, column)| column.place.unwrap_or(usize::MAX));
-        let field = |(name, column): (&String, &Column)| {
+        columns.sort_by_key(|(_, column)| column.ordinal.unwrap_or(usize::MAX));
+        let field = |(name, column): (&String, &ObservedColumn)| {
             Field::new(name, column.data_type(keeps_times_as_text), true)
         };
         columns.into_iter().map(field).collect()
     }
 
-    /// Whether some texts without a schema are read as times.
+    /// Returns true if some strings without a schema are inferred as timestamps.
     pub(super) fn has_inferred_times(&self) -> bool {
         self.columns.values().filter_map(|column| column.inference.as_ref()).any(Inference::has_times)
     }
@@ -102,16 +102,16 @@ impl Shape {
         self.columns.values().any(|column| column.inference.is_some())
     }
 
-    /// Whether the source has a value for this column in rows whose events lack it.
+    /// Returns true if the source database has a value for this column in rows whose events lack it.
     pub(super) fn has_default(&self, name: &str) -> bool {
-        // SQL folds declared names to lower case.
-        let alike = || {
+        // Fall back to a case-insensitive match, because SQL folds declared names to lower case.
+        let ignoring_case = || {
             self.columns.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, column)| column)
         };
-        self.columns.get(name).or_else(alike).is_some_and(|column| column.has_default)
+        self.columns.get(name).or_else(ignoring_case).is_some_and(|column| column.has_default)
     }
 
-    /// The warnings for whoever reads this column.
+    /// Returns the warnings for a query that reads this column.
     pub(super) fn remarks(&self, name: &str, table: &str) -> Vec<String> {
         let Some(column) = self.columns.get(name) else { return Vec::new() };
         let (subject, types) = (format!("the column {name} of {table}"), column.types(false));
@@ -130,20 +130,20 @@ impl Shape {
     }
 }
 
-impl Column {
-    fn add(&mut self, kind: &Type) {
+impl ObservedColumn {
+    fn add(&mut self, kind: &ConnectType) {
         if !self.kinds.contains(kind) {
             self.kinds.insert(if self.kinds.len() < TYPES_MAX {
                 kind.clone()
             } else {
-                Type::Plain(DataType::Utf8)
+                ConnectType::Plain(DataType::Utf8)
             });
         }
     }
 
     fn data_type(&self, keeps_times_as_text: bool) -> DataType {
         let types = self.types(keeps_times_as_text).into_iter();
-        types.reduce(|one, other| wider(one, other, self.has_long_integer)).unwrap_or(DataType::Utf8)
+        types.reduce(|one, other| common_type(one, other, self.has_long_integer)).unwrap_or(DataType::Utf8)
     }
 
     fn types(&self, keeps_times_as_text: bool) -> BTreeSet<DataType> {
@@ -155,7 +155,7 @@ impl Column {
     }
 }
 
-/// Whether a number, or a list of them, has an integer beyond those that doubles all hold.
+/// Returns true if a number, or a list of numbers, has an integer above 2^53 in magnitude, which a double may round.
 fn has_long_integer(json: &str) -> bool {
     let is_long = |item: &str| {
         item.trim().parse::<i64>().is_ok_and(|number| number.unsigned_abs() > 1 << f64::MANTISSA_DIGITS)
@@ -163,12 +163,12 @@ fn has_long_integer(json: &str) -> bool {
     !json.starts_with(['"', '{']) && json.split(['[', ',', ']']).any(is_long)
 }
 
-/// A type for the values of both. Text takes any.
-fn wider(one: DataType, other: DataType, has_long_integer: bool) -> DataType {
+/// Returns a type that holds the values of both types. The fallback is text.
+fn common_type(one: DataType, other: DataType, has_long_integer: bool) -> DataType {
     use DataType::{
         Date32, Decimal128, Decimal256, Float32, Float64, Int16, Int32, Int64, List, Time64, Timestamp, Utf8,
     };
-    // The order is that of Arrow's variants.
+    // The pair is sorted in the declaration order of Arrow's `DataType` variants.
     match (one.clone().min(other.clone()), one.max(other)) {
         (one, other) if one == other => one,
         (Int16 | Int32, wide @ (Int32 | Int64)) => wide,
@@ -185,7 +185,7 @@ fn wider(one: DataType, other: DataType, has_long_integer: bool) -> DataType {
         (wide @ Timestamp(_, None), Date32) => wide,
         (Time64(_), wide @ Time64(_)) => wide,
         (List(one), List(other)) => DataType::new_list(
-            wider(one.data_type().clone(), other.data_type().clone(), has_long_integer),
+            common_type(one.data_type().clone(), other.data_type().clone(), has_long_integer),
             true,
         ),
         _ => Utf8,

@@ -1,44 +1,44 @@
-//! The declared columns, and fields of them, that no event has. Their names are probably wrong.
+//! Finds the declared columns and nested fields that no event has. Their names are probably misspelled.
 //!
-//! Contract: a field is reported only if an event has had the object that lacks it.
+//! Contract: a nested field is reported only if some event contained its parent object.
 
 use datafusion::arrow::datatypes::{DataType, Fields};
 use klamm_sql_core::excerpt;
 
-use super::connect::{Object, field_of};
+use super::connect::{RawObject, find_field};
 
-/// A warning names so many of the fields that an event has instead.
+/// The maximum number of an event's actual field names that a warning lists.
 const NAMES_MAX: usize = 20;
 
-/// What has not been seen of the fields of one object.
+/// Tracks the declared fields of one object that no event has contained so far.
 #[derive(Default)]
-pub(super) struct Unseen {
-    /// Each with whether it was seen, and with its own fields. One is removed once all of it was seen.
-    fields: Vec<(String, bool, Unseen)>,
-    /// Those of the first object. None until there is one.
-    names: Option<String>,
+pub(super) struct UnseenFields {
+    /// Each field's name, whether it was seen, and its nested fields. A field is removed once it and all its nested fields were seen.
+    fields: Vec<(String, bool, UnseenFields)>,
+    /// The field names of the first observed object, for the warning. `None` until an object is observed.
+    example_names: Option<String>,
 }
 
-impl Unseen {
+impl UnseenFields {
     pub(super) fn new(fields: &Fields) -> Self {
         let fields = fields.iter().map(|field| match field.data_type() {
             DataType::Struct(inner) => (field.name().clone(), false, Self::new(inner)),
             _ => (field.name().clone(), false, Self::default()),
         });
-        Self { fields: fields.collect(), names: None }
+        Self { fields: fields.collect(), example_names: None }
     }
 
-    pub(super) fn observe(&mut self, object: &Object<'_>) {
-        self.names.get_or_insert_with(|| {
+    pub(super) fn observe(&mut self, object: &RawObject<'_>) {
+        self.example_names.get_or_insert_with(|| {
             let names = object.keys().take(NAMES_MAX).map(|name| excerpt(name.as_bytes()));
             let more = (object.len() > NAMES_MAX).then(|| "…".to_owned());
             names.chain(more).collect::<Vec<_>>().join(", ")
         });
         self.fields.retain_mut(|(name, is_seen, inner)| {
-            let Some(value) = field_of(object, name) else { return true };
+            let Some(value) = find_field(object, name) else { return true };
             *is_seen = true;
             if !inner.fields.is_empty()
-                && let Ok(object) = serde_json::from_str::<Object<'_>>(value.get())
+                && let Ok(object) = serde_json::from_str::<RawObject<'_>>(value.get())
             {
                 inner.observe(&object);
             }
@@ -46,9 +46,9 @@ impl Unseen {
         });
     }
 
-    /// The warnings. `prefix` is the path of the object, such as `address.`.
+    /// Returns a warning for each field that was never seen. `prefix` is the path of the object, such as `address.`.
     pub(super) fn remarks(&self, prefix: &str, table: &str) -> Vec<String> {
-        let Some(names) = &self.names else { return Vec::new() };
+        let Some(names) = &self.example_names else { return Vec::new() };
         let remarks = self.fields.iter().flat_map(|(name, is_seen, inner)| match is_seen {
             true => inner.remarks(&format!("{prefix}{name}."), table),
             false => vec![format!(

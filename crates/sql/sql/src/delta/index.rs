@@ -1,7 +1,7 @@
-//! What an index is in Parquet files, and which conditions it serves.
+//! How an index is implemented in Parquet files, and which conditions it speeds up.
 //!
-//! Rows are sorted by the newest index, so the statistics of files, row groups and pages narrow a lookup down to one page. The columns of all
-//! indexes have Bloom filters, which rule out row groups. No result depends on either.
+//! Rows are sorted by the newest index, so the statistics of files, row groups and pages narrow a lookup down to one page. The columns of
+//! all indexes have Bloom filters, which rule out row groups. Neither affects a query's result.
 
 use datafusion::{
     arrow::datatypes::{DataType, Schema},
@@ -16,16 +16,17 @@ use deltalake_core::DeltaTable;
 use super::{Index, Properties};
 use crate::streamed::StreamSource;
 
-/// So many distinct values fill a Bloom filter of 128 KiB.
+/// The maximum number of rows in a row group of an indexed table. This many distinct values fill a Bloom filter of 128 KiB.
 const ROW_GROUP_ROWS: usize = 100_000;
-const FALSE_POSITIVES: f64 = 0.02;
-/// A lookup decodes one page of each column, and its dictionary.
+const BLOOM_FALSE_POSITIVE_RATE: f64 = 0.02;
+/// The maximum number of rows in a page. Pages and dictionaries are small, because a lookup decodes one of each for every column.
 const PAGE_ROWS: usize = 4096;
 const DICTIONARY_BYTES: usize = 64 << 10;
-const BELOW: [Operator; 2] = [Operator::Lt, Operator::LtEq];
-const ABOVE: [Operator; 2] = [Operator::Gt, Operator::GtEq];
+const UPPER_BOUND_OPERATORS: [Operator; 2] = [Operator::Lt, Operator::LtEq];
+const LOWER_BOUND_OPERATORS: [Operator; 2] = [Operator::Gt, Operator::GtEq];
 
-/// DataFusion consults Bloom filters for these types. Floats are left out: 0.0 and -0.0 have different hashes.
+/// Returns true if the column has a type for which DataFusion consults Bloom filters. Floats are excluded, because 0.0 and -0.0 hash
+/// differently.
 fn has_bloom_filter(schema: &Schema, column: &str) -> bool {
     use DataType::{Binary, BinaryView, Decimal128, Int32, Int64, Utf8, Utf8View};
     schema.field_with_name(column).is_ok_and(|field| {
@@ -34,38 +35,38 @@ fn has_bloom_filter(schema: &Schema, column: &str) -> bool {
 }
 
 impl Properties {
-    /// The columns by which rows are sorted.
+    /// Returns the columns by which rows are sorted, which are those of the newest index.
     pub(crate) fn sort_order(&self) -> &[String] {
         self.indexes.last().map_or(&[], |index| &index.columns)
     }
 
-    /// What an index consists of, for people. None if it serves no condition.
+    /// Returns a human-readable description of how an index is implemented, or `None` if it speeds up no condition.
     pub(crate) fn method(&self, index: &Index, schema: &Schema) -> Option<&'static str> {
         let has_filter = index.columns.iter().any(|column| has_bloom_filter(schema, column));
-        method(index.columns.first() == self.sort_order().first(), has_filter)
+        describe_method(index.columns.first() == self.sort_order().first(), has_filter)
     }
 
-    /// What of an index lets a scan with these conditions skip rows.
-    pub(crate) fn use_of(&self, index: &Index, schema: &Schema, filters: &[Expr]) -> Option<&'static str> {
+    /// Describes the parts of an index that let a scan with these filters skip rows. Returns `None` if the index does not help.
+    pub(crate) fn method_for_filters(&self, index: &Index, schema: &Schema, filters: &[Expr]) -> Option<&'static str> {
         let is_narrowed = |column: &str, is_sorted: bool| {
             let is_served =
-                |ranges: &[Operator]| filters.iter().any(|filter| narrows(filter, column, ranges));
+                |ranges: &[Operator]| filters.iter().any(|filter| restricts_column(filter, column, ranges));
             match schema.field_with_name(column) {
                 _ if !is_sorted => is_served(&[]),
-                // A range with an open end may have a NaN, which statistics leave out.
-                Ok(field) if field.data_type().is_floating() => is_served(&BELOW) && is_served(&ABOVE),
-                _ => is_served(&[BELOW, ABOVE].concat()),
+                // Require both bounds for floats: an open-ended range may include NaN, which Parquet's statistics omit.
+                Ok(field) if field.data_type().is_floating() => is_served(&UPPER_BOUND_OPERATORS) && is_served(&LOWER_BOUND_OPERATORS),
+                _ => is_served(&[UPPER_BOUND_OPERATORS, LOWER_BOUND_OPERATORS].concat()),
             }
         };
         let sorted = index.columns.first().filter(|first| Some(*first) == self.sort_order().first());
-        method(
+        describe_method(
             sorted.is_some_and(|column| is_narrowed(column, true)),
             index.columns.iter().any(|column| has_bloom_filter(schema, column) && is_narrowed(column, false)),
         )
     }
 
-    /// How files with these columns are written.
-    pub(super) fn writer(&self, schema: &Schema) -> WriterProperties {
+    /// Returns the Parquet writer properties for files with this schema and these indexes.
+    pub(super) fn writer_properties(&self, schema: &Schema) -> WriterProperties {
         let mut writer = WriterProperties::builder().set_compression(Compression::SNAPPY);
         if !self.indexes.is_empty() {
             writer = writer
@@ -77,20 +78,20 @@ impl Properties {
         for column in columns.filter(|column| has_bloom_filter(schema, column)) {
             let path = ColumnPath::new(vec![column.clone()]);
             writer = writer
-                .set_column_bloom_filter_fpp(path.clone(), FALSE_POSITIVES)
+                .set_column_bloom_filter_fpp(path.clone(), BLOOM_FALSE_POSITIVE_RATE)
                 .set_column_bloom_filter_max_ndv(path, ROW_GROUP_ROWS as u64);
         }
         writer.build()
     }
 
-    /// The rows in the table's order, as one stream. What exceeds the memory is sorted in temporary files.
+    /// Returns the rows in the table's sort order, as one stream. The sort spills to temporary files if it exceeds the memory limit.
     pub(crate) async fn sorted(&self, rows: DataFrame) -> Result<DataFrame> {
         if self.indexes.is_empty() {
             return Ok(rows);
         }
         let order = self.sort_order().iter().map(|column| ident(column).sort(true, false));
         let (mut state, plan) = rows.sort(order.collect())?.into_parts();
-        // One sort has all of the memory, and one writer keeps its order.
+        // Use one partition, so that a single sort gets all the memory and a single writer preserves its order.
         state.config_mut().options_mut().execution.target_partitions = 1;
         let plan = state.create_physical_plan(&plan).await?;
         let rows = StreamSource::new(plan.schema(), move |context| execute_stream(plan.clone(), context));
@@ -98,12 +99,12 @@ impl Properties {
     }
 }
 
-/// How new files of a table are written.
-pub(crate) fn writer_of(table: &DeltaTable) -> Result<WriterProperties> {
-    Ok(Properties::of(table)?.writer(&table.snapshot()?.snapshot().arrow_schema()))
+/// Returns the Parquet writer properties for new files of a table.
+pub(crate) fn table_writer_properties(table: &DeltaTable) -> Result<WriterProperties> {
+    Ok(Properties::of(table)?.writer_properties(&table.snapshot()?.snapshot().arrow_schema()))
 }
 
-fn method(is_sorted: bool, has_filter: bool) -> Option<&'static str> {
+fn describe_method(is_sorted: bool, has_filter: bool) -> Option<&'static str> {
     match (is_sorted, has_filter) {
         (true, true) => Some("sort order and Bloom filter"),
         (true, false) => Some("sort order"),
@@ -112,8 +113,9 @@ fn method(is_sorted: bool, has_filter: bool) -> Option<&'static str> {
     }
 }
 
-/// Whether a condition confines the column to some constants, or to a range by one of `ranges`. Only a sorted column has those.
-fn narrows(condition: &Expr, column: &str, ranges: &[Operator]) -> bool {
+/// Returns true if a condition restricts the column to some constants, or to a range by one of the operators in `ranges`. `ranges` is empty
+/// unless the column is sorted.
+fn restricts_column(condition: &Expr, column: &str, ranges: &[Operator]) -> bool {
     use Operator::{And, Eq, Or};
     let is_sorted = !ranges.is_empty();
     let is_column = |expr: &Expr| expr.try_as_col().is_some_and(|found| found.name == column);
@@ -122,8 +124,8 @@ fn narrows(condition: &Expr, column: &str, ranges: &[Operator]) -> bool {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
             let compares = is_column(left) && is_constant(right) || is_constant(left) && is_column(right);
             match op {
-                And => narrows(left, column, ranges) || narrows(right, column, ranges),
-                Or => narrows(left, column, ranges) && narrows(right, column, ranges),
+                And => restricts_column(left, column, ranges) || restricts_column(right, column, ranges),
+                Or => restricts_column(left, column, ranges) && restricts_column(right, column, ranges),
                 Eq => compares,
                 _ if is_column(left) => compares && ranges.contains(op),
                 _ => compares && op.swap().is_some_and(|op| ranges.contains(&op)),

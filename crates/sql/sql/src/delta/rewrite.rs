@@ -24,10 +24,10 @@ use deltalake_core::{
 use futures_util::TryStreamExt as _;
 use serde_json::json;
 
-use super::{MERGED_BYTES, Properties, on_this_version};
+use super::{MERGED_FILE_BYTES, Properties, fail_on_conflict};
 
 /// The target size of a rewritten file. An index lookup opens one such file.
-const FILE_BYTES: NonZeroU64 = NonZeroU64::new(2 * MERGED_BYTES.get()).unwrap();
+const FILE_BYTES: NonZeroU64 = NonZeroU64::new(2 * MERGED_FILE_BYTES.get()).unwrap();
 
 /// Sets a table's columns and properties in one commit. If `rows` is given, it replaces all rows of the table.
 pub(crate) async fn redefine(
@@ -72,7 +72,7 @@ pub(super) async fn merge_sorted(
     state: Arc<SessionState>,
 ) -> Result<()> {
     let snapshot = table.snapshot()?;
-    let is_small = |file: &LogicalFileView| file.size().unsigned_abs() < MERGED_BYTES.get();
+    let is_small = |file: &LogicalFileView| file.size().unsigned_abs() < MERGED_FILE_BYTES.get();
     let small: Vec<_> = snapshot.log_data().into_iter().filter(is_small).collect();
     if small.len() < 2 {
         return Ok(());
@@ -95,7 +95,7 @@ async fn write(
     let config = WriterConfig::new(
         Arc::clone(&schema),
         snapshot.metadata().partition_columns().to_vec(),
-        Some(properties.writer(&schema)),
+        Some(properties.writer_properties(&schema)),
         Some(FILE_BYTES),
         None,
         statistics.num_indexed_cols,
@@ -126,7 +126,7 @@ fn optimize_operation() -> DeltaOperation {
 }
 
 async fn commit(table: &DeltaTable, actions: Vec<Action>, operation: DeltaOperation) -> Result<()> {
-    let commit = CommitBuilder::from(on_this_version()).with_actions(actions);
+    let commit = CommitBuilder::from(fail_on_conflict()).with_actions(actions);
     commit.build(Some(table.snapshot()?), table.log_store(), operation).await?;
     Ok(())
 }

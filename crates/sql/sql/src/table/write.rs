@@ -26,7 +26,7 @@ use serde_json::Value;
 use super::StoredTable;
 use crate::{
     Access, ErrorKind,
-    delta::{Properties, append, new, old, on_this_version, provider, upsert, writer_of},
+    delta::{Properties, append, fail_on_conflict, provider, source_column, target_column, upsert, table_writer_properties},
     scans::nan::hide_floats,
     scope::Scope,
 };
@@ -99,7 +99,7 @@ impl WriteContext<'_> {
 
     async fn insert(&self, table: DeltaTable, rows: DataFrame, insert_op: InsertOp) -> Result<u64> {
         let rows = self.with_added_columns(&table, rows)?;
-        let same_key = conjunction(self.key.iter().map(|column| old(column).eq(new(column))));
+        let same_key = conjunction(self.key.iter().map(|column| target_column(column).eq(source_column(column))));
         match (insert_op, same_key) {
             (InsertOp::Replace, None) => {
                 return plan_err!("INSERT OR REPLACE needs a table with a primary key");
@@ -107,7 +107,7 @@ impl WriteContext<'_> {
             (InsertOp::Replace, Some(same_key)) => {
                 let stored = table.snapshot()?.snapshot().arrow_schema();
                 let same_key = hide_floats(same_key, &DFSchema::try_from_qualified_schema("old", &stored)?)?;
-                let (_, counts) = upsert(table, rows, same_key, lit(false), on_this_version())?.await?;
+                let (_, counts) = upsert(table, rows, same_key, lit(false), fail_on_conflict())?.await?;
                 return Ok((counts.num_target_rows_inserted + counts.num_target_rows_updated) as u64);
             }
             (InsertOp::Append, Some(same_key)) => {
@@ -121,8 +121,8 @@ impl WriteContext<'_> {
             _ => {}
         }
         let mode = if insert_op == InsertOp::Overwrite { SaveMode::Overwrite } else { SaveMode::Append };
-        let (rows, writer) = (Box::pin(Properties::of(&table)?.sorted(rows)).await?, writer_of(&table)?);
-        let table = append(table, rows, on_this_version())
+        let (rows, writer) = (Box::pin(Properties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
+        let table = append(table, rows, fail_on_conflict())
             .with_writer_properties(writer)
             .with_save_mode(mode)
             .await?;
@@ -140,7 +140,7 @@ impl WriteContext<'_> {
         let rows = self.rows(&table).await?;
         let count = change.matching_rows(rows.clone())?.count().await? as u64;
         let condition = hide_floats(change.condition.clone().unwrap_or(lit(true)), rows.schema())?;
-        let writer = writer_of(&table)?;
+        let writer = table_writer_properties(&table)?;
         match &change.assignments {
             _ if count == 0 => {}
             None => {
@@ -149,7 +149,7 @@ impl WriteContext<'_> {
                     .with_writer_properties(writer)
                     .with_predicate(condition)
                     .with_session_state(self.state.clone())
-                    .with_commit_properties(on_this_version())
+                    .with_commit_properties(fail_on_conflict())
                     .await?
             }
             Some(assignments) => {
@@ -167,7 +167,7 @@ impl WriteContext<'_> {
                 }
                 update
                     .with_session_state(self.state.clone())
-                    .with_commit_properties(on_this_version())
+                    .with_commit_properties(fail_on_conflict())
                     .await?;
             }
         }
