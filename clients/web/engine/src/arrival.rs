@@ -1,7 +1,7 @@
-//! Rows from the records of a topic, and from a file.
+//! Converts a topic's records, or a file, to rows of a table.
 //!
-//! Contract: a table that records have made widens when later ones don't fit. Any other keeps its columns, and a warning counts the records
-//! that they don't hold.
+//! Contract: a table whose columns were inferred from records is widened when later records don't fit. Any other table keeps its columns,
+//! and a warning counts the records that don't fit them.
 
 use std::sync::Arc;
 
@@ -18,20 +18,21 @@ use klamm_sql_core::{
 
 use crate::{Engine, Rows, Write};
 
-/// Even an empty record takes room in each column.
+/// The maximum number of inferred columns. It is needed because even an empty record uses memory in each column.
 const COLUMNS_MAX: usize = 256;
 
 impl Engine {
-    /// `inference` is that of the table's latest [`Write`] that had one.
-    pub(crate) fn arrive(
+    /// Returns the write that adds record values to a table, which is created or widened if necessary. `inference` comes from the table's
+    /// latest [`Write`] that had one.
+    pub(crate) fn ingest_records(
         &self,
         table: &str,
         inference: Option<Inference>,
         values: &[String],
-        places: &[String],
+        locations: &[String],
     ) -> Result<Write> {
         let old = self.tables.get(table);
-        // A statement may have replaced the table since.
+        // Discard the inference if a statement has replaced the table since then.
         let inference = inference
             .filter(|known| old.is_some_and(|old| *old.schema.fields() == known.fields(COLUMNS_MAX)));
         let values = || values.iter().map(|value| Some(value.as_bytes()));
@@ -45,7 +46,7 @@ impl Engine {
                 wider.fields(COLUMNS_MAX) != *fields || fields.len() < COLUMNS_MAX
             };
             if decoded.faults.is_empty() || !inference.as_ref().is_some_and(widens) {
-                let rows = RecordBatch::try_new(Arc::clone(&old.schema), self.told(decoded, places).columns)?;
+                let rows = RecordBatch::try_new(Arc::clone(&old.schema), self.warn_undecoded(decoded, locations).columns)?;
                 return Rows::of(rows).write(table, false);
             }
         }
@@ -71,28 +72,28 @@ impl Engine {
                     return exec_err!(
                         "the column {} of {table} can't be widened for {}; create the table with its columns",
                         field.name(),
-                        places[0]
+                        locations[0]
                     );
                 }
             }
             rows.batches.push(after);
         }
-        let new = self.told(reader.decode(values())?, places);
+        let new = self.warn_undecoded(reader.decode(values())?, locations);
         rows.batches.push(RecordBatch::try_new(Arc::clone(&schema), new.columns)?);
         for field in schema.fields() {
-            let remarks = inference
+            let warnings = inference
                 .field(field.name())
                 .map(|known| known.text_fallback_warnings(&format!("the column {} of {table}", field.name())));
-            remarks.iter().flatten().for_each(|remark| self.warnings.note(remark));
+            warnings.iter().flatten().for_each(|warning| self.warnings.note(warning));
         }
         Ok(Write { inference: serde_json::to_string(&inference).ok(), ..rows.write(table, true)? })
     }
 
-    /// A table with the rows of a file. `options` are pairs of a name and a value.
+    /// Returns the write that creates a table from a file. `options` alternates names and values.
     pub(crate) fn import(&self, table: &str, name: &str, bytes: &[u8], options: &[String]) -> Result<Write> {
-        let plain = name.to_lowercase();
-        let mut format = plain.trim_end_matches(".gz").rsplit('.').next().and_then(TextFormat::of_extension);
-        let (mut stated, mut replaces) = (ReadOptions::default(), false);
+        let lowercase_name = name.to_lowercase();
+        let mut format = lowercase_name.trim_end_matches(".gz").rsplit('.').next().and_then(TextFormat::of_extension);
+        let (mut read_options, mut replaces) = (ReadOptions::default(), false);
         for pair in options.chunks_exact(2) {
             match (&*pair[0], &*pair[1]) {
                 ("replace", value) => replaces = value == "true",
@@ -100,7 +101,7 @@ impl Engine {
                     None => return plan_err!("the format is '{value}'; expected csv or json"),
                     known => format = known,
                 },
-                (name, value) => stated.set(name, value)?,
+                (name, value) => read_options.set(name, value)?,
             }
         }
         if self.tables.contains_key(table) && !replaces {
@@ -108,18 +109,18 @@ impl Engine {
         }
         let start = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes).trim_ascii_start();
         let by_content = if matches!(start, [b'{' | b'[', ..]) { TextFormat::Json } else { TextFormat::Csv };
-        let batches = read_all(name, bytes, format.unwrap_or(by_content), stated, &self.warnings)?;
+        let batches = read_all(name, bytes, format.unwrap_or(by_content), read_options, &self.warnings)?;
         Rows { schema: batches[0].schema(), batches }.write(table, true)
     }
 
-    /// Counts what the columns don't hold.
-    fn told(&self, decoded: Decoded, places: &[String]) -> Decoded {
+    /// Counts the records that were not fully decoded in a warning, and returns `decoded` unchanged.
+    fn warn_undecoded(&self, decoded: Decoded, locations: &[String]) -> Decoded {
         let faults = decoded.faults.iter().map(|fault| (fault.row, fault.reason()));
         let mut all: Vec<_> = faults.chain(decoded.errors.iter().cloned()).collect();
         all.sort();
         all.dedup_by_key(|(row, _)| *row);
         self.warnings.count("records that were not fully decoded", all.len(), || {
-            format!("{}: {}", places[all[0].0], all[0].1)
+            format!("{}: {}", locations[all[0].0], all[0].1)
         });
         decoded
     }

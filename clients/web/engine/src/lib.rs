@@ -1,7 +1,7 @@
-//! Klamm's SQL engine for browsers: DataFusion with Klamm's functions and windows, over tables in memory.
+//! Klamm's SQL engine for browsers: DataFusion with Klamm's functions and windows, over in-memory tables.
 //!
-//! Contract: a statement changes nothing here. It returns a [`Write`], which the worker stores and then hands to [`Engine::apply`]. So the
-//! tables are always what a reload would find.
+//! Contract: a statement does not change the tables directly. It returns a [`Write`], which the web worker persists and then passes to
+//! [`Engine::apply`]. So the tables always match the state that a page reload would restore.
 
 mod arrival;
 mod statement;
@@ -28,13 +28,13 @@ use klamm_sql_core::{
 use tokio::runtime::{Builder, Runtime};
 use wasm_bindgen::prelude::*;
 
-/// For sorts, groups and joins. WebAssembly has 4 GiB in all.
+/// The memory limit for sorts, aggregations and joins. WebAssembly has 4 GiB in total.
 const MEMORY_BYTES: usize = 1 << 30;
 
-/// The tables.
+/// A SQL engine and its in-memory tables.
 #[wasm_bindgen]
 pub struct Engine {
-    /// Nothing ever waits, so one thread runs all of DataFusion's tasks to their end.
+    /// A single-threaded runtime. No task waits for I/O or timers, so it runs all of DataFusion's tasks to completion.
     runtime: Runtime,
     context: SessionContext,
     tables: BTreeMap<String, Rows>,
@@ -42,26 +42,26 @@ pub struct Engine {
     widening: Widening,
 }
 
-/// A change of one table.
+/// A change to one table, which has not been applied yet.
 #[wasm_bindgen(getter_with_clone)]
 #[derive(Clone)]
 pub struct Write {
-    /// The table.
+    /// The name of the table.
     pub table: String,
-    /// Whether its rows so far go.
+    /// Whether the table's existing rows are discarded.
     pub replaces: bool,
-    /// New rows as an Arrow IPC stream. Empty if the table is dropped.
+    /// The new rows, as an Arrow IPC stream. It is empty if the table is dropped.
     pub rows: Vec<u8>,
-    /// What the columns were inferred from, if records have made or widened them. [`Engine::arrival`] needs it back.
+    /// The serialized type inference, if records created or widened the columns. The caller must pass it to the next [`Engine::arrival`].
     pub inference: Option<String>,
 }
 
-/// What a statement gives.
+/// The outcome of one statement.
 #[wasm_bindgen(getter_with_clone)]
 pub struct Outcome {
-    /// Its result, in the wanted form.
+    /// The statement's result, in the requested format.
     pub result: Vec<u8>,
-    /// What it changes.
+    /// The change that the statement makes to a table, if any.
     pub write: Option<Write>,
 }
 
@@ -70,7 +70,7 @@ struct Rows {
     batches: Vec<RecordBatch>,
 }
 
-/// An error for JavaScript.
+/// An error that is thrown in JavaScript with this message.
 pub struct Failure(String);
 
 impl<E: Into<DataFusionError>> From<E> for Failure {
@@ -87,7 +87,7 @@ impl From<Failure> for JsValue {
 
 #[wasm_bindgen]
 impl Engine {
-    /// An engine without tables.
+    /// Creates an engine without any tables.
     #[wasm_bindgen(constructor)]
     pub fn new() -> Result<Engine, Failure> {
         let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
@@ -108,12 +108,12 @@ impl Engine {
         Ok(Self { runtime, context, tables: BTreeMap::new(), warnings, widening })
     }
 
-    /// The statements of a text.
+    /// Splits a text into statements.
     pub fn split(text: &str) -> Result<Vec<String>, Failure> {
         Ok(Statement::split(text)?.iter().map(ToString::to_string).collect())
     }
 
-    /// The statement that creates a table, which is described in JSON.
+    /// Returns the `CREATE TABLE` statement for a table definition in JSON.
     pub fn definition(table: &str) -> Result<String, Failure> {
         Ok(serde_json::from_str::<TableSchema>(table)
             .map_err(|error| Failure(error.to_string()))?
@@ -133,13 +133,14 @@ impl Engine {
         Ok(Outcome { result: result.render(form.parse().map_err(Failure)?)?, write })
     }
 
-    /// Rows for a table, from a JSON list of objects. All must fit.
+    /// Returns the write that appends a JSON array of objects to a table. It fails unless all of them fit the columns.
     pub fn insertion(&self, table: &str, rows: &str) -> Result<Write, Failure> {
         let rows: Vec<_> = serde_json::from_str(rows).map_err(|error| Failure(error.to_string()))?;
         Ok(Rows::of(json::rows(&self.table(table)?.schema, &rows)?).write(table, false)?)
     }
 
-    /// Rows for a table, from the values of records, each with its place for warnings. A new table gets the columns that the values have.
+    /// Returns the write that adds record values to a table. `places` has the location of each record, for warnings. The columns of a new
+    /// table are inferred from the values.
     pub fn arrival(
         &self,
         table: &str,
@@ -148,10 +149,10 @@ impl Engine {
         places: Vec<String>,
     ) -> Result<Write, Failure> {
         let inference = inference.and_then(|text| serde_json::from_str(&text).ok());
-        Ok(self.arrive(table, inference, &values, &places)?)
+        Ok(self.ingest_records(table, inference, &values, &places)?)
     }
 
-    /// A table with the rows of a CSV or JSON file. `options` has names and values in turns.
+    /// Returns the write that creates a table from a CSV or JSON file. `options` alternates names and values.
     pub fn file(
         &self,
         table: &str,
@@ -162,14 +163,14 @@ impl Engine {
         Ok(self.import(table, name, bytes, &options)?)
     }
 
-    /// The warnings since this was last called.
+    /// Returns and clears the warnings that have accumulated since the last call.
     pub fn take_warnings(&self) -> Vec<String> {
         let texts = self.warnings.texts();
         self.warnings.clear();
         texts
     }
 
-    /// Carries out a [`Write`].
+    /// Applies a [`Write`] to the in-memory tables.
     pub fn apply(&mut self, table: &str, replaces: bool, rows: &[u8]) -> Result<(), Failure> {
         let old = self.tables.remove(table).filter(|_| !replaces);
         self.context.deregister_table(TableReference::bare(table))?;
@@ -189,12 +190,12 @@ impl Engine {
         Ok(())
     }
 
-    /// The names of the tables, sorted.
+    /// Returns the names of the tables, sorted.
     pub fn tables(&self) -> Vec<String> {
         self.tables.keys().cloned().collect()
     }
 
-    /// All rows of a table as an Arrow IPC stream.
+    /// Returns all rows of a table as an Arrow IPC stream.
     pub fn export(&self, table: &str) -> Result<Vec<u8>, Failure> {
         Ok(self.table(table)?.render(ResultFormat::Arrow)?)
     }
@@ -205,7 +206,7 @@ impl Engine {
 }
 
 impl Rows {
-    /// Smaller batches are joined, since each costs a query some time.
+    /// Adjacent batches are merged up to this number of rows, because each batch adds overhead to queries.
     const BATCH_ROWS: usize = 1024;
 
     fn of(batch: RecordBatch) -> Self {

@@ -1,4 +1,4 @@
-//! What each kind of statement gives, and what it would write.
+//! Runs each kind of statement, and returns its result and the write that it would make.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl Engine {
         let state = self.context.state();
         let mut plan = names::plan(&state, parsed).await?;
         if matches!(plan, LogicalPlan::Dml(_)) {
-            // The table's columns would not hold wider values.
+            // Don't retry with wider types, because the table's columns could not hold the wider values.
             self.widening.forbid_retry();
             plan = exact::analyze(&state, plan)?;
         }
@@ -83,15 +83,15 @@ impl Engine {
         let fields = rows.schema.fields().iter().map(|field| {
             Field::new(field.name(), field.data_type().clone(), field.is_nullable() || !is_declared)
         });
-        fitted(&rows, &Arc::new(Schema::new(fields.collect::<Vec<_>>())))?.write(name, true).map(Some)
+        with_schema(&rows, &Arc::new(Schema::new(fields.collect::<Vec<_>>())))?.write(name, true).map(Some)
     }
 
     async fn change(&self, statement: &DmlStatement) -> Result<(usize, Write)> {
         let name = statement.table_name.table();
         let (count, rows, replaces) = match statement.op {
-            WriteOp::Insert(how @ (InsertOp::Append | InsertOp::Overwrite)) => {
+            WriteOp::Insert(insert_op @ (InsertOp::Append | InsertOp::Overwrite)) => {
                 let rows = self.query(&statement.input).await?;
-                (rows.batches.iter().map(RecordBatch::num_rows).sum(), rows, how == InsertOp::Overwrite)
+                (rows.batches.iter().map(RecordBatch::num_rows).sum(), rows, insert_op == InsertOp::Overwrite)
             }
             WriteOp::Update | WriteOp::Delete => {
                 let change = Change::from_plan(&statement.input)?;
@@ -104,12 +104,12 @@ impl Engine {
             }
             _ => return not_impl_err!("{} is not supported in the browser", statement.op),
         };
-        Ok((count, fitted(&rows, &self.table(name)?.schema)?.write(name, replaces)?))
+        Ok((count, with_schema(&rows, &self.table(name)?.schema)?.write(name, replaces)?))
     }
 }
 
-/// The rows with the table's schema. This checks `NOT NULL`.
-fn fitted(rows: &Rows, schema: &SchemaRef) -> Result<Rows> {
+/// Returns the rows with the table's schema, which enforces its `NOT NULL` constraints.
+fn with_schema(rows: &Rows, schema: &SchemaRef) -> Result<Rows> {
     let batches =
         rows.batches.iter().map(|batch| RecordBatch::try_new(Arc::clone(schema), batch.columns().to_vec()));
     Ok(Rows { schema: Arc::clone(schema), batches: batches.collect::<Result<_, _>>()? })

@@ -38,5 +38,5 @@ pub use column::{Fault, FaultKind};
 pub use quantified::EQUALS_ANY;
 pub use render::{ResultFormat, Renderer, UnknownResultFormat, as_text, terminal};
 pub use schema::{ColumnSchema, TableSchema, quoted};
-pub use statement::{Statement, join_constraint, spelled, visit};
+pub use statement::{Statement, join_constraint, normalized_name, visit};
 pub use warnings::{Warnings, excerpt};

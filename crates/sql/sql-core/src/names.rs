@@ -19,7 +19,7 @@ use datafusion::{
     },
 };
 
-use crate::{join_constraint, spelled, visit};
+use crate::{join_constraint, normalized_name, visit};
 
 /// Plans a statement, and retries with corrected case if an unquoted identifier matches no column.
 ///
@@ -51,7 +51,7 @@ fn fix_identifier_case(statement: &mut Statement, error: &DataFusionError) -> bo
                 let Some(name) = name else { return false };
                 let spellings = case_variants(valid_fields, table, name);
                 let is_match = |qualifier: Option<&Ident>, ident: &Ident| {
-                    spelled(ident) == name.to_lowercase() && (table.is_none() || qualifier.map(spelled).as_deref() == table)
+                    normalized_name(ident) == name.to_lowercase() && (table.is_none() || qualifier.map(normalized_name).as_deref() == table)
                 };
                 // First fix the identifiers that are written exactly like the column. The others may refer to a column of another table.
                 change(&|qualifier, ident| {
@@ -61,7 +61,7 @@ fn fix_identifier_case(statement: &mut Statement, error: &DataFusionError) -> bo
         }
         other => missing_struct_field(other).is_some_and(|name| {
             change(&|qualifier, ident| {
-                (qualifier.is_some() && ident.value != name && spelled(ident) == name)
+                (qualifier.is_some() && ident.value != name && normalized_name(ident) == name)
                     .then(|| ident.value.clone())
             })
         }),

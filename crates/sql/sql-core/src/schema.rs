@@ -1,4 +1,4 @@
-//! A table as a program describes it.
+//! Table definitions that a program builds without writing SQL.
 
 use datafusion::{
     common::plan_err,
@@ -10,11 +10,11 @@ use serde::Deserialize;
 /// The name and the columns of a new table.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct TableSchema {
-    /// The table's name. Capitals stay.
+    /// The table's name. Its case is preserved.
     pub name: String,
     /// The columns, in order.
     pub columns: Vec<ColumnSchema>,
-    /// The columns of the primary key; empty for none.
+    /// The columns of the primary key, or empty if the table has none.
     #[serde(default)]
     pub primary_key: Vec<String>,
 }
@@ -22,21 +22,21 @@ pub struct TableSchema {
 /// A column of a new table.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct ColumnSchema {
-    /// The column's name. Capitals stay.
+    /// The column's name. Its case is preserved.
     pub name: String,
-    /// A type of SQL, such as `BIGINT`, `TEXT` or `DECIMAL(10, 2)`.
+    /// A SQL type, such as `BIGINT`, `TEXT` or `DECIMAL(10, 2)`.
     pub data_type: String,
-    /// Whether the column takes NULL.
+    /// Whether the column allows NULL.
     pub nullable: bool,
 }
 
 impl TableSchema {
-    /// A table without columns yet.
+    /// Creates a table definition without any columns.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), columns: Vec::new(), primary_key: Vec::new() }
     }
 
-    /// The same table with one more column.
+    /// Appends a column.
     pub fn add_column(
         mut self,
         name: impl Into<String>,
@@ -47,15 +47,15 @@ impl TableSchema {
         self
     }
 
-    /// The same table with this primary key.
+    /// Sets the columns of the primary key.
     pub fn primary_key(self, columns: &[&str]) -> Self {
         Self { primary_key: columns.iter().map(ToString::to_string).collect(), ..self }
     }
 
-    /// The statement that creates the table.
+    /// Returns the `CREATE TABLE` statement for this table.
     ///
     /// # Errors
-    /// If a column's type is no type of SQL.
+    /// If a column's type is not a SQL type.
     pub fn to_sql(&self) -> Result<String> {
         let mut parts = Vec::new();
         for ColumnSchema { name, data_type, nullable } in &self.columns {
@@ -76,14 +76,14 @@ impl TableSchema {
     }
 }
 
-/// A name in quotes, so that SQL takes it as it is.
+/// Quotes an identifier, so that SQL uses it exactly as given.
 pub fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 #[cfg(test)]
 #[test]
-fn names_and_types_bring_no_sql_in() {
+fn names_and_types_cannot_inject_sql() {
     let table = TableSchema::new("T\"").add_column("id", "bigint", false).primary_key(&["id"]);
     assert_eq!(table.to_sql().unwrap(), r#"CREATE TABLE "T""" ("id" BIGINT NOT NULL, PRIMARY KEY ("id"))"#);
     assert!(table.add_column("a", "int); DROP TABLE x; --", true).to_sql().is_err());

@@ -1,6 +1,6 @@
-//! The text of one statement.
+//! Splits SQL text into statements, and parses them.
 //!
-//! Invariant: a statement is small enough that walking its tree does not overflow the stack. Splitting a text needs no recursion.
+//! Invariant: a statement is small enough that walking its syntax tree does not overflow the stack. Splitting uses no recursion.
 
 use std::{fmt, ops::ControlFlow};
 
@@ -24,10 +24,10 @@ use datafusion::{
 
 use crate::{operators, quoted, windows::SHORT_FORMS};
 
-/// The most names, keywords and operators of a statement. Only one row of `VALUES` counts.
+/// The maximum number of identifiers, keywords and operators in a statement. Each row of `VALUES` is counted separately.
 const WORDS_MAX: usize = 4000;
 
-/// One statement, not parsed yet.
+/// The text of one SQL statement, which has not been parsed yet.
 #[derive(Debug, Clone)]
 pub struct Statement {
     text: String,
@@ -35,10 +35,10 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// Splits a text at its semicolons.
+    /// Splits a text into statements at its semicolons.
     ///
     /// # Errors
-    /// If a quote or a comment has no end, or a statement is too large.
+    /// If a quote or a comment is not terminated, or a statement is too large.
     pub fn split(text: &str) -> Result<Vec<Self>> {
         let mut statements = Vec::new();
         for tokens in tokens(text)?.split_inclusive(|(_, token)| *token == Token::SemiColon) {
@@ -46,19 +46,19 @@ impl Statement {
                 [tokens @ .., (end, Token::SemiColon)] => (*end, tokens),
                 tokens => (text.len(), tokens),
             };
-            let Some((begin, _)) = tokens.first() else { continue };
+            let Some((start, _)) = tokens.first() else { continue };
             check_size(tokens)?;
             let word = |(_, token): &(usize, Token)| match token {
-                Token::Word(word) => Some(spelled(&word.to_ident(Span::empty()))),
+                Token::Word(word) => Some(normalized_name(&word.to_ident(Span::empty()))),
                 _ => None,
             };
             let words = tokens.iter().filter_map(word).take(WORDS_MAX).collect();
-            statements.push(Self { text: text[*begin..end].trim_end().to_owned(), words });
+            statements.push(Self { text: text[*start..end].trim_end().to_owned(), words });
         }
         Ok(statements)
     }
 
-    /// A text that is one statement.
+    /// Creates a statement from a text that contains exactly one.
     ///
     /// # Errors
     /// As [`Self::split`], and if the text has several statements or none.
@@ -69,43 +69,44 @@ impl Statement {
         }
     }
 
-    /// The keywords and names, in lower case unless they are quoted.
+    /// Returns the statement's keywords and identifiers, in lower case unless they are quoted.
     pub fn words(&self) -> Vec<&str> {
         self.words.iter().map(String::as_str).collect()
     }
 
-    /// The same statement with another table in place of the unquoted name `old`.
+    /// Returns a copy of the statement in which the table `new` replaces the unquoted table name `old`.
     ///
     /// # Errors
     /// As [`Self::one`].
     pub fn renaming(&self, old: &str, new: &str) -> Result<Self> {
         let (mut text, tokens) = (self.text.clone(), tokens(&self.text)?);
-        let is = |back: usize, index: usize, words: &[&str]| {
+        let token_is = |back: usize, index: usize, words: &[&str]| {
             let token = index.checked_sub(back).and_then(|index| tokens.get(index));
             token.is_some_and(|(_, token)| words.contains(&&*token.to_string().to_lowercase()))
         };
         for (index, (at, _)) in tokens.iter().enumerate().rev() {
-            let is_table = is(1, index, &["from", "join"])
-                || is(2, index, &SHORT_FORMS.map(|(_, function)| function))
-                || is(0, index + 1, &["."]);
-            if is_table && is(0, index, &[old]) {
+            let is_table = token_is(1, index, &["from", "join"])
+                || token_is(2, index, &SHORT_FORMS.map(|(_, function)| function))
+                || token_is(0, index + 1, &["."]);
+            if is_table && token_is(0, index, &[old]) {
                 text.replace_range(*at..at + old.len(), &quoted(new));
             }
         }
         Self::one(&text)
     }
 
-    /// Parses it. `WINDOW TUMBLING (…)` becomes a named window, which [`windows::expand`](crate::windows::expand) looks for.
+    /// Parses the statement. `WINDOW TUMBLING (…)` becomes a named window, which [`windows::expand`](crate::windows::expand) later expands.
     ///
     /// # Errors
-    /// If it is no SQL.
+    /// If the text is not valid SQL.
     pub fn parse(&self) -> Result<parser::Statement> {
         let mut text = self.text.clone();
         let declares_columns = self.words.first().is_some_and(|verb| verb == "create")
             && !self.words.iter().any(|word| word == "select");
-        for three in tokens(&self.text)?.windows(3).rev() {
-            // The parser takes a column of these names for one of MySQL's constraints. pandas has one called `index`.
-            if let [(_, Token::LParen | Token::Comma), (at, Token::Word(name)), (_, Token::Word(_))] = three
+        for triple in tokens(&self.text)?.windows(3).rev() {
+            // Quote columns with these names, which the parser would mistake for MySQL's constraints. pandas creates a column called
+            // `index`.
+            if let [(_, Token::LParen | Token::Comma), (at, Token::Word(name)), (_, Token::Word(_))] = triple
                 && matches!(
                     name.keyword,
                     Keyword::INDEX | Keyword::KEY | Keyword::FULLTEXT | Keyword::SPATIAL
@@ -114,23 +115,23 @@ impl Statement {
             {
                 text.replace_range(*at..at + name.value.len(), &quoted(&name.value.to_lowercase()));
             }
-            // It lacks the standard's `INT ARRAY`, which ADBC writes.
+            // The parser lacks the standard's `INT ARRAY` syntax, which ADBC generates, so rewrite it to `INT []`.
             if let [
                 (_, Token::Word(_) | Token::RParen),
                 (at, Token::Word(array)),
                 (_, Token::Comma | Token::RParen | Token::Word(_)),
-            ] = three
+            ] = triple
                 && array.keyword == Keyword::ARRAY
                 && declares_columns
             {
                 text.replace_range(*at..at + array.value.len(), "[]");
             }
-            if let [(_, Token::Word(window)), (_, Token::Word(kind)), (at, Token::LParen)] = three
+            if let [(_, Token::Word(window)), (_, Token::Word(kind)), (at, Token::LParen)] = triple
                 && window.keyword == Keyword::WINDOW
                 && SHORT_FORMS.iter().any(|(name, _)| kind.value.eq_ignore_ascii_case(name))
             {
                 text.replace_range(*at..=*at, "$ AS (PARTITION BY ");
-                text.replace_range(three[1].0..*at, &kind.value);
+                text.replace_range(triple[1].0..*at, &kind.value);
             }
         }
         if text.contains("->") || text.contains("#>") {
@@ -139,15 +140,16 @@ impl Statement {
         let parsed = DFParser::parse_sql_with_dialect(&text, &GenericDialect {})?.pop_front();
         let mut parsed = parsed.ok_or_else(|| plan_datafusion_err!("there is no statement"))?;
         let _ = visit(&mut parsed, &mut operators::JsonOperatorRewriter);
-        let _ = visit(&mut parsed, &mut Printable);
+        let _ = visit(&mut parsed, &mut DollarQuoteRewriter);
         Ok(parsed)
     }
 }
 
-/// Parts of statements are printed and parsed again. The library prints some quotes in texts wrongly, but not between dollars.
-struct Printable;
+/// Rewrites string literals that contain quotes as dollar-quoted strings. Parts of statements are printed and parsed again, and `sqlparser`
+/// prints some quotes in ordinary literals incorrectly.
+struct DollarQuoteRewriter;
 
-impl VisitorMut for Printable {
+impl VisitorMut for DollarQuoteRewriter {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
@@ -168,7 +170,7 @@ impl fmt::Display for Statement {
     }
 }
 
-/// The tokens without white space and comments, each with the byte at which it begins.
+/// Returns the tokens except white space and comments, each with its starting byte offset.
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>> {
     let all = Tokenizer::new(&GenericDialect {}, text).tokenize_with_location().map_err(ParserError::from)?;
     let (mut characters, mut at) = (text.char_indices(), Location::new(1, 1));
@@ -188,25 +190,26 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>> {
     Ok(tokens)
 }
 
-/// The parser limits how deep parentheses nest. A chain such as `1 + 1 + …` makes a deep tree without any.
+/// Rejects a statement with too many tokens. The parser limits the nesting of parentheses, but a chain such as `1 + 1 + …` creates a deep
+/// tree without any.
 fn check_size(tokens: &[(usize, Token)]) -> Result<()> {
     let (mut count, mut depth) = (0, 0);
-    // In a list of rows: its depth, and the count before it.
-    let mut rows = None;
+    // While inside a `VALUES` list: its parenthesis depth, and the token count at its start.
+    let mut values_list = None;
     for (_, token) in tokens {
         match token {
             Token::LParen => depth += 1,
             Token::RParen => {
                 depth -= 1;
-                rows.take_if(|(at, _)| *at > depth);
+                values_list.take_if(|(list_depth, _)| *list_depth > depth);
             }
-            Token::Comma => count = rows.filter(|(at, _)| *at == depth).map_or(count, |(_, before)| before),
+            Token::Comma => count = values_list.filter(|(list_depth, _)| *list_depth == depth).map_or(count, |(_, before)| before),
             Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => {}
             token => {
                 count += 1;
-                rows.take_if(|(at, _)| *at == depth);
-                if rows.is_none() && matches!(token, Token::Word(word) if word.keyword == Keyword::VALUES) {
-                    rows = Some((depth, count));
+                values_list.take_if(|(list_depth, _)| *list_depth == depth);
+                if values_list.is_none() && matches!(token, Token::Word(word) if word.keyword == Keyword::VALUES) {
+                    values_list = Some((depth, count));
                 }
             }
         }
@@ -219,12 +222,12 @@ fn check_size(tokens: &[(usize, Token)]) -> Result<()> {
     Ok(())
 }
 
-/// A name as tables and columns are looked up by it.
-pub fn spelled(name: &Ident) -> String {
+/// Returns the name by which an identifier is looked up: unchanged if it is quoted, and otherwise in lower case.
+pub fn normalized_name(name: &Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() }
 }
 
-/// How a join finds its pairs of rows.
+/// Returns the `ON`, `USING` or `NATURAL` constraint of a join.
 pub fn join_constraint(operator: &mut JoinOperator) -> Option<&mut JoinConstraint> {
     use JoinOperator as J;
     match operator {
@@ -246,7 +249,7 @@ pub fn join_constraint(operator: &mut JoinOperator) -> Option<&mut JoinConstrain
     }
 }
 
-/// Visits all queries of a statement.
+/// Runs a visitor over a statement, including the statement of `EXPLAIN` and the query of `COPY`.
 pub fn visit<V: VisitorMut>(statement: &mut parser::Statement, visitor: &mut V) -> ControlFlow<V::Break> {
     match statement {
         parser::Statement::Statement(statement) => statement.visit(visitor),
@@ -263,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn semicolons_in_quotes_and_comments_split_nothing() {
+    fn ignores_semicolons_in_quotes_and_comments() {
         let all = Statement::split("-- a;\nSELECT 'ä;''';;\n /* ; */ PAUSE \"B\"").unwrap();
         assert_eq!(all.iter().map(ToString::to_string).collect::<Vec<_>>(), ["SELECT 'ä;'''", "PAUSE \"B\""]);
         assert_eq!(all[1].words(), ["pause", "B"]);

@@ -1,11 +1,12 @@
-//! Reads CSV and JSON files as people save them.
+//! Reads real-world CSV and JSON files, and detects their encoding and dialect.
 //!
-//! Contract: a file gives the rows of its clean form, or an error with its name, the line and the option that helps. What is left out or
-//! guessed on weak evidence is told in a warning. Memory is bounded by the size of a record.
+//! Contract: a file produces the same rows as a clean version of it, or an error with its name, the line number and the option that fixes
+//! the problem. Anything that is skipped, or guessed on weak evidence, is reported in a warning. Memory use is bounded by the size of a
+//! record.
 //!
-//! Code map: a [`Splitter`] takes the bytes of one file in order. It decodes them (`encoding`), finds the dialect (`sniff`) and the records
-//! (`csv`, `objects`), and gives [`Piece`]s. [`Columns`] learns types and `spelling`s from pieces, and a [`Decoder`] makes rows of them, in any
-//! order and on any thread. [`LineDialect`] is the same for the records of a topic.
+//! Code map: a [`Splitter`] receives the bytes of one file in order. It decodes them (`encoding`), detects the dialect (`sniff`), finds the
+//! records (`csv`, `objects`), and returns [`Piece`]s. [`Columns`] infers types and regional formats (`spelling`) from pieces, and a
+//! [`Decoder`] converts pieces to rows, in any order and on any thread. [`LineDialect`] is the equivalent for the CSV records of a topic.
 
 mod columns;
 mod csv;
@@ -32,10 +33,10 @@ pub use self::{
 };
 use crate::Warnings;
 
-/// All rows of a file that is in memory. There is at least one batch.
+/// Reads all rows of a file that is in memory. The result has at least one batch.
 ///
 /// # Errors
-/// If the file can't be read.
+/// If the file is malformed or has no columns.
 pub fn read_all(
     name: &str,
     bytes: &[u8],
@@ -58,11 +59,11 @@ pub fn read_all(
         return datafusion::common::exec_err!("{name} has no columns");
     }
     let decoder = Decoder::new(columns, fields);
-    decoder.remarks(name).iter().for_each(|remark| warnings.note(remark));
+    decoder.type_warnings(name).iter().for_each(|warning| warnings.note(warning));
     let decode = |piece: Piece| {
         let Rows { batch, misfits, new_fields } = decoder.decode(&piece, warnings)?;
         match misfits.iter().chain(&new_fields).next() {
-            Some(fault) => datafusion::common::exec_err!("{}", fault.contradiction(&piece.place(fault.row))),
+            Some(fault) => datafusion::common::exec_err!("{}", fault.contradiction(&piece.location(fault.row))),
             None => Ok(batch),
         }
     };

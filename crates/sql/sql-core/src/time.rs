@@ -1,6 +1,7 @@
-//! Times as records have them: texts in RFC 3339, and numbers since 1970.
+//! Parses the timestamps in records: RFC 3339 strings, and numbers since the Unix epoch.
 //!
-//! Contract: a number counts milliseconds, unless it is a time between September 2001 and 2199 in seconds, microseconds or nanoseconds.
+//! Contract: a number counts milliseconds, unless reading it as seconds, microseconds or nanoseconds gives a time between September 2001
+//! and 2199.
 
 use std::ops::Range;
 
@@ -21,20 +22,20 @@ use crate::number::Number;
 
 pub(crate) const DAY_NANOS: i128 = 86_400_000_000_000;
 const YEAR_2200_S: i64 = 7_258_118_400;
-const RECENT_S: Range<i64> = 1_000_000_000..YEAR_2200_S;
+const PLAUSIBLE_EPOCH_S: Range<i64> = 1_000_000_000..YEAR_2200_S;
 
-/// A point in time.
+/// A parsed timestamp, with a range beyond that of 64-bit nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Time {
-    /// Since 1970 in UTC. A text without a zone is taken for UTC.
+    /// Nanoseconds since the Unix epoch. A text without a time zone is assumed to be in UTC.
     pub(crate) nanos: i128,
-    /// False if digits after the nanoseconds were lost, and for a leap second.
+    /// False if digits beyond nanosecond precision were dropped, or if the time is a leap second.
     pub(crate) is_exact: bool,
     pub(crate) has_zone: bool,
 }
 
 impl Time {
-    /// A date and a time of day to the second or finer, with or without an offset.
+    /// Parses a date and a time of day with at least seconds, with or without a UTC offset.
     pub(crate) fn rfc3339(text: &str) -> Option<Self> {
         let [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b't' | b' ', _, _, b':', _, _, b':', _, _, rest @ ..] =
             text.as_bytes()
@@ -50,27 +51,27 @@ impl Time {
             return None;
         }
         let is_exact = digits.iter().skip(9).all(|digit| *digit == b'0') && text.as_bytes()[17] != b'6';
-        let in_utc = if zone.len() <= 1 { in_utc(text.as_bytes(), digits) } else { None };
-        Some(Self { nanos: in_utc.or_else(|| parsed(text))?, is_exact, has_zone: !zone.is_empty() })
+        let in_utc = if zone.len() <= 1 { parse_utc_fast(text.as_bytes(), digits) } else { None };
+        Some(Self { nanos: in_utc.or_else(|| parse_with_arrow(text))?, is_exact, has_zone: !zone.is_empty() })
     }
 
-    /// Any spelling of a time: also a date alone, the name of a zone, or a number of at least ten digits.
+    /// Parses any supported form of a timestamp: also a date alone, a named time zone, or a number of at least ten digits.
     pub(crate) fn any(text: &str) -> Option<Self> {
         Self::rfc3339(text)
             .or_else(|| any_date(text))
-            .or_else(|| Self::since_1970(&Number::parse(text).filter(|number| number.whole_digits() >= 10)?))
-            .or_else(|| Some(Self { nanos: parsed(text)?, is_exact: true, has_zone: false }))
+            .or_else(|| Self::from_epoch_number(&Number::parse(text).filter(|number| number.whole_digits() >= 10)?))
+            .or_else(|| Some(Self { nanos: parse_with_arrow(text)?, is_exact: true, has_zone: false }))
     }
 
-    pub(crate) fn since_1970(number: &Number<'_>) -> Option<Self> {
+    pub(crate) fn from_epoch_number(number: &Number<'_>) -> Option<Self> {
         let whole = number.scaled(0)?.0.to_i128()?.try_into().ok()?;
-        let (nanos, is_exact) = number.scaled(unit_digits(whole) as i8)?;
+        let (nanos, is_exact) = number.scaled(guess_unit_exponent(whole) as i8)?;
         Some(Self { nanos: nanos.to_i128()?, is_exact, has_zone: true })
     }
 
-    /// The count of a unit, and whether nothing is lost by it.
+    /// Returns the time as a count of units since the epoch, and whether that count is exact.
     pub(crate) fn in_units_of(self, unit_nanos: i128) -> Option<(i64, bool)> {
-        // Dividing 128 bits is slow.
+        // Use 64-bit division if possible, because 128-bit division is slow.
         let (count, rest) = match i64::try_from(self.nanos) {
             Ok(nanos) => (nanos.div_euclid(unit_nanos as i64), (nanos % unit_nanos as i64).into()),
             Err(_) => (self.nanos.div_euclid(unit_nanos).try_into().ok()?, self.nanos % unit_nanos),
@@ -79,13 +80,13 @@ impl Time {
     }
 }
 
-/// The midnight of a text such as `2026-01-31`.
+/// Parses a date such as `2026-01-31`, and returns its midnight in UTC.
 pub(crate) fn date(text: &str) -> Option<Time> {
     let [_, _, _, _, b'-', _, _, b'-', _, _] = text.as_bytes() else { return None };
-    Some(Time { nanos: parsed(text)?, is_exact: true, has_zone: false })
+    Some(Time { nanos: parse_with_arrow(text)?, is_exact: true, has_zone: false })
 }
 
-/// The same of `20260131` and `2026-1-31`.
+/// Like `date`, but also accepts forms such as `20260131` and `2026-1-31`.
 pub(crate) fn any_date(text: &str) -> Option<Time> {
     let days = Date32Type::parse(text).filter(|_| text.len() <= 10)?;
     Some(Time { nanos: i128::from(days) * DAY_NANOS, is_exact: true, has_zone: false })
@@ -100,8 +101,9 @@ pub(crate) fn unit_nanos(unit: TimeUnit) -> i128 {
     }
 }
 
-/// The most common form, several times faster than [`parsed`]. The text's separators are checked.
-fn in_utc(text: &[u8], fraction: &[u8]) -> Option<i128> {
+/// Fast path for the most common form, a time in UTC. It is several times faster than [`parse_with_arrow`]. The caller must have checked the
+/// separators.
+fn parse_utc_fast(text: &[u8], fraction: &[u8]) -> Option<i128> {
     let number = |digits: &[u8]| {
         digits.iter().try_fold(0, |number: u32, digit| Some(number * 10 + char::from(*digit).to_digit(10)?))
     };
@@ -116,44 +118,45 @@ fn in_utc(text: &[u8], fraction: &[u8]) -> Option<i128> {
     Some(i128::from(time.and_utc().timestamp()) * 1_000_000_000 + i128::from(nanos))
 }
 
-fn parsed(text: &str) -> Option<i128> {
+fn parse_with_arrow(text: &str) -> Option<i128> {
     let time = string_to_datetime(&Utc, text).ok()?;
     Some(i128::from(time.timestamp()) * 1_000_000_000 + i128::from(time.timestamp_subsec_nanos()))
 }
 
-/// The unit of a number since 1970 is 10 to this power nanoseconds.
-fn unit_digits(number: i64) -> u32 {
-    [9, 3, 0].into_iter().find(|digits| RECENT_S.contains(&(number / 10_i64.pow(9 - digits)))).unwrap_or(6)
+/// Guesses the unit of a number since the epoch. Returns the exponent for which the unit is 10 to that power nanoseconds.
+fn guess_unit_exponent(number: i64) -> u32 {
+    [9, 3, 0].into_iter().find(|digits| PLAUSIBLE_EPOCH_S.contains(&(number / 10_i64.pow(9 - digits)))).unwrap_or(6)
 }
 
-/// Timestamps, texts (RFC 3339) or numbers since 1970, in whole milliseconds. Other values, and times outside the years 1970 to 2199, are NULL.
+/// Converts timestamps, RFC 3339 strings or numbers since the epoch to event times, truncated to milliseconds. Other values, and times
+/// outside the years 1970 to 2199, become NULL.
 ///
 /// # Errors
-/// If the column's type can't be a time.
+/// If the column's type can't be converted to a timestamp.
 pub fn event_times(column: &dyn Array) -> Result<TimestampNanosecondArray> {
     let valid = |ms: i64| (0..YEAR_2200_S * 1000).contains(&ms).then(|| ms * 1_000_000);
     let nanos: TimestampNanosecondArray = match column.data_type() {
-        whole if whole.is_integer() || matches!(whole, DataType::Decimal128(_, 0)) => {
-            let of = |number: i64| match unit_digits(number) {
+        integer if integer.is_integer() || matches!(integer, DataType::Decimal128(_, 0)) => {
+            let convert = |number: i64| match guess_unit_exponent(number) {
                 9 => number * 1000,
                 digits => number / 10_i64.pow(6 - digits),
             };
-            cast(column, &DataType::Int64)?.as_primitive::<Int64Type>().unary_opt(|number| valid(of(number)))
+            cast(column, &DataType::Int64)?.as_primitive::<Int64Type>().unary_opt(|number| valid(convert(number)))
         }
         other if other.is_numeric() => {
-            let of = |number: f64| match unit_digits(number as i64) {
-                // A double of seconds is not exact below a microsecond.
+            let convert = |number: f64| match guess_unit_exponent(number as i64) {
+                // Round to microseconds first, because a double that counts seconds is not exact below that.
                 9 => (number * 1e6).round() as i64 / 1000,
                 digits => number.floor() as i64 / 10_i64.pow(6 - digits),
             };
             let numbers = cast(column, &DataType::Float64)?;
             numbers
                 .as_primitive::<Float64Type>()
-                .unary_opt(|number| valid(of(number)).filter(|_| number >= 0.0))
+                .unary_opt(|number| valid(convert(number)).filter(|_| number >= 0.0))
         }
         text if text.is_string() => {
-            let of = |text: &str| valid(Time::any(text.trim())?.in_units_of(1_000_000)?.0);
-            cast(column, &DataType::Utf8)?.as_string::<i32>().iter().map(|text| of(text?)).collect()
+            let convert = |text: &str| valid(Time::any(text.trim())?.in_units_of(1_000_000)?.0);
+            cast(column, &DataType::Utf8)?.as_string::<i32>().iter().map(|text| convert(text?)).collect()
         }
         _ => {
             let ms = cast(column, &DataType::Timestamp(TimeUnit::Millisecond, Some("+00:00".into())))?;
@@ -165,7 +168,7 @@ pub fn event_times(column: &dyn Array) -> Result<TimestampNanosecondArray> {
 
 #[cfg(test)]
 #[test]
-fn units_are_recognised() {
+fn detects_unit_of_epoch_numbers() {
     use datafusion::arrow::array::{Float64Array, Int64Array, StringArray};
     let ms = |column: &dyn Array| {
         event_times(column).unwrap().iter().map(|nanos| Some(nanos? / 1_000_000)).collect::<Vec<_>>()

@@ -1,8 +1,8 @@
-//! What a statement could not decode, or has left out. Each way into SQL shows it with the result.
+//! Collects the warnings about data that a statement could not decode or has skipped. Each SQL interface returns them with the result.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Further kinds of warnings are only counted.
+/// The maximum number of distinct warnings. Further ones are replaced by a single notice.
 const KINDS_MAX: usize = 20;
 
 /// The warnings of one statement.
@@ -11,61 +11,61 @@ pub struct Warnings(Mutex<Vec<Warning>>);
 
 #[derive(Debug)]
 struct Warning {
-    what: String,
-    /// How often it happened, and an example. None for a remark.
-    cases: Option<(u64, String)>,
+    message: String,
+    /// The number of occurrences and an example, or `None` for a warning that is not counted.
+    occurrences: Option<(u64, String)>,
 }
 
 impl Warnings {
-    /// Counts cases of one kind. It reads `{what}: {count}, such as {example}`.
-    pub fn count(&self, what: &str, count: usize, example: impl FnOnce() -> String) {
+    /// Adds `count` occurrences to a warning, which is displayed as `{message}: {count}, such as {example}`.
+    pub fn count(&self, message: &str, count: usize, example: impl FnOnce() -> String) {
         if count > 0 {
-            self.with(what, |cases| cases.get_or_insert_with(|| (0, example())).0 += count as u64);
+            self.update(message, |cases| cases.get_or_insert_with(|| (0, example())).0 += count as u64);
         }
     }
 
-    /// Adds a remark, unless it was made before.
-    pub fn note(&self, remark: &str) {
-        self.with(remark, |_| {});
+    /// Adds a warning without a count, unless it is already present.
+    pub fn note(&self, message: &str) {
+        self.update(message, |_| {});
     }
 
-    /// A line for each kind. They may quote data, with control characters escaped.
+    /// Returns one line for each distinct warning. The lines may quote data, with control characters escaped.
     pub fn texts(&self) -> Vec<String> {
-        let line = |Warning { what, cases }: &Warning| {
-            printable(&match cases {
-                Some((count, example)) if example.is_empty() => format!("{what}: {count}"),
-                Some((count, example)) => format!("{what}: {count}, such as {example}"),
-                None => what.clone(),
+        let line = |Warning { message, occurrences }: &Warning| {
+            printable(&match occurrences {
+                Some((count, example)) if example.is_empty() => format!("{message}: {count}"),
+                Some((count, example)) => format!("{message}: {count}, such as {example}"),
+                None => message.clone(),
             })
         };
-        self.all().iter().map(line).collect()
+        self.lock().iter().map(line).collect()
     }
 
-    /// Forgets them all.
+    /// Removes all warnings.
     pub fn clear(&self) {
-        self.all().clear();
+        self.lock().clear();
     }
 
-    fn with(&self, what: &str, change: impl FnOnce(&mut Option<(u64, String)>)) {
-        let mut all = self.all();
-        match all.iter().position(|known| known.what == what) {
-            Some(at) => change(&mut all[at].cases),
+    fn update(&self, what: &str, change: impl FnOnce(&mut Option<(u64, String)>)) {
+        let mut all = self.lock();
+        match all.iter().position(|warning| warning.message == what) {
+            Some(index) => change(&mut all[index].occurrences),
             None if all.len() < KINDS_MAX => {
-                change(&mut all.push_mut(Warning { what: what.to_owned(), cases: None }).cases)
+                change(&mut all.push_mut(Warning { message: what.to_owned(), occurrences: None }).occurrences)
             }
             None if all.len() == KINDS_MAX => {
-                all.push(Warning { what: "there are further warnings".to_owned(), cases: None });
+                all.push(Warning { message: "there are further warnings".to_owned(), occurrences: None });
             }
             None => {}
         }
     }
 
-    fn all(&self) -> MutexGuard<'_, Vec<Warning>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<Warning>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The start of a value, for a message.
+/// Returns the start of a value with control characters escaped, for use in a message.
 pub fn excerpt(value: &[u8]) -> String {
     const BYTES_MAX: usize = 60;
     let start = String::from_utf8_lossy(&value[..value.len().min(BYTES_MAX)]);
@@ -78,15 +78,15 @@ pub fn excerpt(value: &[u8]) -> String {
 
 fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
-    for sign in text.chars() {
-        if sign.is_control() { printable.extend(sign.escape_default()) } else { printable.push(sign) }
+    for character in text.chars() {
+        if character.is_control() { printable.extend(character.escape_default()) } else { printable.push(character) }
     }
     printable
 }
 
 #[cfg(test)]
 #[test]
-fn cases_add_up() {
+fn counts_accumulate_and_notes_are_deduplicated() {
     let warnings = Warnings::default();
     warnings.count("none", 0, String::new);
     for example in ["a\n", "b"] {

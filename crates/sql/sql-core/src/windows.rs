@@ -1,8 +1,8 @@
-//! Windows of event time: `FROM TUMBLE(table, time, size)`, `HOP(table, time, slide, size)` and `SESSION(table, time, gap)`.
+//! Event-time windows: `FROM TUMBLE(table, time, size)`, `HOP(table, time, slide, size)` and `SESSION(table, time, gap)`.
 //!
-//! Contract: each adds the columns `window_start` and `window_end`. A window has its start and not its end. Fixed windows are aligned to
-//! 1970 in UTC. Sessions are of the rows that the `WHERE` leaves, for each group of the `GROUP BY`. A row without a time is in no window,
-//! and is counted in a warning.
+//! Contract: each adds the columns `window_start` and `window_end`. A window includes its start and excludes its end. Fixed windows are
+//! aligned to the Unix epoch. Sessions are formed from the rows that pass the `WHERE`, separately for each group of the `GROUP BY`. A row
+//! without a time belongs to no window, and is counted in a warning.
 
 use std::ops::ControlFlow;
 
@@ -23,43 +23,44 @@ use datafusion::{
     },
 };
 
-use crate::{spelled, visit};
+use crate::{normalized_name, visit};
 
-/// The column with the start of a row's window.
+/// The name of the column that holds the start of a row's window.
 pub const START: &str = "window_start";
-/// The column with the end of a row's window.
+/// The name of the column that holds the end of a row's window.
 pub const END: &str = "window_end";
 
-/// The words of `GROUP BY … WINDOW TUMBLING (…)`, and the functions that they stand for.
+/// The keywords of the short form `GROUP BY … WINDOW TUMBLING (…)`, each with its equivalent table function.
 pub(crate) const SHORT_FORMS: [(&str, &str); 3] =
     [("tumbling", "tumble"), ("hopping", "hop"), ("session", "session")];
-/// A row is in at most so many windows.
+/// The maximum number of hopping windows to which one row may belong.
 const HOPS_MAX: i64 = 100;
-/// A session repeats parts of its query, which may have sessions again.
+/// The limit on the SQL text that expansion generates. A session window repeats parts of its query, which may contain further session
+/// windows.
 const EXPANDED_BYTES_MAX: usize = 64 << 10;
-/// Ten years.
+/// The longest allowed interval, ten years.
 const INTERVAL_MS_MAX: i64 = 3653 * DAY_MS;
 const DAY_MS: i64 = 86_400_000;
 
-/// How time is cut into windows.
+/// The kind and size of event-time windows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
-    /// Windows of one size. They tumble if they slide by their size.
+pub enum WindowShape {
+    /// Windows of a fixed size. They are tumbling if the slide equals the size, and otherwise hopping.
     Fixed {
-        /// From the start of one window to the start of the next.
+        /// The time from the start of one window to the start of the next.
         slide_ms: i64,
-        /// From a window's start to its end.
+        /// The time from a window's start to its end.
         size_ms: i64,
     },
-    /// A window ends when no row came for some time.
+    /// Session windows, which end after a gap without rows.
     Session {
-        /// From a window's last row to its end.
+        /// The time from a session's last row to its end.
         gap_ms: i64,
     },
 }
 
-impl Shape {
-    /// In how many windows a row is at most.
+impl WindowShape {
+    /// Returns the maximum number of windows to which one row belongs.
     pub fn hops(self) -> i64 {
         match self {
             Self::Fixed { slide_ms, size_ms } => (size_ms + slide_ms - 1) / slide_ms,
@@ -68,40 +69,40 @@ impl Shape {
     }
 }
 
-/// The windows over a table.
+/// A parsed call of `TUMBLE`, `HOP` or `SESSION` over a table.
 #[derive(Debug, Clone)]
 pub struct Window {
-    /// The table.
+    /// The table whose rows are assigned to windows.
     pub table: Ident,
-    /// The event time: an expression over its columns.
+    /// The event time, as an expression over the table's columns.
     pub time: Expr,
-    /// How the time is cut.
-    pub shape: Shape,
+    /// The kind and size of the windows.
+    pub shape: WindowShape,
     alias: Ident,
 }
 
-/// Who puts rows into windows.
+/// Selects whether the generated SQL or the caller assigns rows to windows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assigner {
-    /// The query itself, over all rows at once.
+    /// The generated query assigns the windows, over all rows at once.
     Query,
-    /// The caller, row by row. Both window columns have the event time.
+    /// The caller assigns the windows row by row. The generated query sets both window columns to the event time.
     Caller,
 }
 
-/// Replaces the windows of a statement by plain SQL, and returns them.
+/// Replaces the window functions of a statement with plain SQL, and returns the windows that it found.
 ///
 /// # Errors
-/// If the arguments of a window are wrong.
+/// If the arguments of a window are invalid.
 pub fn expand(statement: &mut Statement, assigner: Assigner) -> Result<Vec<Window>> {
-    let mut expanding = Expanding { assigner, found: Vec::new(), bytes: 0 };
-    visit(statement, &mut expanding).break_value().map_or(Ok(expanding.found), Err)
+    let mut expander = WindowExpander { assigner, found: Vec::new(), generated_bytes: 0 };
+    visit(statement, &mut expander).break_value().map_or(Ok(expander.found), Err)
 }
 
-/// The milliseconds of a text such as `5 seconds`.
+/// Parses an interval such as `5 seconds`, and returns it in milliseconds.
 ///
 /// # Errors
-/// If it is negative, longer than ten years, or has months or parts of a millisecond.
+/// If the interval is negative, is longer than ten years, or has months or fractions of a millisecond.
 pub fn interval_ms(text: &str) -> Result<i64> {
     let parsed = parse_interval_month_day_nano(text).ok();
     let exact = parsed.filter(|interval| interval.months == 0 && interval.nanoseconds % 1_000_000 == 0);
@@ -113,14 +114,14 @@ pub fn interval_ms(text: &str) -> Result<i64> {
     })
 }
 
-struct Expanding {
+struct WindowExpander {
     assigner: Assigner,
     found: Vec<Window>,
-    /// Of the SQL that was written so far.
-    bytes: usize,
+    /// The total length of the SQL that has been generated so far.
+    generated_bytes: usize,
 }
 
-impl VisitorMut for Expanding {
+impl VisitorMut for WindowExpander {
     type Break = DataFusionError;
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<DataFusionError> {
@@ -128,28 +129,28 @@ impl VisitorMut for Expanding {
     }
 }
 
-impl Expanding {
+impl WindowExpander {
     fn select(&mut self, select: &mut Select) -> Result<()> {
-        lengthen(select)?;
+        expand_short_form(select)?;
         let mut from = select.from.clone();
-        let tables = from.iter_mut().flat_map(|one| {
-            std::iter::once(&mut one.relation).chain(one.joins.iter_mut().map(|join| &mut join.relation))
+        let tables = from.iter_mut().flat_map(|item| {
+            std::iter::once(&mut item.relation).chain(item.joins.iter_mut().map(|join| &mut join.relation))
         });
         for table in tables {
-            let Some(window) = Window::of(table)? else { continue };
-            let needs_no_window =
-                self.assigner == Assigner::Caller || matches!(window.shape, Shape::Session { .. });
-            if needs_no_window && (names_window(&select.selection) || names_window(&select.from)) {
+            let Some(window) = Window::from_table(table)? else { continue };
+            let assigns_after_filter =
+                self.assigner == Assigner::Caller || matches!(window.shape, WindowShape::Session { .. });
+            if assigns_after_filter && (mentions_window_column(&select.selection) || mentions_window_column(&select.from)) {
                 return plan_err!(
                     "{START} and {END} are known only after GROUP BY here; put the condition in HAVING"
                 );
             }
-            if needs_no_window && matches!(select.group_by, GroupByExpr::All(_)) {
+            if assigns_after_filter && matches!(select.group_by, GroupByExpr::All(_)) {
                 return plan_err!("this window needs the columns of GROUP BY by name");
             }
             let query = format!("({}) AS {}", window.query(self.assigner, select), window.alias);
-            self.bytes += query.len();
-            if self.bytes > EXPANDED_BYTES_MAX {
+            self.generated_bytes += query.len();
+            if self.generated_bytes > EXPANDED_BYTES_MAX {
                 return plan_err!(
                     "the statement has too many windows, or too long conditions on its sessions"
                 );
@@ -163,40 +164,40 @@ impl Expanding {
 }
 
 impl Window {
-    /// The window that stands in a `FROM`; None for any other table.
+    /// Parses a window function in a `FROM` clause. Returns `None` for any other table.
     ///
     /// # Errors
-    /// If the arguments are wrong.
-    pub fn of(table: &TableFactor) -> Result<Option<Self>> {
+    /// If the arguments are invalid.
+    pub fn from_table(table: &TableFactor) -> Result<Option<Self>> {
         let TableFactor::Table { name, alias, args: Some(arguments), .. } = table else { return Ok(None) };
         let function = name.to_string().to_lowercase();
         if !SHORT_FORMS.iter().any(|(_, known)| *known == function) {
             return Ok(None);
         }
-        let wrong = || {
+        let usage_error = || {
             plan_datafusion_err!(
                 "expected TUMBLE(table, time, size), HOP(table, time, slide, size) or SESSION(table, time, gap), such as TUMBLE(orders, _timestamp, INTERVAL '1 minute')"
             )
         };
         let arguments = arguments.args.iter().map(|argument| match argument {
             FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-            _ => Err(wrong()),
+            _ => Err(usage_error()),
         });
         let arguments = arguments.collect::<Result<Vec<_>>>()?;
         let [Expr::Identifier(table), time, intervals @ ..] = &arguments[..] else {
-            return Err(wrong());
+            return Err(usage_error());
         };
         let ms = |expr: &&Expr| match expr.to_string().strip_prefix("INTERVAL ") {
             Some(text) => interval_ms(&text.replace('\'', "")),
-            None => Err(wrong()),
+            None => Err(usage_error()),
         };
         let shape = match (&*function, &intervals.iter().map(ms).collect::<Result<Vec<_>>>()?[..]) {
-            ("tumble", &[size_ms @ (1..)]) => Shape::Fixed { slide_ms: size_ms, size_ms },
+            ("tumble", &[size_ms @ (1..)]) => WindowShape::Fixed { slide_ms: size_ms, size_ms },
             ("hop", &[slide_ms @ (1..), size_ms]) if slide_ms <= size_ms => {
-                Shape::Fixed { slide_ms, size_ms }
+                WindowShape::Fixed { slide_ms, size_ms }
             }
-            ("session", &[gap_ms @ (1..)]) => Shape::Session { gap_ms },
-            _ => return Err(wrong()),
+            ("session", &[gap_ms @ (1..)]) => WindowShape::Session { gap_ms },
+            _ => return Err(usage_error()),
         };
         if shape.hops() > HOPS_MAX {
             return plan_err!(
@@ -208,7 +209,7 @@ impl Window {
         Ok(Some(Self { table: table.clone(), time: (*time).clone(), shape, alias }))
     }
 
-    /// The table with the two columns.
+    /// Returns a query that adds the two window columns to the table.
     fn query(&self, assigner: Assigner, select: &Select) -> String {
         let Self { table, time, shape, alias } = self;
         let rows = format!("{table} AS {alias} WHERE has_event_time({time})");
@@ -218,7 +219,7 @@ impl Window {
             (Assigner::Caller, _) => {
                 format!("SELECT *, {time} AS {START}, {time} AS {END} FROM {table} AS {alias}")
             }
-            (Assigner::Query, Shape::Fixed { slide_ms, size_ms }) => {
+            (Assigner::Query, WindowShape::Fixed { slide_ms, size_ms }) => {
                 let (last, size) = (format!("date_bin({}, {time})", interval(slide_ms)), interval(size_ms));
                 if slide_ms == size_ms {
                     return format!("SELECT *, {last} AS {START}, {last} + {size} AS {END} FROM {rows}");
@@ -231,7 +232,7 @@ impl Window {
                      FROM (VALUES {hops}) AS __hops (__back), {rows} AND {start} + {size} > {time}"
                 )
             }
-            (Assigner::Query, Shape::Session { gap_ms }) => {
+            (Assigner::Query, WindowShape::Session { gap_ms }) => {
                 let (gap, keys) = (interval(gap_ms), session_keys(select));
                 let condition = select.selection.as_ref().map_or("true".to_owned(), ToString::to_string);
                 let in_order = format!("OVER (PARTITION BY {keys} ORDER BY {time})");
@@ -247,18 +248,18 @@ impl Window {
     }
 }
 
-/// What the query groups by, without the window.
+/// Returns the query's `GROUP BY` keys except the window columns, as SQL for `PARTITION BY`.
 fn session_keys(select: &Select) -> String {
     let grouped = match &select.group_by {
         GroupByExpr::Expressions(grouped, _) => &grouped[..],
         GroupByExpr::All(_) => &[],
     };
-    // A group may be named by the number or the alias of a result column. A column of the input comes first.
+    // A key may refer to a result column by its number or alias. An input column of the same name takes precedence.
     let keys = grouped.iter().map(|key| {
         let text = key.to_string();
         let named = select.projection.iter().zip(1..).find_map(|(item, number): (_, usize)| match item {
             SelectItem::ExprWithAlias { expr, alias }
-                if alias.to_string() == text && !names(expr, &[&spelled(alias)]) =>
+                if alias.to_string() == text && !mentions_column(expr, &[&normalized_name(alias)]) =>
             {
                 Some(expr)
             }
@@ -271,17 +272,18 @@ fn session_keys(select: &Select) -> String {
         });
         named.unwrap_or(key)
     });
-    let keys: Vec<_> = keys.filter(|key| !names_window(*key)).map(ToString::to_string).collect();
+    let keys: Vec<_> = keys.filter(|key| !mentions_window_column(*key)).map(ToString::to_string).collect();
     if keys.is_empty() { "true".to_owned() } else { keys.join(", ") }
 }
 
-/// Writes `GROUP BY … WINDOW TUMBLING (…)` in the long form. The result begins with the window, unless it names the window elsewhere.
-fn lengthen(select: &mut Select) -> Result<()> {
+/// Rewrites `GROUP BY … WINDOW TUMBLING (…)` to the table function form. The window columns are prepended to the result, unless it already
+/// selects one of them.
+fn expand_short_form(select: &mut Select) -> Result<()> {
     let Some(NamedWindowDefinition(name, NamedWindowExpr::WindowSpec(spec))) = select.named_window.first()
     else {
         return Ok(());
     };
-    let is_named = |(word, _): &&(&str, &str)| spelled(name).strip_suffix('$') == Some(word);
+    let is_named = |(word, _): &&(&str, &str)| normalized_name(name).strip_suffix('$') == Some(word);
     let Some((_, function)) = SHORT_FORMS.iter().find(is_named) else { return Ok(()) };
     let intervals: Vec<_> = spec.partition_by.iter().map(ToString::to_string).collect();
     let (Some(TableFactor::Table { name, alias, args: None, .. }), GroupByExpr::Expressions(grouped, _)) =
@@ -299,30 +301,30 @@ fn lengthen(select: &mut Select) -> Result<()> {
     let columns = [START, END].map(|name| Expr::Identifier(Ident::new(name)));
     grouped.retain(|key| !columns.contains(key));
     grouped.extend(columns.clone());
-    if !names_window(&select.projection) {
+    if !mentions_window_column(&select.projection) {
         select.projection.splice(..0, columns.map(SelectItem::UnnamedExpr));
     }
     Ok(())
 }
 
-fn names_window(part: &impl Visit) -> bool {
-    names(part, &[START, END])
+fn mentions_window_column(part: &impl Visit) -> bool {
+    mentions_column(part, &[START, END])
 }
 
-fn names(part: &impl Visit, columns: &[&str]) -> bool {
-    let look = |expr: &Expr| {
+fn mentions_column(part: &impl Visit, columns: &[&str]) -> bool {
+    let check = |expr: &Expr| {
         let name = match expr {
             Expr::Identifier(name) => Some(name),
             Expr::CompoundIdentifier(parts) => parts.last(),
             _ => None,
         };
-        if name.is_some_and(|name| columns.contains(&&*spelled(name))) {
+        if name.is_some_and(|name| columns.contains(&&*normalized_name(name))) {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     };
-    visit_expressions(part, look).is_break()
+    visit_expressions(part, check).is_break()
 }
 
 fn parse_table(text: &str) -> Result<TableFactor> {

@@ -18,7 +18,7 @@ use datafusion::{
 };
 use deltalake_core::DeltaTable;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use klamm_sql_core::{quoted, spelled};
+use klamm_sql_core::{quoted, normalized_name};
 use serde_json::{Value, json};
 
 use crate::{
@@ -101,7 +101,7 @@ impl NewIndex {
 
     /// Resolves a column name. As in queries, an unquoted name also matches a column that differs only in case, if there is exactly one.
     fn column(&self, schema: &Schema, name: &Ident) -> Result<String> {
-        let spelling = spelled(name);
+        let spelling = normalized_name(name);
         let alike = schema.fields().iter().filter(|field| field.name().to_lowercase() == spelling);
         let field = match (schema.fields().find(&spelling), &alike.collect::<Vec<_>>()[..]) {
             (Some((_, field)), _) => field,

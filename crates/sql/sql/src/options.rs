@@ -7,7 +7,7 @@ use datafusion::{
     error::Result,
     sql::sqlparser::ast::{CreateTableOptions, Expr, SqlOption},
 };
-use klamm_sql_core::{spelled, windows::interval_ms};
+use klamm_sql_core::{normalized_name, windows::interval_ms};
 
 pub(crate) struct Options(BTreeMap<String, String>);
 
@@ -20,8 +20,8 @@ impl Options {
             other => return plan_err!("expected WITH (name = 'value', …), and found {other}"),
         };
         let read = |option| match option {
-            SqlOption::KeyValue { key, value: Expr::Value(value) } if known.contains(&&*spelled(&key)) => {
-                Ok((spelled(&key), value.clone().into_string().unwrap_or_else(|| value.to_string())))
+            SqlOption::KeyValue { key, value: Expr::Value(value) } if known.contains(&&*normalized_name(&key)) => {
+                Ok((normalized_name(&key), value.clone().into_string().unwrap_or_else(|| value.to_string())))
             }
             other => plan_err!(
                 "{other} is not a valid option; expected name = 'value', with one of the names {}",

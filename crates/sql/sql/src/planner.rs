@@ -21,7 +21,7 @@ use datafusion::{
     },
 };
 use klamm_sql_core::{
-    exact, names, operators, spelled, visit,
+    exact, names, operators, normalized_name, visit,
     windows::{self, Assigner, Window},
 };
 
@@ -122,7 +122,7 @@ impl Scope {
             && let TableObject::TableName(name) = &insert.table
             && let Some(name) = name.0.last().and_then(|name| name.as_ident())
         {
-            self.resolve_insert_target(&spelled(name)).await?;
+            self.resolve_insert_target(&normalized_name(name)).await?;
         }
         if has_star(&mut parsed) {
             self.progress.guesses.note_takes_all_fields();

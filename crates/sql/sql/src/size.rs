@@ -12,7 +12,7 @@ use datafusion::{
         sqlparser::ast::{Query, VisitorMut, visit_relations},
     },
 };
-use klamm_sql_core::{spelled, visit};
+use klamm_sql_core::{normalized_name, visit};
 
 const NODES_MAX: usize = 5000;
 /// The maximum nesting depth of a type. Results are encoded recursively, on threads with small stacks.
@@ -37,10 +37,10 @@ impl VisitorMut for CteScanCounter {
         for named in query.with.iter().flat_map(|with| &with.cte_tables) {
             let mut scans = 1;
             visit_relations(&named.query, |table| {
-                scans += table.0.last().and_then(|name| self.0.get(&spelled(name.as_ident()?))).unwrap_or(&1);
+                scans += table.0.last().and_then(|name| self.0.get(&normalized_name(name.as_ident()?))).unwrap_or(&1);
                 if scans > NODES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
-            self.0.insert(spelled(&named.alias.name), scans);
+            self.0.insert(normalized_name(&named.alias.name), scans);
         }
         ControlFlow::Continue(())
     }

@@ -9,7 +9,7 @@ use datafusion::{
         sqlparser::ast::{ColumnDef, ColumnOption, ObjectName},
     },
 };
-use klamm_sql_core::spelled;
+use klamm_sql_core::normalized_name;
 
 use crate::scope::unqualified_name;
 
@@ -21,7 +21,7 @@ pub(crate) fn name_of(name: &ObjectName) -> Result<String> {
 pub(crate) fn defaults_of(columns: &[ColumnDef]) -> BTreeMap<String, String> {
     let default = |column: &ColumnDef| {
         column.options.iter().find_map(|one| match &one.option {
-            ColumnOption::Default(value) => Some((spelled(&column.name), value.to_string())),
+            ColumnOption::Default(value) => Some((normalized_name(&column.name), value.to_string())),
             _ => None,
         })
     };

@@ -301,7 +301,7 @@ impl TableProvider for TopicTable {
         if self.progress.guesses.writes() {
             scan.verify().await?;
         }
-        self.layout.dialect.remarks(&self.name).for_each(|remark| self.progress.warnings.note(&remark));
+        self.layout.dialect.warnings(&self.name).for_each(|remark| self.progress.warnings.note(&remark));
         scan.decoder.remarks(&self.name).iter().for_each(|remark| self.progress.warnings.note(remark));
         Ok(DataSourceExec::from_data_source(scan))
     }

@@ -230,7 +230,7 @@ impl Scalars {
                         Some((days, true))
                     }
                     _ if *unit_nanos == DAY_NANOS => Time::any(text)?.in_units_of(DAY_NANOS),
-                    _ => Time::since_1970(&number)?.in_units_of(*unit_nanos),
+                    _ => Time::from_epoch_number(&number)?.in_units_of(*unit_nanos),
                 });
                 push(values, count, false)
             }

@@ -19,17 +19,17 @@ use crate::number::Number;
 const FORMULA_PREFIXES: [char; 12] = ['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠'];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Csv2 {
+pub(super) enum Csv {
     Exact,
     /// Safe against formula injection: all cells except numbers are quoted, and get a leading apostrophe if they could be a formula.
     Safe,
 }
 
-impl Csv2 {
+impl Csv {
     /// Returns the header line. Safe CSV starts with a byte order mark, without which Excel assumes the system's code page.
     pub(super) fn header(self, names: &[String]) -> String {
-        let mark = if self == Self::Safe { "\u{feff}" } else { "" };
-        mark.to_owned() + &self.line_of(names)
+        let bom = if self == Self::Safe { "\u{feff}" } else { "" };
+        bom.to_owned() + &self.line_of(names)
     }
 
     pub(super) fn line_of(self, texts: &[String]) -> String {

@@ -1,37 +1,38 @@
-//! A table for people: aligned columns in a frame.
+//! Writes a human-readable table: aligned columns with borders.
 //!
-//! Contract: control characters are escaped. A line break in a value has a mark, so that its second line is not taken for a row.
+//! Contract: control characters are escaped. A line break within a value is marked, so that the next line is not mistaken for a row.
 
 use std::mem::take;
 
 use super::terminal::escaped;
 
-/// The columns of a table are as wide as its first rows need.
+/// The number of leading rows that are buffered to determine the column widths.
 const ALIGNED_ROWS: usize = 1000;
-/// Fewer rows count if they are this large.
+/// The limit on the size of those buffered rows. If they reach it, fewer rows determine the widths.
 const ALIGNED_BYTES: usize = 1 << 20;
-/// A wider value does not widen its column.
+/// The maximum width of a column. A wider value overflows its cell.
 const WIDTH_MAX: usize = 200;
 
 pub(super) struct Frame {
-    /// The horizontal and the vertical line, three corners for each of the three rules, and the mark of a line break.
-    signs: Vec<char>,
-    /// The names of the columns come first.
-    waiting: Vec<Vec<String>>,
-    /// Empty until the head is written.
+    /// The drawing characters: the horizontal line, the vertical line, three junctions for each of the top, middle and bottom rules, and
+    /// the line break marker.
+    border_chars: Vec<char>,
+    /// The rows that have not been written yet. Initially the first row holds the column names.
+    pending_rows: Vec<Vec<String>>,
+    /// The column widths, which are empty until the header is written.
     widths: Vec<usize>,
 }
 
 impl Frame {
     pub(super) fn new(signs: &str, names: Vec<String>) -> Self {
-        Self { signs: signs.chars().collect(), waiting: vec![printable(names)], widths: Vec::new() }
+        Self { border_chars: signs.chars().collect(), pending_rows: vec![printable(names)], widths: Vec::new() }
     }
 
     pub(super) fn push(&mut self, rows: Vec<Vec<String>>) -> String {
-        self.waiting.extend(rows.into_iter().map(printable));
-        let is_little = self.waiting.len() < ALIGNED_ROWS
-            && self.waiting.iter().flatten().map(String::len).sum::<usize>() < ALIGNED_BYTES;
-        if self.widths.is_empty() && is_little { String::new() } else { self.flush() }
+        self.pending_rows.extend(rows.into_iter().map(printable));
+        let is_below_limits = self.pending_rows.len() < ALIGNED_ROWS
+            && self.pending_rows.iter().flatten().map(String::len).sum::<usize>() < ALIGNED_BYTES;
+        if self.widths.is_empty() && is_below_limits { String::new() } else { self.flush() }
     }
 
     pub(super) fn finish(mut self) -> String {
@@ -39,7 +40,7 @@ impl Frame {
     }
 
     fn flush(&mut self) -> String {
-        let (mut rows, mut text) = (take(&mut self.waiting), String::new());
+        let (mut rows, mut text) = (take(&mut self.pending_rows), String::new());
         if self.widths.is_empty() {
             let width = |column: usize| {
                 rows.iter().flat_map(|row| row[column].lines()).map(|line| line.chars().count()).max()
@@ -52,16 +53,16 @@ impl Frame {
         text
     }
 
-    fn rule(&self, which: usize) -> String {
-        let corner = |at: usize| self.signs[2 + 3 * which + at].to_string();
+    fn rule(&self, rule_index: usize) -> String {
+        let corner = |position: usize| self.border_chars[2 + 3 * rule_index + position].to_string();
         let parts: Vec<_> =
-            self.widths.iter().map(|width| self.signs[0].to_string().repeat(width + 2)).collect();
+            self.widths.iter().map(|width| self.border_chars[0].to_string().repeat(width + 2)).collect();
         format!("{}{}{}\n", corner(0), parts.join(&corner(1)), corner(2))
     }
 
     fn row(&self, cells: &[String]) -> String {
         let height = cells.iter().map(|cell| cell.lines().count()).fold(1, usize::max);
-        let (bar, mark, mut text) = (self.signs[1], self.signs[11], String::new());
+        let (bar, mark, mut text) = (self.border_chars[1], self.border_chars[11], String::new());
         let mut cells: Vec<_> = cells.iter().map(|cell| cell.split_inclusive('\n')).collect();
         for _ in 0..height {
             for (lines, width) in cells.iter_mut().zip(&self.widths) {

@@ -1,7 +1,7 @@
-//! Rows as JSON objects.
+//! Writes rows as JSON objects.
 //!
-//! Contract: `null` is NULL and nothing else. NaN and the infinities are the strings `"NaN"`, `"Infinity"` and `"-Infinity"`, as in PostgreSQL.
-//! No object has a key twice. A value that can't be written is an error that names its column.
+//! Contract: `null` represents NULL and nothing else. NaN and the infinities are the strings `"NaN"`, `"Infinity"` and `"-Infinity"`, as in
+//! PostgreSQL. No object has a duplicate key. A value that can't be written is an error that names its column.
 
 use std::{
     collections::HashSet,
@@ -24,10 +24,10 @@ use serde_json::Value;
 use super::text::{formatter, unwritable};
 use crate::number::Number;
 
-/// For Arrow's own encoders.
-static PLAIN: LazyLock<EncoderOptions> = LazyLock::new(EncoderOptions::default);
+/// The default options, which select Arrow's built-in encoders.
+static DEFAULT_OPTIONS: LazyLock<EncoderOptions> = LazyLock::new(EncoderOptions::default);
 
-/// A line with an object for each row.
+/// Encodes each row as a JSON object on its own line.
 ///
 /// # Errors
 /// If a value can't be written as JSON.
@@ -35,7 +35,7 @@ pub fn lines(rows: &RecordBatch) -> Result<Vec<u8>> {
     write(rows, Encoders::default())
 }
 
-/// An object for each row. A decimal is a string if the numbers of [`Value`] would change it.
+/// Converts each row to a JSON object. A decimal becomes a string if a numeric [`Value`] would change it.
 ///
 /// # Errors
 /// As [`lines`].
@@ -45,7 +45,7 @@ pub fn values(rows: &RecordBatch) -> Result<Vec<Value>> {
     values.map_err(|error| exec_datafusion_err!("the rows can't be given as JSON: {error}"))
 }
 
-/// The names, with `id_1` for the second `id`: a parser would keep only one of the two values.
+/// Returns a unique key for each field. A second `id` becomes `id_1`, because a JSON parser would keep only one of the two values.
 pub(super) fn keys(fields: &Fields) -> Vec<String> {
     let mut taken: HashSet<_> = fields.iter().map(|field| field.name().clone()).collect();
     let mut seen = HashSet::new();
@@ -64,21 +64,21 @@ fn write(rows: &RecordBatch, encoders: Encoders) -> Result<Vec<u8>> {
     let options =
         EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(encoders));
     let mut object =
-        Object::new(fields, rows.columns(), &options).map_err(|(field, error)| unwritable(field, &error))?;
+        ObjectEncoder::new(fields, rows.columns(), &options).map_err(|(field, error)| unwritable(field, &error))?;
     for row in 0..rows.num_rows() {
-        object.write(row, &mut out, |at| {
-            failure.get().map_or(Ok(()), |error| Err(unwritable(&fields[at], error)))
+        object.write(row, &mut out, |index| {
+            failure.get().map_or(Ok(()), |error| Err(unwritable(&fields[index], error)))
         })?;
         out.push(b'\n');
     }
     Ok(out)
 }
 
-/// Encodes the types that Arrow's encoders would change.
+/// The custom encoders for the types whose values Arrow's encoders would change.
 #[derive(Debug, Default)]
 struct Encoders {
     quotes_long_decimals: bool,
-    /// An [`Encoder`] can't return an error.
+    /// The first encoding error. It is stored here because an [`Encoder`] can't return one.
     failure: Arc<OnceLock<ArrowError>>,
 }
 
@@ -92,10 +92,10 @@ impl EncoderFactory for Encoders {
         let encoder = match array.data_type() {
             DataType::Struct(fields) => {
                 let mut object =
-                    Object::new(fields, array.as_struct().columns(), options).map_err(|(_, error)| error)?;
+                    ObjectEncoder::new(fields, array.as_struct().columns(), options).map_err(|(_, error)| error)?;
                 encoder(move |row, out| _ = object.write(row, out, |_| Ok(())))
             }
-            // The dictionary itself may have a NULL.
+            // The dictionary's values may contain a NULL, in addition to its keys.
             DataType::Dictionary(..) if array.logical_null_count() > array.null_count() => {
                 let dictionary = array.as_any_dictionary();
                 let (keys, mut values) =
@@ -104,7 +104,7 @@ impl EncoderFactory for Encoders {
             }
             float if float.is_floating() => {
                 let doubles = cast(array, &DataType::Float64)?.as_primitive::<Float64Type>().values().clone();
-                let mut finite = make_encoder(field, array, &PLAIN)?;
+                let mut finite = make_encoder(field, array, &DEFAULT_OPTIONS)?;
                 encoder(move |row, out| match doubles[row] {
                     f64::INFINITY => out.extend(b"\"Infinity\""),
                     f64::NEG_INFINITY => out.extend(b"\"-Infinity\""),
@@ -120,7 +120,7 @@ impl EncoderFactory for Encoders {
 }
 
 impl Encoders {
-    /// For times and decimals, whose texts need no escapes.
+    /// Creates an encoder that writes the display text of timestamps or decimals, which needs no JSON escaping.
     fn formatted<'a>(&self, array: &'a dyn Array) -> Result<Box<dyn Encoder + 'a>, ArrowError> {
         let (formatter, failure, mut text) = (formatter(array)?, Arc::clone(&self.failure), String::new());
         let (is_time, quotes_long_decimals) = (array.data_type().is_temporal(), self.quotes_long_decimals);
@@ -129,22 +129,22 @@ impl Encoders {
             if let Err(error) = formatter.value(row).write(&mut text) {
                 let _ = failure.set(error);
             }
-            let quote = (is_time || quotes_long_decimals && !fits_value(&text)).then_some(b'"');
+            let quote = (is_time || quotes_long_decimals && !survives_json_number(&text)).then_some(b'"');
             out.extend(quote.into_iter().chain(text.bytes()).chain(quote));
         }))
     }
 }
 
-/// Whether a [`Value`] that is read from this number prints the same number.
-fn fits_value(text: &str) -> bool {
+/// Returns whether this number keeps its value when it is parsed into a [`Value`] and printed.
+fn survives_json_number(text: &str) -> bool {
     let printed = text.parse::<serde_json::Number>().map(|number| number.to_string()).unwrap_or_default();
     Number::parse(text).zip(Number::parse(&printed)).is_some_and(|(given, kept)| given.has_same_digits(&kept))
 }
 
-/// The members of objects: each key with its colon, and its values.
-struct Object<'a>(Vec<(String, NullableEncoder<'a>)>);
+/// Encodes rows as JSON objects. It holds each member's key, including the colon, and the encoder of its values.
+struct ObjectEncoder<'a>(Vec<(String, NullableEncoder<'a>)>);
 
-impl<'a> Object<'a> {
+impl<'a> ObjectEncoder<'a> {
     fn new(
         fields: &'a Fields,
         columns: &'a [ArrayRef],
@@ -157,18 +157,18 @@ impl<'a> Object<'a> {
         members.collect::<Result<_, _>>().map(Self)
     }
 
-    /// `check` is called after each member, with its position.
+    /// Writes one row as an object. `check` is called after each member, with the member's index.
     fn write(&mut self, row: usize, out: &mut Vec<u8>, check: impl Fn(usize) -> Result<()>) -> Result<()> {
         out.push(b'{');
-        for (at, (key, values)) in self.0.iter_mut().enumerate() {
-            out.extend((at > 0).then_some(b','));
+        for (index, (key, values)) in self.0.iter_mut().enumerate() {
+            out.extend((index > 0).then_some(b','));
             out.extend_from_slice(key.as_bytes());
             if values.is_null(row) {
                 out.extend(b"null")
             } else {
                 values.encode(row, out)
             }
-            check(at)?;
+            check(index)?;
         }
         out.push(b'}');
         Ok(())

@@ -1,10 +1,10 @@
-//! A table in GitHub's Markdown.
+//! Writes a table in GitHub's Markdown.
 //!
-//! Contract: a cell shows its text, and is no markup and no HTML. Control characters are escaped as for a terminal.
+//! Contract: a cell displays its text literally, never as markup or HTML. Control characters are escaped as for a terminal.
 
 use super::terminal::escaped;
 
-pub(super) fn head(names: &[String]) -> String {
+pub(super) fn header(names: &[String]) -> String {
     format!("{}|{}\n", row(names), "---|".repeat(names.len()))
 }
 
@@ -15,19 +15,19 @@ pub(super) fn row(cells: &[String]) -> String {
 
 fn cell(text: &str) -> String {
     let mut cell = String::with_capacity(text.len());
-    for (at, sign) in text.char_indices() {
+    for (at, character) in text.char_indices() {
         let is_in_word = || {
             text[..at].ends_with(char::is_alphanumeric) && text[at + 1..].starts_with(char::is_alphanumeric)
         };
-        match sign {
+        match character {
             '\n' => cell += "<br>",
-            // Not all renderers know the backslash before these.
+            // Use entities, because not all Markdown renderers accept a backslash before these characters.
             '<' => cell += "&lt;",
             '>' => cell += "&gt;",
             '&' => cell += "&amp;",
-            '_' if is_in_word() => cell.push(sign),
-            '\\' | '|' | '`' | '*' | '_' | '~' | '[' | ']' | '$' => cell.extend(['\\', sign]),
-            _ => cell.push(sign),
+            '_' if is_in_word() => cell.push(character),
+            '\\' | '|' | '`' | '*' | '_' | '~' | '[' | ']' | '$' => cell.extend(['\\', character]),
+            _ => cell.push(character),
         }
     }
     cell

@@ -1,4 +1,4 @@
-//! Rows, and what each form makes of them.
+//! Tests of the output of each result format.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ fn check(batch: &RecordBatch, form: &str, expected: &str) {
 }
 
 #[test]
-fn forms() {
+fn renders_rows_in_each_format() {
     let rows = batch(StringArray::from(vec![Some("a|b"), None]));
     check(&rows, "csv", "n\na|b\n\"\"\n");
     check(&rows, "safe-csv", "\u{feff}\"n\"\n\"a|b\"\n\"\"\n");
@@ -41,7 +41,7 @@ fn decimals_keep_digits_beyond_their_precision() {
 }
 
 #[test]
-fn a_null_in_a_dictionary_is_null() {
+fn null_dictionary_value_renders_as_null() {
     let words = Arc::new(StringArray::from(vec![Some("a"), None]));
     check(
         &batch(DictionaryArray::new(Int8Array::from(vec![1, 0]), words)),

@@ -1,6 +1,7 @@
-//! The text of a value.
+//! Converts values to text.
 //!
-//! Contract: a value that has no text is an error that names its column. A decimal has all its digits, even beyond the precision of its type.
+//! Contract: a value that can't be formatted is an error that names its column. A decimal is written with all of its digits, even beyond
+//! the precision of its type.
 
 use std::{fmt::Write, sync::Arc};
 
@@ -18,14 +19,14 @@ use datafusion::{
     error::{DataFusionError, Result},
 };
 
-/// The same rows with text in place of the types that a reader lacks.
+/// Converts to text the columns whose type the client does not support, as reported by `is_unsupported`.
 ///
 /// # Errors
-/// If a value of such a type has no text.
-pub fn as_text(rows: &RecordBatch, is_lacking: impl Fn(&DataType) -> bool) -> Result<RecordBatch> {
+/// If a value in such a column can't be formatted.
+pub fn as_text(rows: &RecordBatch, is_unsupported: impl Fn(&DataType) -> bool) -> Result<RecordBatch> {
     let (mut fields, mut columns) = (rows.schema_ref().fields().to_vec(), rows.columns().to_vec());
     for (field, column) in
-        fields.iter_mut().zip(&mut columns).filter(|(field, _)| is_lacking(field.data_type()))
+        fields.iter_mut().zip(&mut columns).filter(|(field, _)| is_unsupported(field.data_type()))
     {
         *column = Arc::new(texts(field, column)?);
         *field = Arc::new(Field::new(field.name(), DataType::Utf8, true));
@@ -33,7 +34,7 @@ pub fn as_text(rows: &RecordBatch, is_lacking: impl Fn(&DataType) -> bool) -> Re
     Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
 }
 
-/// Each column as text.
+/// Converts each column to strings.
 pub(super) fn columns(rows: &RecordBatch) -> Result<Vec<StringArray>> {
     rows.schema_ref()
         .fields()
@@ -43,7 +44,7 @@ pub(super) fn columns(rows: &RecordBatch) -> Result<Vec<StringArray>> {
         .collect()
 }
 
-/// The texts of each row. NULL is empty.
+/// Returns the text of each cell, row by row. NULL is the empty string.
 pub(super) fn cells(rows: &RecordBatch) -> Result<Vec<Vec<String>>> {
     let columns = columns(rows)?;
     Ok((0..rows.num_rows())
@@ -63,23 +64,24 @@ fn texts(field: &Field, column: &dyn Array) -> Result<StringArray> {
 
 pub(super) fn unwritable(field: &Field, error: &ArrowError) -> DataFusionError {
     exec_datafusion_err!(
-        "the column {} can't be written in this form: {error}; cast it to another type, or ask for the form arrow",
+        "the column {} can't be written in this format: {error}; cast it to another type, or request the arrow format",
         field.name()
     )
 }
 
 pub(super) fn formatter(column: &dyn Array) -> Result<ArrayFormatter<'_>, ArrowError> {
     let options =
-        FormatOptions::default().with_display_error(false).with_formatter_factory(Some(&WholeDecimals));
-    let own = WholeDecimals.create_array_formatter(column, &options, None)?;
-    own.map_or_else(|| ArrayFormatter::try_new(column, &options), Ok)
+        FormatOptions::default().with_display_error(false).with_formatter_factory(Some(&FullDecimalFormatter));
+    let custom = FullDecimalFormatter.create_array_formatter(column, &options, None)?;
+    custom.map_or_else(|| ArrayFormatter::try_new(column, &options), Ok)
 }
 
-/// Arithmetic may give more digits than the type has, and Arrow's formatter cuts those off at the end.
+/// Formats decimals with all of their digits. Arithmetic may produce more digits than the type's precision, and Arrow's formatter drops the
+/// last ones.
 #[derive(Debug)]
-struct WholeDecimals;
+struct FullDecimalFormatter;
 
-impl ArrayFormatterFactory for WholeDecimals {
+impl ArrayFormatterFactory for FullDecimalFormatter {
     fn create_array_formatter<'a>(
         &self,
         array: &'a dyn Array,
@@ -87,19 +89,19 @@ impl ArrayFormatterFactory for WholeDecimals {
         _: Option<&'a Field>,
     ) -> Result<Option<ArrayFormatter<'a>>, ArrowError> {
         let digits: Box<dyn DisplayIndex> = match array.data_type() {
-            DataType::Decimal32(..) => Box::new(Digits::<Decimal32Type>(array.as_primitive())),
-            DataType::Decimal64(..) => Box::new(Digits::<Decimal64Type>(array.as_primitive())),
-            DataType::Decimal128(..) => Box::new(Digits::<Decimal128Type>(array.as_primitive())),
-            DataType::Decimal256(..) => Box::new(Digits::<Decimal256Type>(array.as_primitive())),
+            DataType::Decimal32(..) => Box::new(DecimalDisplay::<Decimal32Type>(array.as_primitive())),
+            DataType::Decimal64(..) => Box::new(DecimalDisplay::<Decimal64Type>(array.as_primitive())),
+            DataType::Decimal128(..) => Box::new(DecimalDisplay::<Decimal128Type>(array.as_primitive())),
+            DataType::Decimal256(..) => Box::new(DecimalDisplay::<Decimal256Type>(array.as_primitive())),
             _ => return Ok(None),
         };
         Ok(Some(ArrayFormatter::new(digits, false)))
     }
 }
 
-struct Digits<'a, T: DecimalType>(&'a PrimitiveArray<T>);
+struct DecimalDisplay<'a, T: DecimalType>(&'a PrimitiveArray<T>);
 
-impl<T: DecimalType> DisplayIndex for Digits<'_, T> {
+impl<T: DecimalType> DisplayIndex for DecimalDisplay<'_, T> {
     fn write(&self, row: usize, out: &mut dyn Write) -> FormatResult {
         if self.0.is_valid(row) {
             out.write_str(&T::format_decimal(self.0.value(row), u8::MAX, self.0.scale()))?;

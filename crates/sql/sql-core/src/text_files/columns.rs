@@ -1,4 +1,4 @@
-//! The columns of some files: the union of their names, in the order in which they appear, with types that hold all observed values.
+//! Infers the columns of a set of files: the union of their column names in order of appearance, with types that hold all observed values.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -6,36 +6,36 @@ use datafusion::arrow::datatypes::{DataType, Field, Fields};
 
 use super::{
     Piece, ReadOptions, TextFormat,
-    spelling::{Context, Observed, Reading},
+    spelling::{FileContext, ColumnObservations, ColumnInterpretation},
 };
 use crate::infer::Inference;
 
-/// Further fields of JSON are left out, with a warning.
+/// The maximum number of columns of JSON files. Further fields are skipped, with a warning.
 const JSON_COLUMNS_MAX: usize = 4096;
 
-/// What was learnt from the records so far.
+/// The column names and types that have been inferred from the records observed so far.
 #[derive(Debug, Clone)]
 pub struct Columns {
     pub(super) format: TextFormat,
     pub(super) options: Arc<ReadOptions>,
     names: Vec<String>,
-    places: HashMap<String, usize>,
-    /// Only JSON has this.
+    name_indexes: HashMap<String, usize>,
+    /// The inference of the records' fields. It is used only for JSON.
     pub(super) objects: Inference,
-    /// Only CSV has these: one for each name, with whether some header has that name.
-    cells: Vec<(Observed, bool)>,
-    /// A semicolon if any file has it, since that makes points doubtful.
+    /// Only for CSV: for each entry of `names`, the observations of its cells, and whether any file's header names the column.
+    cells: Vec<(ColumnObservations, bool)>,
+    /// The files' delimiter. A semicolon takes precedence, because it makes the meaning of a point in a number ambiguous.
     delimiter: Option<u8>,
 }
 
 impl Columns {
-    /// Without any column.
+    /// Creates an empty set of columns.
     pub fn new(format: TextFormat, options: Arc<ReadOptions>) -> Self {
-        let (names, places, objects, cells) = Default::default();
-        Self { format, options, names, places, objects, cells, delimiter: None }
+        let (names, name_indexes, objects, cells) = Default::default();
+        Self { format, options, names, name_indexes, objects, cells, delimiter: None }
     }
 
-    /// Learns from these records of a piece. Broken ones don't count.
+    /// Updates the inference with the given records of a piece. Malformed records are ignored.
     pub fn observe(&mut self, piece: &Piece, records: impl Iterator<Item = usize>) {
         let Some(dialect) = &piece.dialect else {
             return records.for_each(|record| self.observe_object(piece.record(record).as_bytes()));
@@ -43,63 +43,63 @@ impl Columns {
         if self.delimiter.is_none() || dialect.syntax.delimiter == b';' {
             self.delimiter = Some(dialect.syntax.delimiter);
         }
-        let places: Vec<_> = dialect.names.iter().map(|(name, _)| self.place(name)).collect();
+        let indexes: Vec<_> = dialect.names.iter().map(|(name, _)| self.column_index(name)).collect();
         self.cells.resize_with(self.names.len(), Default::default);
-        for (place, (_, is_gap)) in places.iter().zip(&dialect.names) {
-            self.cells[*place].1 |= !is_gap;
+        for (index, (_, is_gap)) in indexes.iter().zip(&dialect.names) {
+            self.cells[*index].1 |= !is_gap;
         }
         let mut cells = Vec::new();
         for record in records {
-            if dialect.read(piece.record(record), &mut cells).is_ok() {
-                for (place, cell) in places.iter().zip(&cells).filter(|(_, cell)| !self.options.is_null(cell))
+            if dialect.split_record(piece.record(record), &mut cells).is_ok() {
+                for (index, cell) in indexes.iter().zip(&cells).filter(|(_, cell)| !self.options.is_null(cell))
                 {
-                    self.cells[*place].0.observe(cell);
+                    self.cells[*index].0.observe(cell);
                 }
             }
         }
     }
 
-    /// The columns. One of CSV that has neither a name nor values is none.
+    /// Returns the inferred columns. A CSV column that has neither a name nor any value is omitted.
     pub fn fields(&self) -> Fields {
         if self.format == TextFormat::Json {
             let mut fields = self.objects.fields(JSON_COLUMNS_MAX).to_vec();
-            fields.sort_by_key(|field| self.places.get(field.name()));
+            fields.sort_by_key(|field| self.name_indexes.get(field.name()));
             return fields.into();
         }
         let context = self.context();
-        let field = |(name, (observed, is_named)): (&String, &(Observed, bool))| {
-            let inference = observed.reading(context, &self.options).inference;
+        let field = |(name, (observed, is_named)): (&String, &(ColumnObservations, bool))| {
+            let inference = observed.interpretation(context, &self.options).inference;
             (*is_named || observed.has_values())
                 .then(|| Field::new(name, inference.map_or(DataType::Utf8, Inference::data_type), true))
         };
         self.names.iter().zip(&self.cells).filter_map(field).collect()
     }
 
-    /// Whether a new field would become a column.
-    pub fn has_room(&self) -> bool {
+    /// Returns whether the column limit allows a new JSON field to become a column.
+    pub fn accepts_new_fields(&self) -> bool {
         self.objects.field_count() < JSON_COLUMNS_MAX
     }
 
-    /// Whether some texts are read as timestamps.
+    /// Returns whether any column is inferred as a timestamp.
     pub fn has_times(&self) -> bool {
         self.objects.has_times()
             || self.fields().iter().any(|field| matches!(field.data_type(), DataType::Timestamp(..)))
     }
 
-    /// Leaves times the texts that they are.
+    /// Makes all columns treat timestamps as text.
     pub fn keep_times_as_text(&mut self) {
         self.objects.keep_times_as_text();
         self.cells.iter_mut().for_each(|(observed, _)| observed.keep_times_as_text());
     }
 
-    pub(super) fn context(&self) -> Context {
-        Context::of(self.delimiter.unwrap_or(b','), self.cells.iter().map(|(observed, _)| observed))
+    pub(super) fn context(&self) -> FileContext {
+        FileContext::from_columns(self.delimiter.unwrap_or(b','), self.cells.iter().map(|(observed, _)| observed))
     }
 
-    pub(super) fn reading(&self, name: &str, context: Context) -> Reading<'_> {
-        match self.places.get(name).and_then(|place| self.cells.get(*place)) {
-            Some((observed, _)) => observed.reading(context, &self.options),
-            None => Reading { inference: self.objects.field(name), ..Reading::default() },
+    pub(super) fn interpretation(&self, name: &str, context: FileContext) -> ColumnInterpretation<'_> {
+        match self.name_indexes.get(name).and_then(|index| self.cells.get(*index)) {
+            Some((observed, _)) => observed.interpretation(context, &self.options),
+            None => ColumnInterpretation { inference: self.objects.field(name), ..ColumnInterpretation::default() },
         }
     }
 
@@ -111,14 +111,14 @@ impl Columns {
         let mut key = json.next_object();
         while let Ok(Some(name)) = key {
             if self.objects.field(name).is_some() {
-                self.place(name);
+                self.column_index(name);
             }
             key = json.next_skip().and_then(|()| json.next_key());
         }
     }
 
-    fn place(&mut self, name: &str) -> usize {
-        *self.places.entry(name.to_owned()).or_insert_with(|| {
+    fn column_index(&mut self, name: &str) -> usize {
+        *self.name_indexes.entry(name.to_owned()).or_insert_with(|| {
             self.names.push(name.to_owned());
             self.names.len() - 1
         })

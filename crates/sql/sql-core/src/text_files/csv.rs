@@ -1,20 +1,20 @@
-//! The syntax of CSV: where records end, and which cells they have.
+//! The CSV tokenizer: it finds the ends of records, and splits records into cells.
 //!
-//! Contract: as in RFC 4180, with any line ending. A quote opens only at the start of a cell. An open quote, or text behind a closing one, is an
-//! error: a lenient parser would swallow rows there.
+//! Contract: it follows RFC 4180, with any line ending. A quote opens a quoted cell only at the start of the cell. An unclosed quote, or
+//! text after a closing one, is an error, because a lenient parser would silently lose rows there.
 
 use std::borrow::Cow;
 
 use memchr::{memchr, memchr2, memchr3};
 
-/// The signs of a dialect. All are ASCII.
+/// The special characters of a CSV dialect, all of which are ASCII.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Syntax {
     pub(super) delimiter: u8,
     pub(super) quote: Option<u8>,
-    /// Beside doubled quotes.
+    /// The escape character within quotes. Doubled quotes are accepted in any case.
     pub(super) escape: Option<u8>,
-    /// Whether spaces at the start of a cell belong to the delimiter.
+    /// Whether spaces at the start of a cell are skipped as part of the delimiter.
     pub(super) skips_spaces: bool,
 }
 
@@ -34,9 +34,10 @@ impl Syntax {
         Self { delimiter, quote: Some(b'"'), escape: None, skips_spaces: false }
     }
 
-    /// Where the first record ends, and where the next begins. None if there is none, or if that depends on text that is yet to come.
-    pub(super) fn record_end(&self, text: &[u8], is_all: bool) -> Option<(usize, usize)> {
-        let (mut at, rest) = (0, (is_all && !text.is_empty()).then_some((text.len(), text.len())));
+    /// Returns the offsets at which the first record ends and the next one starts. Returns `None` if there is no record, or if more text is
+    /// needed to find its end.
+    pub(super) fn record_end(&self, text: &[u8], is_eof: bool) -> Option<(usize, usize)> {
+        let (mut at, rest) = (0, (is_eof && !text.is_empty()).then_some((text.len(), text.len())));
         loop {
             let Some(found) = memchr3(b'\n', b'\r', self.quote.unwrap_or(b'\n'), &text[at..]) else {
                 return rest;
@@ -44,20 +45,20 @@ impl Syntax {
             at += found;
             match text[at..] {
                 [b'\r', b'\n', ..] => return Some((at, at + 2)),
-                [b'\r'] if !is_all => return None,
+                [b'\r'] if !is_eof => return None,
                 [b'\r' | b'\n', ..] => return Some((at, at + 1)),
                 _ => {}
             }
             let before = text[..at].iter().rfind(|byte| !self.skips_spaces || **byte != b' ');
             if before.is_none_or(|byte| *byte == self.delimiter) {
-                let Some((closing, _)) = self.closing(text, at) else { return rest };
+                let Some((closing, _)) = self.closing_quote(text, at) else { return rest };
                 at = closing;
             }
             at += 1;
         }
     }
 
-    /// Replaces `cells` by those of a record.
+    /// Splits a record into `cells`, replacing their previous contents.
     pub(super) fn split<'a>(&self, record: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Result<(), QuoteError> {
         cells.clear();
         let mut rest = record;
@@ -67,10 +68,10 @@ impl Syntax {
             }
             let bytes = rest.as_bytes();
             if self.quote.is_some() && bytes.first().copied() == self.quote {
-                let (end, has_escapes) = self.closing(bytes, 0).ok_or(QuoteError::Unclosed)?;
+                let (end, has_escapes) = self.closing_quote(bytes, 0).ok_or(QuoteError::Unclosed)?;
                 let inner = &rest[1..end];
                 cells.push(if has_escapes { self.unescaped(inner).into() } else { inner.into() });
-                rest = rest[end + 1..].trim_start_matches(|sign| sign == ' ' && self.delimiter != b' ');
+                rest = rest[end + 1..].trim_start_matches(|character| character == ' ' && self.delimiter != b' ');
             } else {
                 let end = memchr(self.delimiter, bytes).unwrap_or(bytes.len());
                 cells.push(rest[..end].into());
@@ -86,8 +87,8 @@ impl Syntax {
         }
     }
 
-    /// The quote that closes the one at `opening`, and whether there are escapes between them.
-    fn closing(&self, text: &[u8], opening: usize) -> Option<(usize, bool)> {
+    /// Returns the offset of the quote that closes the one at `opening`, and whether there are escapes between them.
+    fn closing_quote(&self, text: &[u8], opening: usize) -> Option<(usize, bool)> {
         let (quote, mut at, mut has_escapes) = (text[opening], opening + 1, false);
         loop {
             at += memchr2(quote, self.escape.unwrap_or(quote), text.get(at..)?)?;
@@ -100,10 +101,10 @@ impl Syntax {
 
     fn unescaped(&self, inner: &str) -> String {
         let is_special =
-            |sign: &char| [self.quote, self.escape].contains(&Some(*sign as u8)) && sign.is_ascii();
-        let (mut signs, mut text) = (inner.chars().peekable(), String::with_capacity(inner.len()));
-        while let Some(sign) = signs.next() {
-            text.push(if is_special(&sign) { signs.next_if(is_special).unwrap_or(sign) } else { sign });
+            |character: &char| [self.quote, self.escape].contains(&Some(*character as u8)) && character.is_ascii();
+        let (mut characters, mut text) = (inner.chars().peekable(), String::with_capacity(inner.len()));
+        while let Some(character) = characters.next() {
+            text.push(if is_special(&character) { characters.next_if(is_special).unwrap_or(character) } else { character });
         }
         text
     }

@@ -1,14 +1,14 @@
-//! Turns the bytes of a file into text.
+//! Detects the character encoding of a file, and decodes its bytes to text.
 //!
-//! Contract: a byte order mark decides, or the zeros of UTF-16, or else the first character beyond ASCII, wherever it is: UTF-8 if it is valid
-//! there, and otherwise Windows-1252. No byte is replaced.
+//! Contract: the encoding is determined by a byte order mark, or by the zero bytes of UTF-16, or else by the first non-ASCII character,
+//! wherever it is: UTF-8 if that character is valid UTF-8, and otherwise Windows-1252. Invalid bytes are never replaced.
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
-/// So many bytes show the kind of a file.
-const START_BYTES: usize = 64;
+/// The number of leading bytes that are examined to detect a file's format and encoding.
+const SNIFF_BYTES: usize = 64;
 
-/// What a file is that begins so, if it is no text, with the remedy.
+/// If a file's first bytes show an unsupported format, returns a description of it with the remedy, for an error message.
 pub fn foreign_format(start: &[u8]) -> Option<&'static str> {
     Some(match start {
         [b'P', b'K', 3, 4, ..] => {
@@ -27,8 +27,8 @@ pub fn foreign_format(start: &[u8]) -> Option<&'static str> {
         {
             "XML or HTML; export its data as CSV or JSON"
         }
-        _ if start.iter().take(START_BYTES).filter(|byte| **byte < b'\t').count() > 2
-            && wide_encoding(start).is_none() =>
+        _ if start.iter().take(SNIFF_BYTES).filter(|byte| **byte < b'\t').count() > 2
+            && detect_utf16(start).is_none() =>
         {
             "in an unknown binary format; convert it to CSV, JSON or Parquet"
         }
@@ -36,12 +36,12 @@ pub fn foreign_format(start: &[u8]) -> Option<&'static str> {
     })
 }
 
-/// UTF-16, by its mark or by the zeros beside ASCII.
-pub(super) fn wide_encoding(start: &[u8]) -> Option<&'static Encoding> {
+/// Detects UTF-16, by its byte order mark or by the zero bytes next to ASCII characters.
+pub(super) fn detect_utf16(start: &[u8]) -> Option<&'static Encoding> {
     if let Some((encoding, _)) = Encoding::for_bom(start) {
         return (encoding != UTF_8).then_some(encoding);
     }
-    let units = || start.chunks_exact(2).take(START_BYTES / 2);
+    let units = || start.chunks_exact(2).take(SNIFF_BYTES / 2);
     let is_mostly = |zero: usize| {
         units().filter(|unit| unit[zero] == 0 && unit[1 - zero] >= b'\t').count() * 2 > units().count()
     };
@@ -59,22 +59,22 @@ pub(super) enum EncodingError {
 }
 
 pub(super) struct Transcoder {
-    stated: Option<&'static Encoding>,
-    has_begun: bool,
-    /// None while all was ASCII.
+    specified: Option<&'static Encoding>,
+    has_checked_start: bool,
+    /// The decoder, which is `None` as long as all bytes were ASCII.
     decoder: Option<Decoder>,
-    /// Bytes that wait for the decision.
+    /// The bytes that are buffered until the encoding is determined.
     pending: Vec<u8>,
-    /// Whether the text is taken for Windows-1252 only because it is no UTF-8.
+    /// Whether Windows-1252 was assumed only because the text is not valid UTF-8.
     pub(super) has_guessed: bool,
 }
 
 impl Transcoder {
-    pub(super) fn new(stated: Option<&'static Encoding>) -> Self {
-        Self { stated, has_begun: false, decoder: None, pending: Vec::new(), has_guessed: false }
+    pub(super) fn new(specified: Option<&'static Encoding>) -> Self {
+        Self { specified, has_checked_start: false, decoder: None, pending: Vec::new(), has_guessed: false }
     }
 
-    /// Appends to `text`. After an error, `text` has all that precedes the offending bytes.
+    /// Decodes the next bytes and appends them to `text`. After an error, `text` contains everything before the invalid bytes.
     pub(super) fn push(
         &mut self,
         bytes: &[u8],
@@ -86,18 +86,18 @@ impl Transcoder {
         }
         self.pending.extend_from_slice(bytes);
         let mut encoding = None;
-        if !self.has_begun {
-            if self.pending.len() < START_BYTES && !is_last {
+        if !self.has_checked_start {
+            if self.pending.len() < SNIFF_BYTES && !is_last {
                 return Ok(());
             }
-            if let Some(what) = foreign_format(&self.pending).filter(|_| self.stated.is_none()) {
-                return Err(EncodingError::NotText { description: what });
+            if let Some(description) = foreign_format(&self.pending).filter(|_| self.specified.is_none()) {
+                return Err(EncodingError::NotText { description });
             }
-            let mark = Encoding::for_bom(&self.pending);
+            let bom = Encoding::for_bom(&self.pending);
             encoding =
-                mark.map(|(marked, _)| marked).or(self.stated).or_else(|| wide_encoding(&self.pending));
-            self.pending.drain(..mark.map_or(0, |(_, length)| length));
-            self.has_begun = true;
+                bom.map(|(marked, _)| marked).or(self.specified).or_else(|| detect_utf16(&self.pending));
+            self.pending.drain(..bom.map_or(0, |(_, length)| length));
+            self.has_checked_start = true;
         }
         if encoding.is_none() {
             let ascii = Encoding::ascii_valid_up_to(&self.pending);
@@ -120,11 +120,11 @@ fn decode(
     is_last: bool,
     text: &mut String,
 ) -> Result<(), EncodingError> {
-    // The decoder touches all spare room, so it gets a text of its own.
-    let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
-    let mut new = String::with_capacity(room.expect("the bytes are in memory"));
-    let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut new, is_last);
-    text.push_str(&new);
+    // Decode into a new string, because the decoder touches all spare capacity of its output.
+    let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut decoded = String::with_capacity(capacity.expect("the bytes are in memory"));
+    let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut decoded, is_last);
+    text.push_str(&decoded);
     match result {
         DecoderResult::InputEmpty => Ok(()),
         _ => Err(EncodingError::Malformed { encoding: decoder.encoding().name() }),

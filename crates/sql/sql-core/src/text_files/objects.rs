@@ -1,30 +1,30 @@
-//! Finds the objects of a JSON file. Whoever decodes them checks their syntax.
+//! Finds the boundaries of the objects in a JSON file. Their syntax is checked later, when they are decoded.
 
 use std::ops::Range;
 
 use memchr::{memchr, memchr2};
 
-/// Where in a file the search is.
+/// The state of the scan for objects in a JSON file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Objects {
-    /// Each line is a record. So a broken one spoils no other.
+pub(super) enum JsonScanState {
+    /// Each line is a record, so a malformed one does not affect the others.
     Lines,
-    /// Between values that may take several lines.
-    Outside,
-    /// In an array: at its start, behind an item, or behind a comma.
-    Opened,
-    Item,
-    Comma,
+    /// At the top level, between values that may span several lines.
+    TopLevel,
+    /// Inside an array: after its opening bracket. The next two states are after an item and after a comma.
+    ArrayStart,
+    AfterItem,
+    AfterComma,
 }
 
-/// What comes next in a text.
-pub(super) enum Step {
-    /// A record, and where the search goes on.
+/// The result of scanning the start of the remaining text.
+pub(super) enum ScanStep {
+    /// The byte range of a record, and the offset at which the scan continues.
     Record(Range<usize>, usize),
-    /// So many bytes that belong to no record.
+    /// A number of bytes that belong to no record.
     Skip(usize),
-    /// More text is needed, or the file is at its end.
-    Wait,
+    /// More text is needed, or the end of the file has been reached.
+    NeedMoreText,
 }
 
 /// Why a JSON file cannot be split into objects.
@@ -40,53 +40,53 @@ pub(super) enum StructureError {
     NotObject,
 }
 
-impl Objects {
-    /// The state at the start of a file.
-    pub(super) fn of(start: &str) -> Self {
-        let is_whole = |line: &str| value_end(line.as_bytes()) == Some(line.len());
+impl JsonScanState {
+    /// Returns the initial state for a file that starts with this text.
+    pub(super) fn initial(start: &str) -> Self {
+        let is_complete = |line: &str| value_end(line.as_bytes()) == Some(line.len());
         let mut lines = start.lines().map(str::trim_ascii).filter(|line| !line.is_empty());
         match lines.next() {
-            Some(first) if first.starts_with('[') || first.starts_with('{') && !is_whole(first) => {
-                Self::Outside
+            Some(first) if first.starts_with('[') || first.starts_with('{') && !is_complete(first) => {
+                Self::TopLevel
             }
             _ => Self::Lines,
         }
     }
 
-    /// An error is about the start of the text.
-    pub(super) fn step(&mut self, text: &[u8], is_all: bool) -> Result<Step, StructureError> {
+    /// Scans the next record or separator. An error refers to the start of `text`.
+    pub(super) fn step(&mut self, text: &[u8], is_eof: bool) -> Result<ScanStep, StructureError> {
         let spaces = text.len() - text.trim_ascii_start().len();
         let next = match (*self, text.first()) {
-            _ if spaces > 0 => return Ok(Step::Skip(spaces)),
-            (Self::Opened | Self::Item | Self::Comma, None) if is_all => {
+            _ if spaces > 0 => return Ok(ScanStep::Skip(spaces)),
+            (Self::ArrayStart | Self::AfterItem | Self::AfterComma, None) if is_eof => {
                 return Err(StructureError::UnclosedArray);
             }
-            (_, None) => return Ok(Step::Wait),
+            (_, None) => return Ok(ScanStep::NeedMoreText),
             (Self::Lines, _) => {
-                let end = memchr(b'\n', text).or(is_all.then_some(text.len()));
-                return Ok(end.map_or(Step::Wait, |end| Step::Record(0..end, end)));
+                let end = memchr(b'\n', text).or(is_eof.then_some(text.len()));
+                return Ok(end.map_or(ScanStep::NeedMoreText, |end| ScanStep::Record(0..end, end)));
             }
-            (Self::Outside | Self::Opened | Self::Comma, Some(b'{')) => {
+            (Self::TopLevel | Self::ArrayStart | Self::AfterComma, Some(b'{')) => {
                 let Some(end) = value_end(text) else {
-                    return if is_all { Err(StructureError::UnclosedObject) } else { Ok(Step::Wait) };
+                    return if is_eof { Err(StructureError::UnclosedObject) } else { Ok(ScanStep::NeedMoreText) };
                 };
-                if *self != Self::Outside {
-                    *self = Self::Item;
+                if *self != Self::TopLevel {
+                    *self = Self::AfterItem;
                 }
-                return Ok(Step::Record(0..end, end));
+                return Ok(ScanStep::Record(0..end, end));
             }
-            (Self::Outside, Some(b'[')) => Self::Opened,
-            (Self::Opened | Self::Item, Some(b']')) => Self::Outside,
-            (Self::Item, Some(b',')) => Self::Comma,
-            (Self::Item, _) => return Err(StructureError::ExpectedSeparator),
+            (Self::TopLevel, Some(b'[')) => Self::ArrayStart,
+            (Self::ArrayStart | Self::AfterItem, Some(b']')) => Self::TopLevel,
+            (Self::AfterItem, Some(b',')) => Self::AfterComma,
+            (Self::AfterItem, _) => return Err(StructureError::ExpectedSeparator),
             _ => return Err(StructureError::NotObject),
         };
         *self = next;
-        Ok(Step::Skip(1))
+        Ok(ScanStep::Skip(1))
     }
 }
 
-/// The end of the object or array with which a text begins.
+/// Returns the end offset of the object or array at the start of `text`, or `None` if it is incomplete.
 fn value_end(text: &[u8]) -> Option<usize> {
     let (mut at, mut depth) = (0, 0_usize);
     loop {

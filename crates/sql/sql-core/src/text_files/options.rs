@@ -1,23 +1,23 @@
-//! What a user states about a file. Whatever is not stated is sniffed.
+//! The options that a user can specify for reading a file. Anything that is not specified is detected from the file's contents.
 
 use datafusion::{common::plan_err, error::Result};
 use encoding_rs::Encoding;
 
 use super::spelling::Spelling;
 
-const NAMES: &str = "delimiter, quote, escape, header, skip, decimal, dates, encoding, nullstr, empty_rows, all_varchar, ignore_errors and sample_size";
+const OPTION_NAMES: &str = "delimiter, quote, escape, header, skip, decimal, dates, encoding, nullstr, empty_rows, all_varchar, ignore_errors and sample_size";
 
 /// The formats of text files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextFormat {
-    /// With any delimiter.
+    /// CSV with any delimiter.
     Csv,
-    /// Objects: one on each line, one after the other, or in an array.
+    /// JSON objects: one on each line, concatenated, or in an array.
     Json,
 }
 
 impl TextFormat {
-    /// The format that an extension in lower case stands for.
+    /// Returns the format for a lower-case file extension.
     pub fn of_extension(extension: &str) -> Option<Self> {
         match extension {
             "csv" | "tsv" | "tab" | "psv" => Some(Self::Csv),
@@ -31,7 +31,7 @@ impl TextFormat {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ReadOptions {
     pub(super) delimiter: Option<u8>,
-    /// The inner None stands for no such sign.
+    /// The quote character. For this and `escape`, `Some(None)` means that the user specified that there is none.
     pub(super) quote: Option<Option<u8>>,
     pub(super) escape: Option<Option<u8>>,
     pub(super) header: Option<bool>,
@@ -47,33 +47,33 @@ pub struct ReadOptions {
 }
 
 impl ReadOptions {
-    /// Sets an option. False if there is none of this name.
+    /// Sets an option. Returns false if there is no option with this name.
     ///
     /// # Errors
-    /// If the option does not take the value.
+    /// If the value is invalid for the option.
     pub fn try_set(&mut self, name: &str, value: &str) -> Result<bool> {
-        let wrong = |expected: &str| plan_err!("the option {name} is '{value}'; expected {expected}");
-        let sign = || match value.as_bytes() {
+        let invalid = |expected: &str| plan_err!("the option {name} is '{value}'; expected {expected}");
+        let character = || match value.as_bytes() {
             [] => Ok(None),
             b"\\t" => Ok(Some(b'\t')),
-            [sign] if !b"\r\n".contains(sign) => Ok(Some(*sign)),
-            _ => wrong("one ASCII character").map(|_: bool| None),
+            [byte] if !b"\r\n".contains(byte) => Ok(Some(*byte)),
+            _ => invalid("one ASCII character").map(|_: bool| None),
         };
         let either = |no: &str, yes: &str| match value.to_lowercase() {
             word if word == no || word == yes => Ok(word == yes),
-            _ => wrong(&format!("'{no}' or '{yes}'")),
+            _ => invalid(&format!("'{no}' or '{yes}'")),
         };
         match name {
-            "delimiter" | "delim" | "sep" => match sign()? {
-                None => return wrong("one ASCII character"),
+            "delimiter" | "delim" | "sep" => match character()? {
+                None => return invalid("one ASCII character"),
                 delimiter => self.delimiter = delimiter,
             },
-            "quote" => self.quote = Some(sign()?),
-            "escape" => self.escape = Some(sign()?),
+            "quote" => self.quote = Some(character()?),
+            "escape" => self.escape = Some(character()?),
             "header" | "has_header" => self.header = Some(either("false", "true")?),
             "skip" => match value.parse() {
                 Ok(lines) => self.skip = Some(lines),
-                Err(_) => return wrong("a number of lines"),
+                Err(_) => return invalid("a number of lines"),
             },
             "decimal" | "decimal_separator" => {
                 self.decimal = Some(if either(".", ",")? { Spelling::Comma } else { Spelling::Point });
@@ -85,7 +85,7 @@ impl ReadOptions {
             "encoding" => {
                 match Encoding::for_label_no_replacement(value.replace("latin-", "latin").as_bytes()) {
                     None => {
-                        return wrong("a name such as 'utf-8', 'utf-16le', 'windows-1250' or 'shift_jis'");
+                        return invalid("a name such as 'utf-8', 'utf-16le', 'windows-1250' or 'shift_jis'");
                     }
                     encoding => self.encoding = encoding,
                 }
@@ -97,7 +97,7 @@ impl ReadOptions {
             "sample_size" => match (value, value.parse()) {
                 ("-1", _) => self.sample_records = Some(usize::MAX),
                 (_, Ok(records @ 1..)) => self.sample_records = Some(records),
-                _ => return wrong("a number of rows, or -1 for all"),
+                _ => return invalid("a number of rows, or -1 for all"),
             },
             _ => return Ok(false),
         }
@@ -107,20 +107,20 @@ impl ReadOptions {
     /// Sets an option.
     ///
     /// # Errors
-    /// If there is none of this name, or it does not take the value.
+    /// If there is no option with this name, or the value is invalid for it.
     pub fn set(&mut self, name: &str, value: &str) -> Result<()> {
         match self.try_set(name, value)? {
             true => Ok(()),
-            false => plan_err!("there is no option {name}; there are {NAMES}"),
+            false => plan_err!("there is no option {name}; there are {OPTION_NAMES}"),
         }
     }
 
-    /// From how many records of each file the columns are to be inferred.
+    /// Returns the number of records of each file from which the columns are inferred, if the user specified it.
     pub fn sample_records(&self) -> Option<usize> {
         self.sample_records
     }
 
-    /// Whether a cell stands for NULL.
+    /// Returns whether a cell represents NULL.
     pub(super) fn is_null(&self, cell: &str) -> bool {
         cell.is_empty() || self.null.as_deref() == Some(cell)
     }

@@ -1,7 +1,7 @@
-//! Regional spellings of numbers and dates, and which of them a column of CSV has.
+//! Regional formats ("spellings") of numbers and dates, and the detection of the one that a CSV column uses.
 //!
-//! Contract: a column has a spelling only if all of its values have it. If two fit and give different values, the other columns may decide,
-//! with a warning. Otherwise it stays text, with a warning.
+//! Contract: a column has a spelling only if all of its values match it. If two spellings match and give different values, the file's other
+//! columns may decide, with a warning. Otherwise the column stays text, with a warning.
 
 use std::borrow::Cow;
 
@@ -15,50 +15,50 @@ use crate::{
     time::{Time, date},
 };
 
-/// They separate thousands with either decimal sign.
-const SPACES: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
-const MONTH_NAMED: [&str; 4] = ["%d %B %Y", "%d-%B-%Y", "%B %d, %Y", "%B %d %Y"];
-const ALL: [Spelling; 4] = [Spelling::Point, Spelling::Comma, Spelling::DayFirst, Spelling::MonthFirst];
+/// The spaces and apostrophes that separate thousands with either decimal separator.
+const THOUSANDS_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
+const MONTH_NAME_FORMATS: [&str; 4] = ["%d %B %Y", "%d-%B-%Y", "%B %d, %Y", "%B %d %Y"];
+const SPELLINGS: [Spelling; 4] = [Spelling::Point, Spelling::Comma, Spelling::DayFirst, Spelling::MonthFirst];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Spelling {
-    /// `1,234.5`
+    /// Numbers with a decimal point: `1,234.5`.
     Point,
-    /// `1.234,5`
+    /// Numbers with a decimal comma: `1.234,5`.
     Comma,
-    /// `31/12/2026`, `31.12.2026 23:59`
+    /// Dates with the day first: `31/12/2026`, `31.12.2026 23:59`.
     DayFirst,
-    /// `12/31/2026`, `12/31/2026 11:59 PM`
+    /// Dates with the month first: `12/31/2026`, `12/31/2026 11:59 PM`.
     MonthFirst,
-    /// The dates that both orders read alike: `2026/12/31`, `01/01/2026`
+    /// Dates that mean the same in both orders: `2026/12/31`, `01/01/2026`.
     EitherOrder,
 }
 
 impl Spelling {
-    /// A value as programs write it. None if it does not have this spelling.
-    pub(super) fn standard(self, cell: &str) -> Option<Cow<'_, str>> {
+    /// Converts a cell to standard notation, such as `1234.5` or `2026-12-31`. Returns `None` if the cell does not match this spelling.
+    pub(super) fn normalize(self, cell: &str) -> Option<Cow<'_, str>> {
         match self {
-            Self::Point => number(cell.trim_ascii(), '.', ','),
-            Self::Comma => number(cell.trim_ascii(), ',', '.'),
-            Self::DayFirst | Self::MonthFirst => time(cell.trim_ascii(), self).map(Cow::Owned),
+            Self::Point => normalize_number(cell.trim_ascii(), '.', ','),
+            Self::Comma => normalize_number(cell.trim_ascii(), ',', '.'),
+            Self::DayFirst | Self::MonthFirst => normalize_time(cell.trim_ascii(), self).map(Cow::Owned),
             Self::EitherOrder => Self::DayFirst
-                .standard(cell)
-                .filter(|one| Self::MonthFirst.standard(cell).as_ref() == Some(one)),
+                .normalize(cell)
+                .filter(|date| Self::MonthFirst.normalize(cell).as_ref() == Some(date)),
         }
     }
 }
 
-fn number(text: &str, point: char, thousands: char) -> Option<Cow<'_, str>> {
+fn normalize_number(text: &str, point: char, thousands: char) -> Option<Cow<'_, str>> {
     if !text.contains([',', thousands]) && (Number::parse(text).is_some() || not_finite(text).is_some()) {
         return Some(text.into());
     }
     let unsigned = text.strip_prefix(['-', '−']).unwrap_or(text);
     let (whole, fraction) = unsigned.split_once(point).map_or((unsigned, None), |(a, b)| (a, Some(b)));
     let mut standard = String::from(if unsigned == text { "" } else { "-" });
-    match whole.chars().find(|sign| !sign.is_ascii_digit()) {
+    match whole.chars().find(|character| !character.is_ascii_digit()) {
         None => standard += whole,
-        Some(sign) if (sign == thousands || SPACES.contains(&sign)) && !whole.starts_with('0') => {
-            for (at, group) in whole.split(sign).enumerate() {
+        Some(character) if (character == thousands || THOUSANDS_SEPARATORS.contains(&character)) && !whole.starts_with('0') => {
+            for (at, group) in whole.split(character).enumerate() {
                 let fits = group.len() == 3 || at == 0 && (1..3).contains(&group.len());
                 (fits && group.bytes().all(|byte| byte.is_ascii_digit())).then(|| standard += group)?;
             }
@@ -71,48 +71,48 @@ fn number(text: &str, point: char, thousands: char) -> Option<Cow<'_, str>> {
     Number::parse(&standard).is_some().then_some(standard.into())
 }
 
-fn digits(part: &str, most: usize) -> Option<u32> {
-    (part.len() <= most && part.bytes().all(|byte| byte.is_ascii_digit())).then(|| part.parse().ok())?
+fn digits(part: &str, length_max: usize) -> Option<u32> {
+    (part.len() <= length_max && part.bytes().all(|byte| byte.is_ascii_digit())).then(|| part.parse().ok())?
 }
 
-/// The date in digits with which a text begins, and the rest.
-fn numbered_day(text: &str, order: Spelling) -> Option<(String, &str)> {
+/// Parses the numeric date at the start of a text. Returns it in ISO format, with the rest of the text.
+fn parse_numeric_date(text: &str, order: Spelling) -> Option<(String, &str)> {
     let (day, clock) = text.split_once(' ').unwrap_or((text, ""));
-    let sign = day.chars().find(|sign| !sign.is_ascii_digit()).filter(|sign| "./-".contains(*sign))?;
-    let (year, month, day) = match day.split(sign).collect::<Vec<_>>()[..] {
-        [year, month, day] if year.len() == 4 && sign != '.' => (year, month, day),
+    let character = day.chars().find(|character| !character.is_ascii_digit()).filter(|character| "./-".contains(*character))?;
+    let (year, month, day) = match day.split(character).collect::<Vec<_>>()[..] {
+        [year, month, day] if year.len() == 4 && character != '.' => (year, month, day),
         [day, month, year] if year.len() == 4 && order == Spelling::DayFirst => (year, month, day),
-        [month, day, year] if year.len() == 4 && sign != '.' => (year, month, day),
+        [month, day, year] if year.len() == 4 && character != '.' => (year, month, day),
         _ => return None,
     };
     Some((format!("{:04}-{:02}-{:02}", digits(year, 4)?, digits(month, 2)?, digits(day, 2)?), clock))
 }
 
-/// The same with the English name of a month.
-fn named_day(text: &str) -> Option<(String, &str)> {
-    let (day, rest) = MONTH_NAMED.iter().find_map(|form| NaiveDate::parse_and_remainder(text, form).ok())?;
+/// Parses a date with an English month name at the start of a text. Returns it in ISO format, with the rest of the text.
+fn parse_named_month_date(text: &str) -> Option<(String, &str)> {
+    let (day, rest) = MONTH_NAME_FORMATS.iter().find_map(|form| NaiveDate::parse_and_remainder(text, form).ok())?;
     let clock = if rest.is_empty() { rest } else { rest.strip_prefix(' ')? };
     (day.year() >= 1000).then(|| (day.to_string(), clock))
 }
 
-/// Whether a cell would be a number but for its unit, or a date but for its century.
+/// Returns whether a cell is a number, possibly with a unit or currency symbol, or a date with a two-digit year.
 fn is_nearly_typed(cell: &str) -> bool {
-    let is_symbol = |sign: char| "$€£¥₹%".contains(sign) || sign.is_whitespace();
+    let is_symbol = |character: char| "$€£¥₹%".contains(character) || character.is_whitespace();
     let amount = match cell.rsplit_once(' ') {
         Some((amount, unit)) if unit.len() <= 3 && unit.chars().all(char::is_alphabetic) => amount,
         _ => cell.trim_start_matches('-').trim_matches(is_symbol),
     };
-    let is_short_date = |sign: char| {
-        let parts = || cell.split(' ').take(1).flat_map(|day| day.split(sign));
+    let is_short_date = |character: char| {
+        let parts = || cell.split(' ').take(1).flat_map(|day| day.split(character));
         parts().count() == 3
-            && parts().all(|part| digits(part, 2).is_some() && (sign == '/' || part.len() == 2))
+            && parts().all(|part| digits(part, 2).is_some() && (character == '/' || part.len() == 2))
     };
-    ALL[..2].iter().any(|one| one.standard(amount).is_some())
+    SPELLINGS[..2].iter().any(|spelling| spelling.normalize(amount).is_some())
         || ['/', '.', '-'].into_iter().any(is_short_date)
 }
 
-fn time(text: &str, order: Spelling) -> Option<String> {
-    let (day, clock) = numbered_day(text, order).or_else(|| named_day(text))?;
+fn normalize_time(text: &str, order: Spelling) -> Option<String> {
+    let (day, clock) = parse_numeric_date(text, order).or_else(|| parse_named_month_date(text))?;
     if clock.is_empty() {
         return date(&day).map(|_| day);
     }
@@ -128,57 +128,57 @@ fn time(text: &str, order: Spelling) -> Option<String> {
     Time::rfc3339(&time).map(|_| time)
 }
 
-/// Whether a cell is a number, a time or a boolean in some spelling.
+/// Returns whether a cell is a number, a timestamp or a boolean in any spelling.
 pub(super) fn is_typed(cell: &str) -> bool {
     ["true", "false"].iter().any(|word| word.eq_ignore_ascii_case(cell.trim_ascii()))
         || cell.bytes().any(|byte| byte.is_ascii_digit())
             && (Time::rfc3339(cell.trim_ascii()).is_some()
-                || ALL.iter().any(|one| one.standard(cell).is_some()))
+                || SPELLINGS.iter().any(|spelling| spelling.normalize(cell).is_some()))
 }
 
-/// What is known of the cells of a column.
+/// The observations of one CSV column's cells, from which its type and spelling are inferred.
 #[derive(Debug, Clone)]
-pub(super) struct Observed {
+pub(super) struct ColumnObservations {
     plain: Inference,
-    /// For each of [`ALL`], while all cells have it.
-    spelled: [Option<Spelled>; 4],
+    /// The observations under each spelling in [`SPELLINGS`]. An entry becomes `None` once a cell does not match that spelling.
+    by_spelling: [Option<SpellingObservations>; 4],
     has_values: bool,
-    /// Whether some cell is not even nearly a number or a date.
+    /// Whether some cell is not a number or a short date, even if units are ignored.
     has_words: bool,
     has_points: bool,
     has_commas: bool,
-    /// A cell that two spellings read differently, or that has spaces or commas between digits.
-    doubtful: Option<String>,
+    /// An example of an ambiguous cell: one that two spellings read differently, or that has spaces or commas between its digits.
+    ambiguous_example: Option<String>,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Spelled {
+struct SpellingObservations {
     inference: Inference,
     changes_cells: bool,
     has_fractions: bool,
 }
 
-/// How the cells of a column are read.
+/// The decision on how to read the cells of a CSV column.
 #[derive(Default)]
-pub(super) struct Reading<'a> {
-    /// None for text.
+pub(super) struct ColumnInterpretation<'a> {
+    /// The inference that gives the column's type, or `None` to read the column as text.
     pub(super) inference: Option<&'a Inference>,
     pub(super) spelling: Option<Spelling>,
-    /// It goes on from the column's name.
-    pub(super) remark: Option<String>,
+    /// A warning about this decision, worded to follow the column's name.
+    pub(super) warning: Option<String>,
 }
 
-/// What the file around a column shows.
+/// The evidence from the rest of the file that helps to choose a column's spelling.
 #[derive(Clone, Copy)]
-pub(super) struct Context {
+pub(super) struct FileContext {
     pub(super) delimiter: u8,
-    /// The decimal sign, if some columns prove it and none contradicts.
+    /// The decimal separator, if some columns prove it and none contradicts it.
     pub(super) decimal: Option<Spelling>,
 }
 
-impl Context {
-    pub(super) fn of<'a>(delimiter: u8, columns: impl Iterator<Item = &'a Observed>) -> Self {
-        let mut proven = columns.filter_map(|column| match &column.spelled {
+impl FileContext {
+    pub(super) fn from_columns<'a>(delimiter: u8, columns: impl Iterator<Item = &'a ColumnObservations>) -> Self {
+        let mut proven = columns.filter_map(|column| match &column.by_spelling {
             [Some(point), None, ..] if point.has_fractions => Some(Spelling::Point),
             [None, Some(comma), ..] if comma.has_fractions => Some(Spelling::Comma),
             _ => None,
@@ -187,21 +187,21 @@ impl Context {
     }
 }
 
-impl Default for Observed {
+impl Default for ColumnObservations {
     fn default() -> Self {
         Self {
             plain: Inference::default(),
-            spelled: ALL.map(|_| Some(Spelled::default())),
+            by_spelling: SPELLINGS.map(|_| Some(SpellingObservations::default())),
             has_values: false,
             has_words: false,
             has_points: false,
             has_commas: false,
-            doubtful: None,
+            ambiguous_example: None,
         }
     }
 }
 
-impl Observed {
+impl ColumnObservations {
     pub(super) fn has_values(&self) -> bool {
         self.has_values
     }
@@ -210,9 +210,9 @@ impl Observed {
         self.plain.observe_cell(cell);
         self.has_values = true;
         self.has_words = self.has_words || !is_nearly_typed(cell);
-        let mut values = ALL.map(|_| None);
-        for ((spelling, slot), value) in ALL.into_iter().zip(&mut self.spelled).zip(&mut values) {
-            *value = slot.as_ref().and_then(|_| spelling.standard(cell));
+        let mut values = SPELLINGS.map(|_| None);
+        for ((spelling, slot), value) in SPELLINGS.into_iter().zip(&mut self.by_spelling).zip(&mut values) {
+            *value = slot.as_ref().and_then(|_| spelling.normalize(cell));
             match (&mut *slot, &*value) {
                 (Some(spelled), Some(value)) => {
                     spelled.inference.observe_cell(value);
@@ -224,58 +224,58 @@ impl Observed {
         }
         self.has_points |= cell.contains('.');
         self.has_commas |= cell.contains(',');
-        let is_doubtful = values[2] != values[3]
-            || values[1].as_ref().is_some_and(|one| one != cell.trim_ascii())
+        let is_ambiguous = values[2] != values[3]
+            || values[1].as_ref().is_some_and(|normalized| normalized != cell.trim_ascii())
             || values[0].is_some() && cell.contains(',');
-        if is_doubtful && self.doubtful.is_none() {
-            self.doubtful = Some(excerpt(cell.as_bytes()));
+        if is_ambiguous && self.ambiguous_example.is_none() {
+            self.ambiguous_example = Some(excerpt(cell.as_bytes()));
         }
     }
 
-    pub(super) fn has_doubtful_numbers(&self, context: Context) -> bool {
-        self.spelled[1].is_some() && self.reading(context, &ReadOptions::default()).remark.is_some()
+    pub(super) fn has_doubtful_numbers(&self, context: FileContext) -> bool {
+        self.by_spelling[1].is_some() && self.interpretation(context, &ReadOptions::default()).warning.is_some()
     }
 
     pub(super) fn keep_times_as_text(&mut self) {
         self.plain.keep_times_as_text();
-        self.spelled[2..].fill(None);
+        self.by_spelling[2..].fill(None);
     }
 
-    pub(super) fn reading(&self, context: Context, options: &ReadOptions) -> Reading<'_> {
-        let plain = Reading { inference: Some(&self.plain), ..Reading::default() };
-        let example = self.doubtful.as_deref().unwrap_or_default();
-        let spelled = |spelling: Spelling| match &self.spelled[spelling as usize] {
-            Some(one) if !one.changes_cells => Reading { inference: Some(&self.plain), ..Reading::default() },
-            Some(one) if !one.inference.data_type().is_string() => {
-                Reading { inference: Some(&one.inference), spelling: Some(spelling), remark: None }
+    pub(super) fn interpretation(&self, context: FileContext, options: &ReadOptions) -> ColumnInterpretation<'_> {
+        let plain = ColumnInterpretation { inference: Some(&self.plain), ..ColumnInterpretation::default() };
+        let example = self.ambiguous_example.as_deref().unwrap_or_default();
+        let spelled = |spelling: Spelling| match &self.by_spelling[spelling as usize] {
+            Some(observed) if !observed.changes_cells => ColumnInterpretation { inference: Some(&self.plain), ..ColumnInterpretation::default() },
+            Some(observed) if !observed.inference.data_type().is_string() => {
+                ColumnInterpretation { inference: Some(&observed.inference), spelling: Some(spelling), warning: None }
             }
-            Some(_) => Reading::default(),
+            Some(_) => ColumnInterpretation::default(),
             None => {
                 let remark = "has values that are not spelled as the options say, and is read as text";
-                Reading { remark: Some(remark.to_owned()), ..Reading::default() }
+                ColumnInterpretation { warning: Some(remark.to_owned()), ..ColumnInterpretation::default() }
             }
         };
         let guessed = |spelling: Spelling| {
-            let value = spelling.standard(example).unwrap_or_default();
+            let value = spelling.normalize(example).unwrap_or_default();
             let remark = format!(
                 "is read with {example} as {value}; state decimal => '.' or ',', or all_varchar => true"
             );
             let reading = spelled(spelling);
-            Reading { remark: reading.spelling.map(|_| remark), ..reading }
+            ColumnInterpretation { warning: reading.spelling.map(|_| remark), ..reading }
         };
-        let text = |what: &str, option: &str| Reading {
-            remark: Some(format!(
-                "has ambiguous {what} such as {example}, and is read as text; state {option}"
+        let text = |kind: &str, option: &str| ColumnInterpretation {
+            warning: Some(format!(
+                "has ambiguous {kind} such as {example}, and is read as text; state {option}"
             )),
-            ..Reading::default()
+            ..ColumnInterpretation::default()
         };
         let has_commas_between = context.delimiter == b',';
-        match (&self.spelled, options.decimal, options.dates) {
-            _ if options.is_all_text => Reading::default(),
+        match (&self.by_spelling, options.decimal, options.dates) {
+            _ if options.is_all_text => ColumnInterpretation::default(),
             _ if !self.has_values => plain,
             ([Some(_), ..] | [_, Some(_), ..], Some(stated), _) => spelled(stated),
             ([_, _, Some(_), _] | [.., Some(_)], _, Some(stated)) => spelled(stated),
-            // Without any fraction, `100,200,300` may as well be a list.
+            // If no value has a fraction, `100,200,300` could equally be a list.
             ([Some(point), None, ..], ..) if self.has_commas && !point.has_fractions => {
                 text("numbers", "decimal => '.' if its commas separate thousands")
             }
@@ -286,18 +286,18 @@ impl Observed {
                 _ => guessed(Spelling::Comma),
             },
             ([Some(point), Some(_), ..], ..) => match context.decimal {
-                _ if self.doubtful.is_none() || !point.changes_cells && has_commas_between => plain,
+                _ if self.ambiguous_example.is_none() || !point.changes_cells && has_commas_between => plain,
                 None if !point.changes_cells && context.delimiter != b';' => plain,
                 Some(Spelling::Comma) if self.has_commas && !self.has_points => spelled(Spelling::Comma),
                 Some(decimal) if self.has_commas || self.has_points => guessed(decimal),
                 _ => text("numbers", "decimal => '.' or decimal => ','"),
             },
-            ([_, _, Some(_), Some(_)], ..) if self.doubtful.is_some() => {
+            ([_, _, Some(_), Some(_)], ..) if self.ambiguous_example.is_some() => {
                 text("dates", "dates => 'dmy' or dates => 'mdy'")
             }
             ([_, _, Some(_), Some(_)], ..) => {
                 let reading = spelled(Spelling::DayFirst);
-                Reading { spelling: reading.spelling.and(Some(Spelling::EitherOrder)), ..reading }
+                ColumnInterpretation { spelling: reading.spelling.and(Some(Spelling::EitherOrder)), ..reading }
             }
             ([_, _, Some(_), _], ..) => spelled(Spelling::DayFirst),
             ([.., Some(_)], ..) => spelled(Spelling::MonthFirst),
@@ -306,7 +306,7 @@ impl Observed {
                 && self.plain.text_fallback_warnings("").is_empty() =>
             {
                 let remark = "has numbers with units, or years of two digits, and is read as text";
-                Reading { remark: Some(remark.to_owned()), ..plain }
+                ColumnInterpretation { warning: Some(remark.to_owned()), ..plain }
             }
             _ => plain,
         }

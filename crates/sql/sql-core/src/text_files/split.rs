@@ -1,7 +1,7 @@
-//! Cuts the bytes of a file into pieces of whole records.
+//! Splits the bytes of a file into pieces that consist of complete records.
 //!
-//! Contract: the file is read from its start, so a line break in quotes is never taken for the end of a record. The dialect does not depend
-//! on how the bytes arrive. Each file gives at least one piece, unless it is blank.
+//! Contract: the file is read from its start, so a line break within quotes is never mistaken for the end of a record. The detected dialect
+//! does not depend on how the bytes are chunked. Each file produces at least one piece, unless it is blank.
 
 use std::{fmt::Display, ops::Range, sync::Arc};
 
@@ -14,21 +14,21 @@ use memchr::memchr_iter;
 use super::{
     ReadOptions, TextFormat,
     encoding::Transcoder,
-    objects::{Objects, Step},
+    objects::{JsonScanState, ScanStep},
     sniff::Dialect,
 };
 use crate::Warnings;
 
 pub(super) const PIECE_BYTES: usize = 256 << 10;
-/// Even an empty record takes room in each column.
+/// The maximum number of records in a piece. It is needed because even an empty record uses memory in each column.
 const PIECE_RECORDS_MAX: usize = 4096;
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Some records of a file, in order.
+/// A run of consecutive, complete records of a file, which can be decoded independently.
 #[derive(Debug)]
 pub struct Piece {
     file: Arc<str>,
-    /// Only CSV has one.
+    /// The file's CSV dialect, or `None` for JSON.
     pub(super) dialect: Option<Arc<Dialect>>,
     text: String,
     first_line: usize,
@@ -36,18 +36,18 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// How many records it has.
+    /// Returns the number of records in the piece.
     pub fn record_count(&self) -> usize {
         self.records.len()
     }
 
-    /// How long its text is.
+    /// Returns the length of the piece's text in bytes.
     pub fn byte_count(&self) -> usize {
         self.text.len()
     }
 
-    /// The file and the line of a record, for a message.
-    pub fn place(&self, record: usize) -> String {
+    /// Returns the file name and line number of a record, for messages.
+    pub fn location(&self, record: usize) -> String {
         format!(
             "{} line {}",
             self.file,
@@ -64,30 +64,30 @@ impl Piece {
     }
 }
 
-enum Records {
+enum RecordScanner {
     Csv(Arc<Dialect>),
-    Json(Objects),
+    Json(JsonScanState),
 }
 
-/// Splits one file.
+/// Splits the bytes of one file into pieces as they arrive.
 pub struct Splitter {
     file: Arc<str>,
     format: TextFormat,
     options: Arc<ReadOptions>,
     warnings: Arc<Warnings>,
     transcoder: Transcoder,
-    /// What is in no piece yet begins at `start`, in this line.
+    /// The decoded text. The part that is not in any piece yet starts at the offset `start`, on the line number `line`.
     text: String,
     start: usize,
     line: usize,
-    /// So much text is gathered before the next search. It doubles within a long record.
-    wanted_bytes: usize,
-    is_all: bool,
-    records: Option<Records>,
+    /// The amount of text to buffer before the next search for records. It doubles while a long record is incomplete.
+    search_threshold_bytes: usize,
+    is_eof: bool,
+    records: Option<RecordScanner>,
 }
 
 impl Splitter {
-    /// `file` is its name in messages.
+    /// Creates a splitter. `file` is the file's name in messages.
     pub fn new(file: &str, format: TextFormat, options: Arc<ReadOptions>, warnings: Arc<Warnings>) -> Self {
         Self {
             file: file.into(),
@@ -98,70 +98,70 @@ impl Splitter {
             text: String::new(),
             start: 0,
             line: 1,
-            wanted_bytes: PIECE_BYTES,
-            is_all: false,
+            search_threshold_bytes: PIECE_BYTES,
+            is_eof: false,
             records: None,
         }
     }
 
-    /// Adds the next bytes, or None at the end.
+    /// Adds the next bytes of the file. `None` signals the end of the file.
     ///
     /// # Errors
-    /// If they are no text.
+    /// If the bytes are not valid text.
     pub fn push(&mut self, bytes: Option<&[u8]>) -> Result<()> {
         self.text.drain(..std::mem::take(&mut self.start));
-        self.is_all = bytes.is_none();
+        self.is_eof = bytes.is_none();
         let had_guessed = self.transcoder.has_guessed;
-        let pushed = self.transcoder.push(bytes.unwrap_or_default(), self.is_all, &mut self.text);
+        let pushed = self.transcoder.push(bytes.unwrap_or_default(), self.is_eof, &mut self.text);
         if self.transcoder.has_guessed && !had_guessed {
-            let what =
+            let description =
                 "files that are not UTF-8, and are read as Windows-1252 (state another with encoding => '…')";
-            self.warnings.count(what, 1, || self.file.to_string());
+            self.warnings.count(description, 1, || self.file.to_string());
         }
-        pushed.map_err(|why| self.error(self.text.len(), &why))
+        pushed.map_err(|reason| self.error(self.text.len(), &reason))
     }
 
-    /// None if it needs more bytes, or if all pieces were given.
+    /// Returns the next piece, or `None` if more bytes are needed or all pieces have been returned.
     ///
     /// # Errors
     /// If the end of a record can't be found.
     pub fn next_piece(&mut self) -> Result<Option<Piece>> {
-        if self.text.len() - self.start < self.wanted_bytes && !self.is_all {
+        if self.text.len() - self.start < self.search_threshold_bytes && !self.is_eof {
             return Ok(None);
         }
         let is_first = self.records.is_none();
-        if is_first && !self.begin()? {
+        if is_first && !self.detect_dialect()? {
             return Ok(None);
         }
         let (text, mut at, mut records) = (&self.text.as_bytes()[self.start..], 0, Vec::new());
         while records.len() < PIECE_RECORDS_MAX && (at < PIECE_BYTES || records.is_empty()) {
-            let step = match self.records.as_mut().expect("it has begun") {
-                Records::Json(objects) => objects.step(&text[at..], self.is_all),
-                Records::Csv(dialect) => Ok(match dialect.syntax.record_end(&text[at..], self.is_all) {
-                    Some((end, next)) => Step::Record(0..end, next),
-                    None => Step::Wait,
+            let step = match self.records.as_mut().expect("the dialect has been detected") {
+                RecordScanner::Json(objects) => objects.step(&text[at..], self.is_eof),
+                RecordScanner::Csv(dialect) => Ok(match dialect.syntax.record_end(&text[at..], self.is_eof) {
+                    Some((end, next)) => ScanStep::Record(0..end, next),
+                    None => ScanStep::NeedMoreText,
                 }),
             };
-            match step.map_err(|why| self.error(self.start + at, &why))? {
-                Step::Record(record, next) => {
+            match step.map_err(|reason| self.error(self.start + at, &reason))? {
+                ScanStep::Record(record, next) => {
                     records.push(at + record.start..at + record.end);
                     at += next;
                 }
-                // The halves of a line ending stay together.
-                Step::Skip(bytes) if at + bytes == text.len() && text.ends_with(b"\r") && !self.is_all => {
+                // Don't split a CRLF line ending between two pieces.
+                ScanStep::Skip(bytes) if at + bytes == text.len() && text.ends_with(b"\r") && !self.is_eof => {
                     break;
                 }
-                Step::Skip(bytes) => at += bytes,
-                Step::Wait => break,
+                ScanStep::Skip(bytes) => at += bytes,
+                ScanStep::NeedMoreText => break,
             }
         }
         let left = text.len() - at;
         if records.is_empty() && left > RECORD_BYTES_MAX {
-            let why =
+            let reason =
                 format!("a record has more than {} MiB; is a quote not closed?", RECORD_BYTES_MAX >> 20);
-            return Err(self.error(self.start + at, &why));
+            return Err(self.error(self.start + at, &reason));
         }
-        self.wanted_bytes = if records.is_empty() {
+        self.search_threshold_bytes = if records.is_empty() {
             (2 * left).clamp(PIECE_BYTES, RECORD_BYTES_MAX + 1)
         } else {
             PIECE_BYTES
@@ -169,27 +169,27 @@ impl Splitter {
         let (text, first_line) = (self.text[self.start..self.start + at].to_owned(), self.line);
         self.advance(at);
         let dialect = match &self.records {
-            Some(Records::Csv(dialect)) => Some(Arc::clone(dialect)),
+            Some(RecordScanner::Csv(dialect)) => Some(Arc::clone(dialect)),
             _ => None,
         };
         let piece = Piece { file: Arc::clone(&self.file), dialect, text, first_line, records };
         Ok((is_first || !piece.records.is_empty()).then_some(piece))
     }
 
-    /// Finds the dialect, and passes what stands before the first record. False if the file is blank.
-    fn begin(&mut self) -> Result<bool> {
-        if self.is_all && self.text.trim_ascii().is_empty() {
+    /// Detects the dialect, and skips the text before the first record. Returns false if the file is blank.
+    fn detect_dialect(&mut self) -> Result<bool> {
+        if self.is_eof && self.text.trim_ascii().is_empty() {
             return Ok(false);
         }
         let start = &self.text[..self.text.floor_char_boundary(PIECE_BYTES)];
         if self.format == TextFormat::Json {
-            self.records = Some(Records::Json(Objects::of(start)));
+            self.records = Some(RecordScanner::Json(JsonScanState::initial(start)));
             return Ok(true);
         }
         let is_all = self.text.len() < PIECE_BYTES;
         let (dialect, bytes) = Dialect::sniff(&self.file, start, is_all, &self.options, &self.warnings)
-            .map_err(|(at, why)| self.error(at, &why))?;
-        self.records = Some(Records::Csv(Arc::new(dialect)));
+            .map_err(|(at, reason)| self.error(at, &reason))?;
+        self.records = Some(RecordScanner::Csv(Arc::new(dialect)));
         self.advance(bytes);
         Ok(true)
     }
@@ -199,9 +199,9 @@ impl Splitter {
         self.start += bytes;
     }
 
-    fn error(&self, at: usize, why: &dyn Display) -> DataFusionError {
+    fn error(&self, at: usize, reason: &dyn Display) -> DataFusionError {
         exec_datafusion_err!(
-            "{} line {}: {why}",
+            "{} line {}: {reason}",
             self.file,
             self.line + line_ends(&self.text[self.start..at])
         )

@@ -15,7 +15,7 @@ use datafusion::{
     physical_expr::PhysicalExpr,
     prelude::{Expr, ident},
 };
-use klamm_sql_core::{functions::event_times, windows::Shape};
+use klamm_sql_core::{functions::event_times, windows::WindowShape};
 
 use super::{grouping::is_late, lineage::replace_columns, stage::project_by_name};
 use crate::topic::{Decoder, TopicTable};
@@ -27,7 +27,7 @@ pub(super) struct EventTime {
     pub(super) decoder: Decoder,
     expr: Arc<dyn PhysicalExpr>,
     /// The window shape, which decides whether a record is late. `None` if the records feed a join.
-    shape: Option<Shape>,
+    shape: Option<WindowShape>,
 }
 
 impl EventTime {
@@ -35,7 +35,7 @@ impl EventTime {
         state: &SessionState,
         topic: &TopicTable,
         time: Expr,
-        shape: Option<Shape>,
+        shape: Option<WindowShape>,
     ) -> Result<Self> {
         let time = replace_columns(time, |column| Some(ident(column.name))).expect("each column has a name");
         let schema = topic.schema();

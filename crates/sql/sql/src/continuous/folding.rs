@@ -21,7 +21,7 @@ use datafusion::{
         aggregate::{LoweredAggregate, LoweredAggregateBuilder},
     },
 };
-use klamm_sql_core::windows::Shape;
+use klamm_sql_core::windows::WindowShape;
 
 use super::{
     drift,
@@ -42,7 +42,7 @@ pub(super) enum GroupByRole {
 /// Evaluates a `GROUP BY` incrementally. Its input rows start with the values of the `GROUP BY` expressions.
 pub(super) struct Aggregator {
     pub(super) roles: Vec<GroupByRole>,
-    shape: Option<Shape>,
+    shape: Option<WindowShape>,
     /// Each aggregate, with the number of columns in its state.
     aggregates: Vec<(LoweredAggregate, usize)>,
     keys: RowCodec,
@@ -62,7 +62,7 @@ impl Aggregator {
         state: &SessionState,
         input: &DFSchema,
         roles: Vec<GroupByRole>,
-        shape: Option<Shape>,
+        shape: Option<WindowShape>,
         exprs: &[Expr],
     ) -> Result<Self> {
         let (mut aggregates, mut states) = (Vec::new(), Vec::new());

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use klamm_sql_core::windows::Shape;
+use klamm_sql_core::windows::WindowShape;
 
 /// The approximate memory overhead of the map and the allocator for each group.
 const GROUP_OVERHEAD_BYTES: usize = 128;
@@ -76,11 +76,11 @@ impl Assignment {
 }
 
 /// Returns true if a row arrives too late for all of its windows.
-pub(super) fn is_late(shape: Shape, time_ms: i64, watermark_ms: i64) -> bool {
+pub(super) fn is_late(shape: WindowShape, time_ms: i64, watermark_ms: i64) -> bool {
     match shape {
-        Shape::Fixed { slide_ms, size_ms } => time_ms - time_ms % slide_ms + size_ms <= watermark_ms,
+        WindowShape::Fixed { slide_ms, size_ms } => time_ms - time_ms % slide_ms + size_ms <= watermark_ms,
         // A row before the watermark might belong to a session that is already closed.
-        Shape::Session { .. } => time_ms < watermark_ms,
+        WindowShape::Session { .. } => time_ms < watermark_ms,
     }
 }
 
@@ -124,19 +124,19 @@ impl Groups {
     /// Assigns rows, given as key and event time, to groups. No row may be late according to [`is_late`].
     pub(super) fn assign(
         &self,
-        shape: Option<Shape>,
+        shape: Option<WindowShape>,
         rows: &[(&[u8], i64)],
         watermark_ms: i64,
     ) -> Assignment {
         match shape {
             None => self.assign_fixed(rows, |_| [(0, i64::MAX)]),
-            Some(Shape::Fixed { slide_ms, size_ms }) => self.assign_fixed(rows, |time_ms| {
+            Some(WindowShape::Fixed { slide_ms, size_ms }) => self.assign_fixed(rows, |time_ms| {
                 let starts = (0..).map(move |hop| time_ms - time_ms % slide_ms - hop * slide_ms);
                 starts
                     .map(move |start| (start, start + size_ms))
                     .take_while(move |(_, end)| *end > time_ms.max(watermark_ms))
             }),
-            Some(Shape::Session { gap_ms }) => self.assign_sessions(rows, gap_ms),
+            Some(WindowShape::Session { gap_ms }) => self.assign_sessions(rows, gap_ms),
         }
         .renumbered()
     }
@@ -206,7 +206,7 @@ mod tests {
 
     /// Assigns rows of one key. Returns the windows that change, and the number of open windows that they continue.
     fn assigned(
-        shape: Shape,
+        shape: WindowShape,
         open: &[(i64, i64)],
         times: &[i64],
         watermark_ms: i64,
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn row_is_assigned_only_to_open_windows() {
-        let hop = Shape::Fixed { slide_ms: 10, size_ms: 25 };
+        let hop = WindowShape::Fixed { slide_ms: 10, size_ms: 25 };
         assert_eq!(assigned(hop, &[(0, 25)], &[14], 0), (vec![(0, 25), (10, 35), (-10, 15)], 1));
         assert_eq!(assigned(hop, &[], &[14], 25), (vec![(10, 35)], 0));
         assert!(is_late(hop, 14, 35) && !is_late(hop, 14, 34));
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn row_merges_two_sessions() {
-        let (session, open) = (Shape::Session { gap_ms: 10 }, [(0, 10), (18, 40), (90, 100)]);
+        let (session, open) = (WindowShape::Session { gap_ms: 10 }, [(0, 10), (18, 40), (90, 100)]);
         assert_eq!(assigned(session, &open, &[40, 9], 0), (vec![(0, 40), (40, 50)], 2));
         assert_eq!(assigned(session, &open, &[8], 0), (vec![(0, 18)], 1));
     }

@@ -21,8 +21,8 @@ use datafusion::{
 use klamm_sql_core::{
     Warnings,
     functions::time_type,
-    spelled,
-    windows::{Assigner, END, START, Shape},
+    normalized_name,
+    windows::{Assigner, END, START, WindowShape},
 };
 
 use super::{
@@ -50,7 +50,7 @@ pub(super) struct Pipeline {
     /// The source topic, or the two sides of a join.
     pub(super) inputs: Vec<Input>,
     pub(super) join: Option<Join>,
-    pub(super) window: Option<Shape>,
+    pub(super) window: Option<WindowShape>,
     /// The maximum time by which joined rows may lag behind the watermark. Windows close this much later.
     pub(super) window_lag_ms: i64,
     /// The stage that processes each record. If `tombstones` is set, its rows end with their source partition and offset.
@@ -116,7 +116,7 @@ impl Pipeline {
         let window = match (&windows[..], aggregate) {
             ([], _) => None,
             ([window], Some(_))
-                if scans.iter().any(|scan| scan.table_name.table() == spelled(&window.table)) =>
+                if scans.iter().any(|scan| scan.table_name.table() == normalized_name(&window.table)) =>
             {
                 Some(window.shape)
             }
@@ -208,9 +208,9 @@ impl Pipeline {
 
 /// Returns how long windows over a join must stay open after the watermark. A row can produce joined output until the watermark has passed
 /// its last possible match.
-fn window_lag_ms(join: &Join, shape: Shape, time: &Expr) -> Result<i64> {
+fn window_lag_ms(join: &Join, shape: WindowShape, time: &Expr) -> Result<i64> {
     match join.sides.iter().position(|side| strip_event_time(&side.time) == strip_event_time(time)) {
-        Some(side) if matches!(shape, Shape::Fixed { .. }) && !join.sides[1 - side].is_preserved => {
+        Some(side) if matches!(shape, WindowShape::Fixed { .. }) && !join.sides[1 - side].is_preserved => {
             Ok(join.sides[side].match_delay_ms_max.max(0))
         }
         _ => plan_err!(
@@ -235,7 +235,7 @@ impl GroupByPlan {
         state: &Arc<SessionState>,
         aggregate: &Aggregate,
         above: &[&LogicalPlan],
-        shape: Option<Shape>,
+        shape: Option<WindowShape>,
     ) -> Result<(LogicalPlan, Self)> {
         let role = |expr: &Expr| match expr {
             Expr::GroupingSet(_) => plan_err!("a materialized view has no ROLLUP, CUBE or GROUPING SETS"),

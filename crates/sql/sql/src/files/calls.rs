@@ -14,7 +14,7 @@ use datafusion::{
         },
     },
 };
-use klamm_sql_core::{spelled, visit};
+use klamm_sql_core::{normalized_name, visit};
 
 use super::{FileRequest, format::Format};
 use crate::scope::Scope;
@@ -83,7 +83,7 @@ fn request(function: &str, format: Option<Format>, arguments: &[FunctionArg]) ->
         if !matches!(format, Some(Format::Text(_))) {
             return plan_err!("{function} has no options");
         }
-        request.options.set(&spelled(name), &value)?;
+        request.options.set(&normalized_name(name), &value)?;
     }
     Ok(request)
 }

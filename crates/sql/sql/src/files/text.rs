@@ -122,7 +122,7 @@ impl TextReader {
             Some(all) => Decoder::declared(self.columns.clone(), all.clone(), wanted),
             None => Decoder::new(self.columns.clone(), wanted),
         };
-        decoder.remarks(table).iter().for_each(|remark| self.progress.warnings.note(remark));
+        decoder.type_warnings(table).iter().for_each(|remark| self.progress.warnings.note(remark));
         let scan = Scan { text: Arc::clone(self), decoder: Arc::new(decoder), files, cores };
         if self.progress.guesses.writes()
             && let Some(message) = scan.clone().widen_from_all_files().await?
@@ -135,7 +135,7 @@ impl TextReader {
     /// Widens the cached columns to fit `rows`, for later attempts and statements. Returns `None` if no widening is needed, or else an
     /// error message with the mismatch and the remedy for a statement that can't be retried.
     fn widen_columns(&self, piece: &Piece, rows: &Rows) -> Option<String> {
-        let accepts_new_fields = self.progress.guesses.takes_all_fields() && self.columns.has_room();
+        let accepts_new_fields = self.progress.guesses.takes_all_fields() && self.columns.accepts_new_fields();
         let faults = || rows.misfits.iter().chain(rows.new_fields.iter().filter(|_| accepts_new_fields));
         let first = faults().next().filter(|_| self.declared.is_none())?;
         let mut records: Vec<_> = faults().map(|fault| fault.row).collect();
@@ -150,7 +150,7 @@ impl TextReader {
         entries.push_back((self.cache_key, columns));
         Some(format!(
             "{}; infer the columns from all rows: {}('…', sample_size => -1)",
-            first.contradiction(&piece.place(first.row)),
+            first.contradiction(&piece.location(first.row)),
             if self.format == TextFormat::Csv { "read_csv" } else { "read_json" },
         ))
     }
@@ -185,7 +185,7 @@ impl Scan {
         }
         // Any misfits that remain here belong to declared columns, which are never widened.
         for fault in &rows.misfits {
-            let case = || format!("{}: {}: {}", piece.place(fault.row), fault.reason(), fault.value);
+            let case = || format!("{}: {}: {}", piece.location(fault.row), fault.reason(), fault.value);
             match fault.kind {
                 FaultKind::Rounded(_) => warnings.count("values that were rounded", 1, case),
                 _ => return exec_err!("{}; declare a type that holds it", case()),
@@ -195,7 +195,7 @@ impl Scan {
             warnings.count(
                 "rows with fields that the result lacks (state sample_size => -1)",
                 rows.new_fields.len(),
-                || format!("{} at {}", first.column, piece.place(first.row)),
+                || format!("{} at {}", first.column, piece.location(first.row)),
             );
         }
         Ok(())

@@ -18,7 +18,7 @@ use datafusion::{
         },
     },
 };
-use klamm_sql_core::{spelled, visit, windows::Window};
+use klamm_sql_core::{normalized_name, visit, windows::Window};
 
 pub(crate) const TOPIC: &str = "_topic";
 pub(crate) const PARTITION: &str = "_partition";
@@ -65,7 +65,7 @@ impl<F: Fn(&str) -> Option<Fields>> VisitorMut for HiddenColumnRewriter<F> {
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         let defined = query.with.iter().flat_map(|with| &with.cte_tables);
-        self.cte_names.extend(defined.map(|table| spelled(&table.alias.name)));
+        self.cte_names.extend(defined.map(|table| normalized_name(&table.alias.name)));
         ControlFlow::Continue(())
     }
 
@@ -166,7 +166,7 @@ impl<F: Fn(&str) -> Option<Fields>> HiddenColumnRewriter<F> {
                 (alias, self.visible_columns(name).is_some(), Some(name.clone()))
             }
             TableFactor::Table { alias, .. } => {
-                let windowed = Window::of(table).ok()?.map(|window| window.table.into());
+                let windowed = Window::from_table(table).ok()?.map(|window| window.table.into());
                 (alias, windowed.as_ref().is_some_and(|name| self.visible_columns(name).is_some()), windowed)
             }
             TableFactor::Derived { alias, .. } => (alias, false, None),
@@ -179,7 +179,7 @@ impl<F: Fn(&str) -> Option<Fields>> HiddenColumnRewriter<F> {
 
 /// Returns the last part of a qualified name, without its schema.
 fn last_name_part(name: &ObjectName) -> Option<String> {
-    name.0.last()?.as_ident().map(spelled)
+    name.0.last()?.as_ident().map(normalized_name)
 }
 
 #[cfg(test)]

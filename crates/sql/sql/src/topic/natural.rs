@@ -16,7 +16,7 @@ use datafusion::sql::{
         parser::Parser,
     },
 };
-use klamm_sql_core::{join_constraint, spelled, visit, windows::Window};
+use klamm_sql_core::{join_constraint, normalized_name, visit, windows::Window};
 
 use super::hidden;
 
@@ -39,7 +39,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> VisitorMut for NaturalJoinRewriter<F
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         let defined = query.with.iter().flat_map(|with| &with.cte_tables);
-        self.cte_names.extend(defined.map(|table| spelled(&table.alias.name)));
+        self.cte_names.extend(defined.map(|table| normalized_name(&table.alias.name)));
         ControlFlow::Continue(())
     }
 
@@ -62,7 +62,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> VisitorMut for NaturalJoinRewriter<F
 
 impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
     fn named(&self, name: &Ident) -> Option<VisibleColumns> {
-        (self.table)(&Some(spelled(name)).filter(|name| !self.cte_names.contains(name))?)
+        (self.table)(&Some(normalized_name(name)).filter(|name| !self.cte_names.contains(name))?)
     }
 
     fn visible(&self, table: &TableFactor) -> Option<VisibleColumns> {
@@ -136,7 +136,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
                 }
                 TableFactor::Table { alias, .. } => {
                     let alias = alias.clone();
-                    (Window::of(table).ok().flatten().map(|window| window.table), alias)
+                    (Window::from_table(table).ok().flatten().map(|window| window.table), alias)
                 }
                 _ => continue,
             };

@@ -44,7 +44,7 @@ pub(in crate::topic) fn observe<'a>(
     for text in values.filter_map(|value| dialect.text(value)) {
         let cells = cells(dialect, Some(&text), count, &[]).unwrap_or_default();
         for (index, cell) in cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
-            inference.field_mut(&name(index)).observe_cell(&dialect.standard(cell));
+            inference.field_mut(&name(index)).observe_cell(&dialect.normalize(cell));
         }
     }
 }
@@ -103,7 +103,7 @@ pub(super) fn decode<'a>(
         });
         for (index, is_number, column) in &mut columns {
             match cells.get(*index).filter(|cell| !cell.is_empty()) {
-                Some(cell) if *is_number => column.push(Some(&dialect.standard(cell))),
+                Some(cell) if *is_number => column.push(Some(&dialect.normalize(cell))),
                 cell => column.push(cell.map(|cell| &**cell)),
             }
         }
