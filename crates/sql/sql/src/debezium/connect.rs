@@ -210,7 +210,7 @@ impl ConnectType {
 pub(super) enum UncertainValue {
     #[error("is not valid base64")]
     NotBase64,
-    #[error("is no decimal that can be read")]
+    #[error("is not a readable decimal")]
     UnreadableDecimal,
     #[error("is outside the supported range of dates")]
     DateOutOfRange,
