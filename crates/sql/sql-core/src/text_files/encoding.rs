@@ -18,8 +18,8 @@ pub fn foreign_format(start: &[u8]) -> Option<&'static str> {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "text in UTF-32; save it as UTF-8",
         [0x1f, 0x8b, ..] => "compressed with gzip; unpack it",
         [0x28, 0xb5, 0x2f, 0xfd, ..] => "compressed with zstd; unpack it",
-        [b'P', b'A', b'R', b'1', 0x15, ..] => "a Parquet file, and no text",
-        [b'O', b'b', b'j', 1, ..] => "an Avro file, and no text",
+        [b'P', b'A', b'R', b'1', 0x15, ..] => "a Parquet file, not text",
+        [b'O', b'b', b'j', 1, ..] => "an Avro file, not text",
         _ if start.starts_with(b"%PDF-") => "a PDF document; export its data as CSV",
         _ if [&b"<?xml"[..], b"<!DOCTYPE", b"<!doctype", b"<html"]
             .iter()
