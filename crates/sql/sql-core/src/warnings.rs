@@ -20,7 +20,7 @@ impl Warnings {
     /// Adds `count` occurrences to a warning, which is displayed as `{message}: {count}, such as {example}`.
     pub fn count(&self, message: &str, count: usize, example: impl FnOnce() -> String) {
         if count > 0 {
-            self.update(message, |cases| cases.get_or_insert_with(|| (0, example())).0 += count as u64);
+            self.update(message, |occurrences| occurrences.get_or_insert_with(|| (0, example())).0 += count as u64);
         }
     }
 
@@ -46,12 +46,12 @@ impl Warnings {
         self.lock().clear();
     }
 
-    fn update(&self, what: &str, change: impl FnOnce(&mut Option<(u64, String)>)) {
+    fn update(&self, message: &str, change: impl FnOnce(&mut Option<(u64, String)>)) {
         let mut all = self.lock();
-        match all.iter().position(|warning| warning.message == what) {
+        match all.iter().position(|warning| warning.message == message) {
             Some(index) => change(&mut all[index].occurrences),
             None if all.len() < KINDS_MAX => {
-                change(&mut all.push_mut(Warning { message: what.to_owned(), occurrences: None }).occurrences)
+                change(&mut all.push_mut(Warning { message: message.to_owned(), occurrences: None }).occurrences)
             }
             None if all.len() == KINDS_MAX => {
                 all.push(Warning { message: "there are further warnings".to_owned(), occurrences: None });

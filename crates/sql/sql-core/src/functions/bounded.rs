@@ -69,11 +69,11 @@ fn to_doubles(column: &ArrayRef) -> Result<Vec<f64>> {
             })
             .collect());
     }
-    let to_doubles = match column.data_type().is_temporal() {
+    let doubles = match column.data_type().is_temporal() {
         true => cast(&cast(column, &DataType::Timestamp(TimeUnit::Millisecond, None))?, &DataType::Float64)?,
         false => cast(column, &DataType::Float64)?,
     };
-    Ok(to_doubles.as_primitive::<Float64Type>().iter().map(|number| number.unwrap_or(f64::NAN)).collect())
+    Ok(doubles.as_primitive::<Float64Type>().iter().map(|number| number.unwrap_or(f64::NAN)).collect())
 }
 
 impl ScalarUDFImpl for SizeLimited {

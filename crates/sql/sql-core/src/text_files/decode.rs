@@ -95,7 +95,7 @@ impl Decoder {
         for field in &self.projected {
             let name = format!("the column {} of {table}", excerpt(field.name().as_bytes()));
             let reading = self.columns.interpretation(field.name(), context);
-            warnings.extend(reading.warning.map(|remark| format!("{name} {remark}")));
+            warnings.extend(reading.warning.map(|warning| format!("{name} {warning}")));
             warnings.extend(reading.inference.into_iter().flat_map(|inference| inference.text_fallback_warnings(&name)));
         }
         warnings

@@ -251,17 +251,17 @@ impl ColumnObservations {
             }
             Some(_) => ColumnInterpretation::default(),
             None => {
-                let remark = "has values that are not spelled as the options say, and is read as text";
-                ColumnInterpretation { warning: Some(remark.to_owned()), ..ColumnInterpretation::default() }
+                let warning = "has values that are not spelled as the options say, and is read as text";
+                ColumnInterpretation { warning: Some(warning.to_owned()), ..ColumnInterpretation::default() }
             }
         };
         let guessed = |spelling: Spelling| {
             let value = spelling.normalize(example).unwrap_or_default();
-            let remark = format!(
+            let warning = format!(
                 "is read with {example} as {value}; state decimal => '.' or ',', or all_varchar => true"
             );
             let reading = spelled(spelling);
-            ColumnInterpretation { warning: reading.spelling.map(|_| remark), ..reading }
+            ColumnInterpretation { warning: reading.spelling.map(|_| warning), ..reading }
         };
         let text = |kind: &str, option: &str| ColumnInterpretation {
             warning: Some(format!(
@@ -305,8 +305,8 @@ impl ColumnObservations {
                 && self.plain.data_type().is_string()
                 && self.plain.text_fallback_warnings("").is_empty() =>
             {
-                let remark = "has numbers with units, or years of two digits, and is read as text";
-                ColumnInterpretation { warning: Some(remark.to_owned()), ..plain }
+                let warning = "has numbers with units, or years of two digits, and is read as text";
+                ColumnInterpretation { warning: Some(warning.to_owned()), ..plain }
             }
             _ => plain,
         }

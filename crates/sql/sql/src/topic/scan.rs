@@ -63,7 +63,7 @@ pub(super) struct Reader {
     fetcher: Fetcher,
     progress: Arc<Progress>,
     /// The offsets of each partition that remain to be read.
-    unread: BTreeMap<TopicPartition, std::ops::PartitionRange<i64>>,
+    unread: BTreeMap<TopicPartition, std::ops::Range<i64>>,
     fetched: VecDeque<Fetched>,
     /// The number of rows that may still be returned under the scan's limit.
     rows_left: usize,
