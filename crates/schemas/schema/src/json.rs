@@ -70,7 +70,7 @@ impl JsonSchema {
     }
 
     pub(crate) fn normalized(&self) -> String {
-        let mut tree = Tree::of_checked(&self.text);
+        let mut tree = Tree::from_checked_text(&self.text);
         tree.sort();
         tree.to_string()
     }

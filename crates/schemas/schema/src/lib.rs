@@ -1,7 +1,8 @@
-//! Avro, Protobuf and JSON Schema: parsing, compatibility, and records as JSON. No I/O: a schema refers only to the schemas that it is given.
+//! Avro, Protobuf and JSON Schema: parsing, compatibility checks, and conversion of records to and from JSON. The crate does no I/O: a
+//! schema can refer only to the schemas that the caller passes in.
 //!
-//! Contract: input past a limit of [`limits`] is refused before it costs time or stack. A record is decoded whole or not at all, and no value
-//! is rounded or left out.
+//! Contract: input that exceeds one of the [`limits`] is rejected before it costs time or stack. A record is decoded completely or not at
+//! all, and no value is rounded or omitted.
 
 mod avro;
 mod closure;

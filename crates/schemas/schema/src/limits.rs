@@ -1,55 +1,56 @@
-//! What a schema or a record may cost.
+//! Limits on the size and processing cost of schemas and records.
 
-/// The bytes of a schema's text.
+/// The maximum size of a schema's text, in bytes.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
-/// The bytes of a schema's text together with all that it refers to, each counted once.
+/// The maximum total size of a schema's text and the texts of all schemas that it refers to, each counted once.
 pub const CLOSURE_BYTES_MAX: usize = 8 << 20;
-/// The schemas that one refers to, directly or not.
+/// The maximum number of schemas that one schema refers to, directly or indirectly.
 pub const IMPORTS_MAX: usize = 1000;
-/// The length of a chain of references.
+/// The maximum length of a chain of references between schemas.
 pub const IMPORT_DEPTH_MAX: usize = 64;
-/// How deep brackets nest in a schema's text, and values in a record.
+/// The maximum nesting depth of brackets in a schema's text, and of values in a record.
 pub const DEPTH_MAX: usize = 100;
-/// The reasons that a compatibility check reports.
+/// The maximum number of incompatibilities that a compatibility check reports.
 pub const REASONS_MAX: usize = 100;
-/// The bytes of one record as JSON.
+/// The maximum size of one record as JSON, in bytes.
 pub const JSON_BYTES_MAX: usize = 64 << 20;
 
-/// In a JSON Schema, the length of a chain of `$ref`, `allOf` and the like that stays at one value.
+/// In a JSON Schema, the maximum length of a chain of `$ref`, `allOf` and similar keywords that apply to the same value.
 pub const JSON_CHAIN_MAX: usize = 64;
-/// In a JSON Schema, how deep subschemas nest through up to 8 references in a row. With `unevaluatedProperties` or `unevaluatedItems`
-/// it is 16 references, and a subschema that has one counts twice.
+/// In a JSON Schema, the maximum nesting depth of subschemas, counted through up to 8 consecutive references. If the schema uses
+/// `unevaluatedProperties` or `unevaluatedItems`, 16 references are followed, and a subschema with such a keyword counts twice.
 pub const JSON_NESTING_MAX: usize = 100;
-/// In a JSON Schema, the subschemas that apply to one value, each as often as there are ways to it.
+/// In a JSON Schema, the maximum number of subschemas that apply to one value. Each counts once for every path that reaches it.
 pub const JSON_EXPANSION_MAX: usize = 10_000;
-/// The sum of that number over all subschemas.
+/// In a JSON Schema, the maximum sum of the expansions of all subschemas, each counted as for `JSON_EXPANSION_MAX`.
 pub const JSON_EXPANSION_TOTAL_MAX: usize = 2_000_000;
-/// In a JSON Schema with its references, the uses of `$dynamicAnchor` and `$recursiveAnchor`. The metaschema of 2020-12 has 8.
+/// The maximum number of `$dynamicAnchor` and `$recursiveAnchor` keywords in a JSON Schema and its references. The 2020-12 metaschema has
+/// 8.
 pub const JSON_DYNAMIC_ANCHORS_MAX: usize = 12;
-/// In a JSON Schema with its references, the bytes of the JSON pointers of all values, each with the ids around it.
+/// The maximum total length of the JSON pointers of all values in a JSON Schema and its references, including their enclosing `$id`s.
 pub const JSON_POINTER_BYTES_MAX: usize = 64 << 20;
-/// In a JSON Schema with its references, the different regular expressions.
+/// The maximum number of distinct regular expressions in a JSON Schema and its references.
 pub const JSON_PATTERNS_MAX: usize = 1000;
-/// In a schema that is being registered, the length of a regular expression.
+/// The maximum length of a regular expression in a schema that is being registered.
 pub const JSON_PATTERN_BYTES_MAX: usize = 64 << 10;
-/// In a schema that is being registered, the named classes of one regular expression, such as `\w` and `\p{L}`.
+/// The maximum number of named classes, such as `\w` and `\p{L}`, in one regular expression of a schema that is being registered.
 pub const JSON_PATTERN_CLASSES_MAX: usize = 1000;
-/// The sum of that number over its different regular expressions.
+/// The maximum number of named classes in all distinct regular expressions of a schema that is being registered.
 pub const JSON_PATTERN_CLASSES_TOTAL_MAX: usize = 5000;
-/// In a schema that is being registered, the character classes in all regular expressions that ignore case.
+/// The maximum number of character classes in all case-insensitive regular expressions of a schema that is being registered.
 pub const JSON_FOLDED_CLASSES_MAX: usize = 100;
-/// The memory that the automata of a schema's regular expressions share.
+/// The memory budget that all compiled regular expressions of a schema share, in bytes.
 pub const JSON_PATTERN_MEMORY_BYTES_MAX: usize = 64 << 20;
-/// How often a pattern with lookaround or backreferences may backtrack in one string.
+/// The maximum number of times that a pattern with lookaround or backreferences may backtrack on one string.
 pub const JSON_BACKTRACKS_MAX: usize = 10_000;
-/// The looks at values that the check of any record against a JSON Schema may take.
+/// The base budget of steps (accesses to values) for validating one record against a JSON Schema.
 pub const JSON_STEPS_BASE: usize = 1_000_000;
-/// The further looks for each byte of the record.
+/// The steps that each byte of a record adds to the budget for its validation.
 pub const JSON_STEPS_PER_BYTE: usize = 100;
-/// The steps of comparing two JSON Schemas. A pair of subschemas takes some tens.
+/// The step budget for comparing two JSON Schemas. One pair of subschemas takes a few tens of steps.
 pub const JSON_COMPARISON_STEPS_MAX: usize = 5_000_000;
 
-/// Where a schema comes from. A registry may hold schemas that exceed the limits for new ones, and they must still parse.
+/// Whether a schema is new or already registered. Registered schemas must still parse if they exceed the stricter limits for new ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     New,

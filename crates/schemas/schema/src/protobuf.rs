@@ -1,7 +1,7 @@
-//! Protocol Buffers, in the syntaxes proto2 and proto3. Editions are refused.
+//! Protocol Buffers, with the proto2 and proto3 syntaxes. Editions are rejected.
 //!
-//! A schema is compiled once, into its texts and a table of its messages. The text is the truth: a descriptor is printed, and what was
-//! printed is compiled, so a schema means the same after it was stored.
+//! A schema is compiled once, into its printed forms and a table of its messages. The text is authoritative: an uploaded descriptor is
+//! first printed as text, and that text is compiled, so the schema has the same meaning after it is stored and loaded.
 
 mod builtin;
 mod compatibility;
@@ -23,10 +23,10 @@ use std::panic::catch_unwind;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 
-use self::{compile::Compiled, model::Model, print::Style};
+use self::{compile::CompiledFile, model::Model, print::Style};
 use crate::{InvalidSchema, Mismatch, Shape, limits::SCHEMA_BYTES_MAX};
 
-pub(crate) struct Parsed {
+pub(crate) struct ProtobufSchema {
     text: String,
     canonical: String,
     normalized: String,
@@ -34,36 +34,37 @@ pub(crate) struct Parsed {
     model: Model,
 }
 
-impl Parsed {
-    /// `imports` has the name and text of all schemas that this one refers to, directly or not. Of two with one name, the later counts.
+impl ProtobufSchema {
+    /// Parses a schema. `imports` holds the name and text of each schema that it refers to, directly or indirectly. If two have the same
+    /// name, the later one wins.
     pub(crate) fn new(text: &str, imports: &[(&str, &str)]) -> Result<Self, InvalidSchema> {
-        // The pool takes it for granted that a file which declares Protobuf's own options declares them as Protobuf does.
+        // The descriptor pool can panic if a file declares Protobuf's own option messages differently from Protobuf.
         catch_unwind(|| Self::parse(text, imports)).unwrap_or_else(|_| {
             Err(InvalidSchema("the schema contradicts Protobuf's own declarations".to_owned()))
         })
     }
 
     fn parse(text: &str, imports: &[(&str, &str)]) -> Result<Self, InvalidSchema> {
-        let Some(descriptor) = as_descriptor(text) else {
-            return Self::compiled(text.to_owned(), &compile::text(text, imports)?);
+        let Some(descriptor) = decode_base64_descriptor(text) else {
+            return Self::from_compiled(text.to_owned(), &compile::from_text(text, imports)?);
         };
         let print =
-            |knows_meta| print::file(&compile::descriptor(&descriptor, imports, knows_meta)?, Style::Stored);
-        let text = print(false).or_else(|why| print(true).map_err(|_| why))?;
+            |preload_meta| print::file(&compile::from_descriptor(&descriptor, imports, preload_meta)?, Style::Stored);
+        let text = print(false).or_else(|error| print(true).map_err(|_| error))?;
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(InvalidSchema(format!(
                 "as text, the descriptor has more than {SCHEMA_BYTES_MAX} bytes"
             )));
         }
-        let printed = compile::text(&text, imports)
-            .map_err(|why| InvalidSchema(format!("the descriptor is no valid .proto file: {why}")))?;
+        let printed = compile::from_text(&text, imports)
+            .map_err(|error| InvalidSchema(format!("the descriptor is no valid .proto file: {error}")))?;
         if print::file(&printed, Style::Stored)? != text {
             return Err(InvalidSchema("no .proto file has this descriptor".to_owned()));
         }
-        Self::compiled(text, &printed)
+        Self::from_compiled(text, &printed)
     }
 
-    fn compiled(text: String, compiled: &Compiled) -> Result<Self, InvalidSchema> {
+    fn from_compiled(text: String, compiled: &CompiledFile) -> Result<Self, InvalidSchema> {
         Ok(Self {
             text,
             canonical: print::file(compiled, Style::Canonical)?,
@@ -109,14 +110,14 @@ impl Parsed {
     }
 
     pub(crate) fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Mismatch> {
-        let message = self.model.chosen(message).map_err(|why| Mismatch::new(why.0))?;
+        let message = self.model.chosen(message).map_err(|error| Mismatch::new(error.0))?;
         let bytes = encode::record(&self.model, message, json)?;
         validate::message(&self.model, message, &bytes, 0)?;
         Ok([wire::indexes(&message.indexes), bytes].concat())
     }
 
     pub(crate) fn shape(&self, message: Option<&str>) -> Result<Shape, InvalidSchema> {
-        Ok(shape::of(&self.model, self.model.chosen(message)?))
+        Ok(shape::from_message(&self.model, self.model.chosen(message)?))
     }
 
     pub(crate) fn record_name(&self, body: &[u8]) -> Option<String> {
@@ -124,8 +125,8 @@ impl Parsed {
     }
 }
 
-/// The bytes of a text in Base64. No declaration is one, since each has a `;` or a `{`.
-fn as_descriptor(text: &str) -> Option<Vec<u8>> {
+/// Decodes `text` if it is Base64. A .proto declaration is never valid Base64, because it contains a `;` or a `{`.
+fn decode_base64_descriptor(text: &str) -> Option<Vec<u8>> {
     let text = text.trim();
     let is_base64 = !text.is_empty() && !text.starts_with("//") && !text.contains([' ', ';', '{']);
     is_base64.then(|| scalar::base64(&text.replace(['\r', '\n'], ""))).flatten()

@@ -56,7 +56,7 @@ pub struct Import {
 
 enum Parsed {
     Avro(avro::AvroSchema),
-    Protobuf(Box<protobuf::Parsed>),
+    Protobuf(Box<protobuf::ProtobufSchema>),
     Json(json::JsonSchema),
 }
 
@@ -127,7 +127,7 @@ impl Schema {
                 // Of two versions of a file, the one that the schema itself refers to counts.
                 let mut files = closure.imports.clone();
                 files.extend(imports.iter().map(|import| (import.name.as_str(), import.schema.text())));
-                Parsed::Protobuf(Box::new(protobuf::Parsed::new(text, &files)?))
+                Parsed::Protobuf(Box::new(protobuf::ProtobufSchema::new(text, &files)?))
             }
             SchemaType::Json => {
                 let sources = closure.imports.iter().zip(&closure.edges);

@@ -189,7 +189,7 @@ impl<'a> ConstraintCheck<'_, 'a> {
 
     fn compare_declared_properties(&mut self, reader: &'a Object, writer: &'a Object) {
         for (name, reader_property) in &reader.properties {
-            let pointer_suffix = || format!("/properties/{}", syntax::segment(name));
+            let pointer_suffix = || format!("/properties/{}", syntax::pointer_segment(name));
             if reader.required.contains(self.charge_lookup(name))
                 && !writer.required.contains(name)
                 && !reader_property.has_default

@@ -127,7 +127,7 @@ impl Document {
             }
         }
         let name = format!("{:.200}", split(source.name).0);
-        Ok(Self { name, tree: Tree::of_checked(source.text), value, draft, uri, base })
+        Ok(Self { name, tree: Tree::from_checked_text(source.text), value, draft, uri, base })
     }
 }
 
@@ -202,7 +202,7 @@ fn collect_locations(tree: &Tree, value: &Value, pointer: String, locations: &mu
         }
         Tree::Object(members) => {
             for (key, member) in members {
-                collect_locations(member, &value[key], format!("{pointer}/{}", syntax::segment(key)), locations);
+                collect_locations(member, &value[key], format!("{pointer}/{}", syntax::pointer_segment(key)), locations);
             }
         }
         Tree::Literal(_) | Tree::String(_) => {}

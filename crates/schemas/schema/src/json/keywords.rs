@@ -9,7 +9,7 @@ use jsonschema::Draft;
 use serde_json::Value;
 
 use super::{
-    model::{Array, Bound, Kind, Model, Numeric, Object, Origin, Property, Sum, Term, TermId, Text},
+    model::{Array, Bound, Kind, Model, Numeric, Object, Property, Sum, Term, TermId, TermOrigin, Text},
     numbers, patterns,
     subschemas::{Subschema, Subschemas},
 };
@@ -34,7 +34,7 @@ pub(super) fn build_model(subschemas: &Subschemas, patterns: patterns::Budget) -
     for (origin, schema) in subschemas.all.iter().enumerate() {
         let kind = TermBuilder { subschemas, schema, origin, terms: &mut terms }.kind();
         terms[origin].kind = kind;
-        origins.push(Origin {
+        origins.push(TermOrigin {
             pointer: format!("{:.300}", schema.location.pointer),
             title: schema.value["title"].as_str().map(|title| format!("{title:.200}")),
             is_connect_bytes: schema.value["connect.type"] == "bytes",
@@ -218,5 +218,5 @@ fn values_kind(listed: &[Value]) -> Kind {
         () if all(Value::is_f64) => Shape::Float64,
         () => Shape::Json,
     };
-    Kind::Values(listed.iter().map(numbers::identity).collect(), shape)
+    Kind::Values(listed.iter().map(numbers::canonical_text).collect(), shape)
 }

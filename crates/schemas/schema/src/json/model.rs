@@ -10,7 +10,7 @@ use serde_json::Number;
 use super::patterns;
 use crate::Shape;
 
-/// An index into [`Model::terms`].
+/// An index into [`Model::term_shapes`].
 pub(super) type TermId = usize;
 
 /// The term of the whole schema.
@@ -59,11 +59,11 @@ pub(super) enum Kind {
     /// A product type, whose values match all of the terms: `allOf`, a reference, or keywords of several kinds in one subschema.
     Product(Vec<TermId>),
     /// A sum type, whose values match one of the terms.
-    Sum_(Sum_, Vec<TermId>),
+    Sum(Sum, Vec<TermId>),
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Sum_ {
+pub(super) enum Sum {
     AnyOf,
     OneOf,
     /// An array of several types in the `type` keyword.
@@ -129,7 +129,7 @@ pub(super) struct Property {
 impl Model {
     /// Follows references and other sums or products with a single member, and returns the term that they lead to.
     pub(super) fn resolve(&self, mut id: TermId) -> TermId {
-        while let Kind::Product(terms) | Kind::Sum_(_, terms) = &self.terms[id].kind
+        while let Kind::Product(terms) | Kind::Sum(_, terms) = &self.terms[id].kind
             && let [only] = terms[..]
         {
             id = only;
@@ -163,7 +163,7 @@ impl Kind {
             Self::Not(_) => "a 'not'",
             Self::Conditional => "an 'if'",
             Self::Product(_) => "a combination of schemas",
-            Self::Sum_(..) => "a choice of schemas",
+            Self::Sum(..) => "a choice of schemas",
         }
     }
 }

@@ -1,12 +1,12 @@
-//! Numbers in schemas, compared as the decimals that were written: `1.0` is `1`, and `0.3` is a multiple of `0.1`.
+//! Compares the numbers in schemas as the decimals that were written, so that `1.0` equals `1`, and `0.3` is a multiple of `0.1`.
 
 use std::cmp::Ordering;
 
 use num_bigint::BigInt;
 use serde_json::{Number, Value};
 
-/// Digits, and the power of ten to multiply them by. A float has its shortest digits.
-fn decimal(number: &Number) -> (i128, i32) {
+/// Splits a number into integer digits and a base-10 exponent. A float uses its shortest decimal representation.
+fn digits_and_exponent(number: &Number) -> (i128, i32) {
     if let Some(integer) = number.as_i128() {
         return (integer, 0);
     }
@@ -17,26 +17,26 @@ fn decimal(number: &Number) -> (i128, i32) {
     (digits, exponent.parse::<i32>().unwrap_or_default() - fraction.len() as i32)
 }
 
-/// Both, multiplied by a power of ten that makes them integers.
-fn aligned(a: &Number, b: &Number) -> (BigInt, BigInt) {
-    let (a, b) = (decimal(a), decimal(b));
+/// Multiplies both numbers by the same power of ten, so that both become integers.
+fn to_common_scale(a: &Number, b: &Number) -> (BigInt, BigInt) {
+    let (a, b) = (digits_and_exponent(a), digits_and_exponent(b));
     let scale =
         |(digits, exponent): (i128, i32)| digits * BigInt::from(10).pow(exponent.abs_diff(a.1.min(b.1)));
     (scale(a), scale(b))
 }
 
 pub(super) fn compare(a: &Number, b: &Number) -> Ordering {
-    let (a, b) = aligned(a, b);
+    let (a, b) = to_common_scale(a, b);
     a.cmp(&b)
 }
 
 pub(super) fn is_multiple(number: &Number, divisor: &Number) -> bool {
-    let (number, divisor) = aligned(number, divisor);
+    let (number, divisor) = to_common_scale(number, divisor);
     divisor != BigInt::ZERO && number % divisor == BigInt::ZERO
 }
 
-/// A text that is the same for equal values.
-pub(super) fn identity(value: &Value) -> String {
+/// Returns a canonical JSON text of `value`, in which equal values such as `1.0` and `1` are spelled the same.
+pub(super) fn canonical_text(value: &Value) -> String {
     fn unify(value: &mut Value) {
         match value {
             Value::Array(items) => items.iter_mut().for_each(unify),

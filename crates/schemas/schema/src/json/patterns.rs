@@ -1,5 +1,5 @@
-//! What regular expressions may cost. They match in linear time, except those with lookaround or backreferences, which have a limit on
-//! backtracking. The patterns of a schema share one budget of memory.
+//! Limits on the cost of a JSON Schema's regular expressions. Patterns match in linear time, except those with lookaround or
+//! backreferences, which have a backtracking limit. All patterns of a schema share one memory budget.
 
 use std::collections::HashSet;
 
@@ -18,25 +18,26 @@ use crate::{
     },
 };
 
-/// The memory of each automaton of a schema.
+/// The memory budget of a schema's compiled patterns. `bytes` is the size limit of each automaton.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Budget {
     bytes: usize,
-    /// An estimate of what all automata use.
+    /// The estimated memory use of all automata of the schema.
     pub(super) used_bytes: usize,
 }
 
-/// An upper bound, from their text, on what parsing patterns costs. The limit on an automaton's size applies only after that work.
+/// An upper bound on the cost of parsing a schema's patterns, computed from their text. The automaton size limit does not cover parsing,
+/// because it applies only afterwards.
 #[derive(Default)]
 struct ParseCost {
-    /// A named class can expand to tens of kilobytes of ranges.
+    /// The number of named classes, such as `\p{L}`. Each can expand to tens of kilobytes of ranges.
     named_classes: usize,
-    /// Case folding visits each character of a class, which can take milliseconds.
+    /// The number of case-folded classes. Folding visits each character of a class, which can take milliseconds.
     folded_classes: usize,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Excess {
+enum PatternLimitError {
     #[error("a pattern has more than {JSON_PATTERN_BYTES_MAX} bytes")]
     Bytes,
     #[error("a pattern has more than {JSON_PATTERN_CLASSES_MAX} named character classes; use a repetition")]
@@ -48,26 +49,26 @@ enum Excess {
 }
 
 impl ParseCost {
-    fn add(&mut self, pattern: &str) -> Result<(), Excess> {
+    fn add(&mut self, pattern: &str) -> Result<(), PatternLimitError> {
         let pairs = || pattern.as_bytes().windows(2);
         let named = pairs().filter(|pair| pair[0] == b'\\' && b"pPwWdDsS".contains(&pair[1])).count();
         self.named_classes += named;
         if may_ignore_case(pattern) {
-            // Both operands of a set operation are folded.
+            // A set operation (`&&`, `--` or `~~`) case-folds both of its operands.
             let operators = pairs().filter(|pair| pair[0] == pair[1] && b"&-~".contains(&pair[0])).count();
             self.folded_classes += named + pattern.matches('[').count() + 2 * operators;
         }
         match () {
-            () if pattern.len() > JSON_PATTERN_BYTES_MAX => Err(Excess::Bytes),
-            () if named > JSON_PATTERN_CLASSES_MAX => Err(Excess::Classes),
-            () if self.named_classes > JSON_PATTERN_CLASSES_TOTAL_MAX => Err(Excess::TotalClasses),
-            () if self.folded_classes > JSON_FOLDED_CLASSES_MAX => Err(Excess::FoldedClasses),
+            () if pattern.len() > JSON_PATTERN_BYTES_MAX => Err(PatternLimitError::Bytes),
+            () if named > JSON_PATTERN_CLASSES_MAX => Err(PatternLimitError::Classes),
+            () if self.named_classes > JSON_PATTERN_CLASSES_TOTAL_MAX => Err(PatternLimitError::TotalClasses),
+            () if self.folded_classes > JSON_FOLDED_CLASSES_MAX => Err(PatternLimitError::FoldedClasses),
             () => Ok(()),
         }
     }
 }
 
-/// Whether a group of flags has `i`, or `x`, whose comments could hide it.
+/// Returns whether a flag group in the pattern contains `i`, or contains `x`, whose comments could hide an `i`.
 fn may_ignore_case(pattern: &str) -> bool {
     let has_flag = |group: &str| {
         group.chars().take_while(|flag| !":)<=!>P".contains(*flag)).any(|flag| "ix".contains(flag))
@@ -80,7 +81,7 @@ fn estimate_bytes(pattern: &str) -> usize {
     const FIXED_BYTES: usize = 4 << 10;
     const BYTES_PER_CHARACTER: usize = 32;
     const BYTES_PER_UNICODE_CLASS: usize = 48 << 10;
-    // A repetition copies what it repeats, and those of groups may be nested.
+    // A counted repetition copies its operand. Repetitions of groups can nest, so their counts multiply.
     let (mut copies, mut group_copies, mut start) = (1, 1, 0);
     while let Some(open) = pattern[start..].find('{').map(|index| start + index) {
         start = open + 1;
@@ -113,7 +114,8 @@ impl Budget {
                     .invalid(format_args!("there are more than {JSON_PATTERNS_MAX} different patterns")));
             }
         }
-        // Only braces make an automaton much larger than its text, and lookaround may put each pair into an automaton of its own.
+        // Divide the budget by the number of counted repetitions: only they make an automaton much larger than its text, and lookaround may
+        // compile each into a separate automaton.
         let shares: usize = patterns.iter().map(|pattern| pattern.matches('{').count().max(1)).sum();
         let bytes = JSON_PATTERN_MEMORY_BYTES_MAX / shares.max(4);
         let used_bytes =

@@ -1,7 +1,8 @@
-//! The rules of compatibility for sum types, product types and negations. No rule recurses; `compatibility` joins them.
+//! The compatibility rules for sum types, product types and negations. The rules don't recurse: they return subgoals, which `compatibility`
+//! solves.
 //!
-//! Each branch of a writer's sum must be read, by any branch of a reader's sum. Each part of a reader's product must be ensured, by any
-//! part of a writer's product. As in Confluent's registry, a branch may be added to a `oneOf` although it might overlap with another.
+//! Each branch of a writer's sum must be accepted by some branch of a reader's sum. Each part of a reader's product must be implied by some
+//! part of a writer's product. As in Confluent's registry, a branch may be added to a `oneOf` even if it might overlap with another.
 
 use std::mem::discriminant;
 
@@ -19,8 +20,8 @@ impl Comparison<'_> {
         let all = |goals| Rule::All { faults: Vec::new(), goals };
         let rule = match (reader.kind(goal.reader), writer.kind(goal.writer)) {
             (Kind::Any, _) | (_, Kind::Never) => all(Vec::new()),
-            // The writer's branches may overlap, so one of the reader's branches must hold them all.
-            (Kind::Sum(Sum::OneOf, branches), Kind::Sum(Sum::AnyOf, _)) => self.any(
+            // The branches of the writer's `anyOf` may overlap, so a single branch of the reader's `oneOf` must accept all of them.
+            (Kind::Sum(Sum::OneOf, branches), Kind::Sum(Sum::AnyOf, _)) => self.any_rule(
                 branches
                     .iter()
                     .filter(|id| matches!(reader.kind(**id), Kind::Sum(..) | Kind::Product(_)))
@@ -29,10 +30,10 @@ impl Comparison<'_> {
             (_, Kind::Sum(_, branches)) => all(branches.iter().map(with_writer).collect()),
             (Kind::Product(parts), _) => all(parts.iter().map(with_reader).collect()),
             (Kind::Sum(_, branches), Kind::Product(parts)) => {
-                self.any(branches.iter().map(with_reader).chain(parts.iter().map(with_writer)))
+                self.any_rule(branches.iter().map(with_reader).chain(parts.iter().map(with_writer)))
             }
-            (Kind::Sum(_, branches), _) => self.any(branches.iter().map(with_reader)),
-            (_, Kind::Product(parts)) => self.any(parts.iter().map(with_writer)),
+            (Kind::Sum(_, branches), _) => self.any_rule(branches.iter().map(with_reader)),
+            (_, Kind::Product(parts)) => self.any_rule(parts.iter().map(with_writer)),
             (Kind::Not(reader), Kind::Not(writer)) => {
                 Rule::Any(vec![self.goal(*writer, *reader, !goal.is_swapped)])
             }
@@ -43,22 +44,22 @@ impl Comparison<'_> {
         rule
     }
 
-    fn any(&self, goals: impl Iterator<Item = Goal>) -> Rule {
+    fn any_rule(&self, goals: impl Iterator<Item = Goal>) -> Rule {
         let mut goals: Vec<_> = goals.collect();
         goals.sort_by_cached_key(|goal| self.distance(*goal));
         Rule::Any(goals)
     }
 
-    /// How unlikely it is that the reader's term is a version of the writer's.
+    /// Estimates how dissimilar a goal's reader and writer terms are, so that the likeliest alternative is tried first.
     fn distance(&self, goal: Goal) -> Distance {
         let (reader, writer) = self.sides(goal.is_swapped);
-        let (ours, theirs) = (reader.origin(goal.reader), writer.origin(goal.writer));
+        let (reader_origin, writer_origin) = (reader.origin(goal.reader), writer.origin(goal.writer));
         match () {
             () if discriminant(reader.kind(goal.reader)) != discriminant(writer.kind(goal.writer)) => {
                 Distance::OtherKind
             }
-            () if ours.title.is_some() && ours.title == theirs.title => Distance::SameTitle,
-            () if ours.pointer == theirs.pointer => Distance::SamePointer,
+            () if reader_origin.title.is_some() && reader_origin.title == writer_origin.title => Distance::SameTitle,
+            () if reader_origin.pointer == writer_origin.pointer => Distance::SamePointer,
             () => Distance::SameKind,
         }
     }
@@ -66,32 +67,32 @@ impl Comparison<'_> {
     /// Explains why none of a goal's alternatives holds.
     pub(super) fn blame(&self, goal: Goal, alternatives: &[Goal]) -> Blame {
         let (reader, writer) = self.sides(goal.is_swapped);
-        let (ours, theirs) = (reader.kind(goal.reader), writer.kind(goal.writer));
-        let why = match (ours, alternatives.first()) {
-            (Kind::Not(_), _) if matches!(theirs, Kind::Not(_)) => {
+        let (reader_kind, writer_kind) = (reader.kind(goal.reader), writer.kind(goal.writer));
+        let reason = match (reader_kind, alternatives.first()) {
+            (Kind::Not(_), _) if matches!(writer_kind, Kind::Not(_)) => {
                 "the reader's 'not' excludes values that the writer's does not".to_owned()
             }
             (_, Some(closest)) if self.distance(*closest) != Distance::OtherKind => {
                 return Blame::Alternative(*closest);
             }
-            (Kind::Sum(Sum::OneOf, _), _) if matches!(theirs, Kind::Sum(Sum::AnyOf, _)) => {
+            (Kind::Sum(Sum::OneOf, _), _) if matches!(writer_kind, Kind::Sum(Sum::AnyOf, _)) => {
                 "the reader has oneOf, which refuses a value that fits several branches of the writer's anyOf"
                     .to_owned()
             }
             (Kind::Sum(..), _) => format!(
                 "no alternative of the reader accepts {}, which the writer has at {}",
-                theirs.name(),
+                writer_kind.name(),
                 writer.origin(goal.writer).pointer
             ),
-            _ => format!("the reader wants {}, and no part of the writer's schema ensures that", ours.name()),
+            _ => format!("the reader wants {}, and no part of the writer's schema ensures that", reader_kind.name()),
         };
-        Blame::Reason(format!("{}: {why}", reader.origin(goal.reader).pointer))
+        Blame::Reason(format!("{}: {reason}", reader.origin(goal.reader).pointer))
     }
 }
 
 /// The explanation for a goal whose alternatives all fail.
 pub(super) enum Blame {
-    /// The reasons of this alternative, which is the closest one, explain the failure.
+    /// This alternative is the closest one, and its reasons explain the failure.
     Alternative(Goal),
     /// No alternative is close. The text is an entry of the compatibility report.
     Reason(String),

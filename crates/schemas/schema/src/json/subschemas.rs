@@ -1,7 +1,7 @@
-//! All subschemas that the root contains or reaches, with their references resolved. The root has the index 0.
+//! Collects all subschemas that the root schema contains or refers to, and resolves their references. The root has index 0.
 //!
-//! The walk keeps its own queue, so no chain of references costs stack. It passes over keywords of the wrong type: the validator's
-//! compiler refuses those.
+//! The traversal uses a queue, so a long chain of references uses no stack. It skips keywords whose value has the wrong type, because
+//! compiling the validator rejects those.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,60 +11,61 @@ use serde_json::Value;
 use super::documents::{Documents, Location, Locations, unresolved_message};
 use crate::InvalidSchema;
 
-/// How a keyword holds its subschemas.
+/// The way in which a keyword's value contains subschemas.
 #[derive(Clone, Copy)]
-enum Holds {
-    /// One, or an array of them.
+enum Container {
+    /// The value is one subschema, or an array of subschemas.
     Listed,
-    /// An object of them.
+    /// The value is an object whose members are subschemas.
     Named,
 }
 
 /// Keywords whose subschemas apply to the same value as the schema that has them.
-const IN_PLACE: [(&str, Holds); 9] = [
-    ("allOf", Holds::Listed),
-    ("anyOf", Holds::Listed),
-    ("oneOf", Holds::Listed),
-    ("not", Holds::Listed),
-    ("if", Holds::Listed),
-    ("then", Holds::Listed),
-    ("else", Holds::Listed),
-    ("dependencies", Holds::Named),
-    ("dependentSchemas", Holds::Named),
+const IN_PLACE_KEYWORDS: [(&str, Container); 9] = [
+    ("allOf", Container::Listed),
+    ("anyOf", Container::Listed),
+    ("oneOf", Container::Listed),
+    ("not", Container::Listed),
+    ("if", Container::Listed),
+    ("then", Container::Listed),
+    ("else", Container::Listed),
+    ("dependencies", Container::Named),
+    ("dependentSchemas", Container::Named),
 ];
 
-/// Keywords whose subschemas apply to parts of the value.
-const NESTED: [(&str, Holds); 10] = [
-    ("properties", Holds::Named),
-    ("patternProperties", Holds::Named),
-    ("additionalProperties", Holds::Listed),
-    ("unevaluatedProperties", Holds::Listed),
-    ("propertyNames", Holds::Listed),
-    ("items", Holds::Listed),
-    ("prefixItems", Holds::Listed),
-    ("additionalItems", Holds::Listed),
-    ("unevaluatedItems", Holds::Listed),
-    ("contains", Holds::Listed),
+/// Keywords whose subschemas apply to the properties, property names or items of the value.
+const NESTED_KEYWORDS: [(&str, Container); 10] = [
+    ("properties", Container::Named),
+    ("patternProperties", Container::Named),
+    ("additionalProperties", Container::Listed),
+    ("unevaluatedProperties", Container::Listed),
+    ("propertyNames", Container::Listed),
+    ("items", Container::Listed),
+    ("prefixItems", Container::Listed),
+    ("additionalItems", Container::Listed),
+    ("unevaluatedItems", Container::Listed),
+    ("contains", Container::Listed),
 ];
 
-/// Keywords whose subschemas apply only where they are referred to.
-const DEFINITIONS: [(&str, Holds); 2] = [("definitions", Holds::Named), ("$defs", Holds::Named)];
+/// Keywords whose subschemas apply only when a reference points to them.
+const DEFINITION_KEYWORDS: [(&str, Container); 2] = [("definitions", Container::Named), ("$defs", Container::Named)];
 
 pub(super) struct Subschema<'a> {
     pub(super) value: &'a Value,
     pub(super) draft: Draft,
     pub(super) location: Location,
-    /// The targets of its references; for a dynamic one, the target outside any dynamic scope.
+    /// The indexes of the subschemas that its references resolve to. A dynamic reference is resolved without a dynamic scope.
     pub(super) targets: Vec<usize>,
-    /// The subschemas within it that apply to the same value.
+    /// The indexes of the child subschemas that apply to the same value.
     pub(super) in_place: Vec<usize>,
-    /// Those that apply to parts of the value.
+    /// The indexes of the child subschemas that apply to the value's properties, property names or items.
     pub(super) nested: Vec<usize>,
     base: Arc<Uri<String>>,
 }
 
 impl<'a> Subschema<'a> {
-    /// A keyword's value, if it has an effect: the draft knows it, and no `$ref` of an old draft hides it.
+    /// Returns a keyword's value if the keyword is in effect: the draft defines it, and no sibling `$ref` overrides it, as in draft 7 and
+    /// older.
     pub(super) fn get(&self, keyword: &str) -> Option<&'a Value> {
         let value = self.value.get(keyword)?;
         let is_hidden = self.draft <= Draft::Draft7 && keyword != "$ref" && self.value.get("$ref").is_some();
@@ -72,13 +73,13 @@ impl<'a> Subschema<'a> {
         (has_effect || matches!(keyword, "definitions" | "$defs")).then_some(value)
     }
 
-    fn children(&self, keywords: &[(&str, Holds)]) -> Vec<&'a Value> {
+    fn children(&self, keywords: &[(&str, Container)]) -> Vec<&'a Value> {
         let mut children = Vec::new();
         for (keyword, holds) in keywords {
             match (self.get(keyword), holds) {
-                (Some(Value::Array(listed)), Holds::Listed) => children.extend(listed),
-                (Some(one), Holds::Listed) => children.push(one),
-                (Some(Value::Object(named)), Holds::Named) => children.extend(named.values()),
+                (Some(Value::Array(listed)), Container::Listed) => children.extend(listed),
+                (Some(one), Container::Listed) => children.push(one),
+                (Some(Value::Object(named)), Container::Named) => children.extend(named.values()),
                 _ => {}
             }
         }
@@ -86,14 +87,15 @@ impl<'a> Subschema<'a> {
         children
     }
 
-    /// Whether it has a keyword that runs the others again, to learn what those evaluate.
+    /// Returns whether this subschema has an `unevaluated*` keyword, which runs the other keywords a second time to find what they
+    /// evaluate.
     pub(super) fn has_unevaluated(&self) -> bool {
         self.get("unevaluatedProperties").or(self.get("unevaluatedItems")).is_some()
     }
 
-    /// Refuses the schema because of this part.
-    pub(super) fn invalid(&self, why: impl std::fmt::Display) -> InvalidSchema {
-        InvalidSchema(format!("at {:.300}: {why}", self.location.pointer))
+    /// Returns an error that rejects the schema and points at this subschema.
+    pub(super) fn invalid(&self, reason: impl std::fmt::Display) -> InvalidSchema {
+        InvalidSchema(format!("at {:.300}: {reason}", self.location.pointer))
     }
 }
 
@@ -123,14 +125,14 @@ impl<'a> Subschemas<'a> {
         Ok(found)
     }
 
-    /// The index of the subschema that a keyword holds.
+    /// Returns the index of the subschema whose JSON is `value`, compared by address.
     pub(super) fn index(&self, value: &Value) -> Option<usize> {
         self.indexes.get(&std::ptr::from_ref(value)).copied()
     }
 
     fn add(&mut self, value: &'a Value, draft: Draft, base: Arc<Uri<String>>) -> usize {
         *self.indexes.entry(value).or_insert_with(|| {
-            // Only the parts of metaschemas have no location.
+            // Only subschemas of the built-in metaschemas have no location.
             let location = self.locations.remove(&std::ptr::from_ref(value));
             let location = location.unwrap_or_else(|| Location { pointer: base.to_string(), ordinal: 0 });
             let draft = Some(draft.detect(value)).filter(|own| *own != Draft::Unknown).unwrap_or(draft);
@@ -150,7 +152,7 @@ impl<'a> Subschemas<'a> {
     fn visit(&mut self, index: usize, registry: &'a Registry<'a>) -> Result<(), InvalidSchema> {
         let schema = &self.all[index];
         let (draft, resolver) = (schema.draft, registry.resolver(Uri::clone(&schema.base)));
-        let mut add_children = |keywords: &[(&str, Holds)]| {
+        let mut add_children = |keywords: &[(&str, Container)]| {
             let mut indexes = Vec::new();
             for child in self.all[index].children(keywords) {
                 let inner = resolver.in_subresource(draft.create_resource_ref(child));
@@ -159,19 +161,19 @@ impl<'a> Subschemas<'a> {
             }
             Ok(indexes)
         };
-        let (in_place, nested) = (add_children(&IN_PLACE)?, add_children(&NESTED)?);
-        add_children(&DEFINITIONS)?;
+        let (in_place, nested) = (add_children(&IN_PLACE_KEYWORDS)?, add_children(&NESTED_KEYWORDS)?);
+        add_children(&DEFINITION_KEYWORDS)?;
         (self.all[index].in_place, self.all[index].nested) = (in_place, nested);
         for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
             let schema = &self.all[index];
             let Some(reference) = schema.get(keyword).and_then(Value::as_str) else { continue };
-            let refuse = |why: &str| schema.invalid(format_args!("the {keyword} '{reference:.200}' {why}"));
+            let invalid_reference = |reason: &str| schema.invalid(format_args!("the {keyword} '{reference:.200}' {reason}"));
             let resolved = resolver.lookup(reference);
             let resolved =
-                resolved.map_err(|error| refuse(&format!("does not resolve: {}", unresolved_message(&error))))?;
+                resolved.map_err(|error| invalid_reference(&format!("does not resolve: {}", unresolved_message(&error))))?;
             let (value, resolver, draft) = resolved.into_inner();
             if !is_schema(value) {
-                return Err(refuse("points at something that is no schema"));
+                return Err(invalid_reference("points at something that is no schema"));
             }
             let target = self.add(value, draft, resolver.base_uri());
             self.all[index].targets.push(target);

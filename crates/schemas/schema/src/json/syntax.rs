@@ -1,4 +1,5 @@
-//! JSON as text. [`parse`] is the only judge of what is well-formed; the rest takes text that it accepted, and keeps all digits.
+//! JSON parsing and printing. Only [`parse`] checks that a text is well-formed. The other functions expect text that it accepted, and
+//! preserve all digits of numbers.
 
 use std::{fmt, iter::Peekable};
 
@@ -7,20 +8,20 @@ use serde_json::{Map, Value};
 
 use crate::limits::DEPTH_MAX;
 
-/// Parses one value. Refuses deep nesting, and a key that an object has twice: readers disagree on which of the two counts.
+/// Parses one JSON value. Rejects nesting deeper than `DEPTH_MAX`, and duplicate keys, because JSON parsers disagree on which value wins.
 pub(super) fn parse(text: &str) -> serde_json::Result<Value> {
     let mut deserializer = serde_json::Deserializer::from_str(text);
-    let value = Strict { depth: 0 }.deserialize(&mut deserializer)?;
+    let value = StrictVisitor { depth: 0 }.deserialize(&mut deserializer)?;
     deserializer.end()?;
     Ok(value)
 }
 
 #[derive(Clone, Copy)]
-struct Strict {
+struct StrictVisitor {
     depth: usize,
 }
 
-impl Strict {
+impl StrictVisitor {
     fn nested<E: Error>(self) -> Result<Self, E> {
         if self.depth == DEPTH_MAX {
             return Err(E::custom(format_args!("brackets nest deeper than {DEPTH_MAX}")));
@@ -29,7 +30,7 @@ impl Strict {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Strict {
+impl<'de> DeserializeSeed<'de> for StrictVisitor {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -45,7 +46,7 @@ macro_rules! scalars {
     };
 }
 
-impl<'de> Visitor<'de> for Strict {
+impl<'de> Visitor<'de> for StrictVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -81,7 +82,7 @@ impl<'de> Visitor<'de> for Strict {
     }
 }
 
-/// The tokens of well-formed JSON.
+/// Splits well-formed JSON into tokens.
 fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         text = text.trim_ascii_start();
@@ -103,12 +104,12 @@ fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Well-formed JSON without its white space.
+/// Removes the white space between the tokens of well-formed JSON.
 pub(super) fn compact(text: &str) -> String {
     tokens(text).collect()
 }
 
-/// A value with its keys in their order and its numbers as they were written. It displays as compact JSON.
+/// A JSON value that preserves the order of keys and the spelling of numbers. `Display` prints it as compact JSON.
 pub(super) enum Tree {
     /// A number, a boolean or null.
     Literal(String),
@@ -118,8 +119,8 @@ pub(super) enum Tree {
 }
 
 impl Tree {
-    /// The tree of a text that [`parse`] accepted.
-    pub(super) fn of_checked(text: &str) -> Self {
+    /// Builds the tree of a text that [`parse`] accepted.
+    pub(super) fn from_checked_text(text: &str) -> Self {
         Self::read(&mut tokens(text).filter(|token| !matches!(*token, "," | ":")).peekable())
     }
 
@@ -182,7 +183,7 @@ impl fmt::Display for Tree {
     }
 }
 
-/// A key as a segment of a JSON pointer.
-pub(super) fn segment(key: &str) -> String {
+/// Escapes an object key for use as a segment of a JSON pointer.
+pub(super) fn pointer_segment(key: &str) -> String {
     key.replace('~', "~0").replace('/', "~1")
 }

@@ -1,4 +1,4 @@
-//! Checks records against a schema, and names the field that does not fit. Messages quote no value of the record.
+//! Validates records against a JSON Schema, and reports the field that does not match. Error messages never quote a value from the record.
 
 use jsonschema::{Registry, ValidationError, error::ValidationErrorKind as Kind};
 use serde_json::Value;
@@ -16,7 +16,7 @@ use crate::{
 pub(super) struct Validator(jsonschema::Validator<Metered>);
 
 impl Validator {
-    /// Also checks the schema against its draft's metaschema.
+    /// Compiles the validator. This also checks the schema against its draft's metaschema.
     pub(super) fn compile(
         root: &Document,
         registry: &Registry,
@@ -28,7 +28,7 @@ impl Validator {
             .with_base_uri(root.uri.as_str())
             .with_pattern_options(patterns.options());
         options.build(&root.value).map(Self).map_err(|error| {
-            let why = match error.kind() {
+            let reason = match error.kind() {
                 Kind::Referencing(error) => unresolved_message(error),
                 Kind::Format { format } if format == "regex" => {
                     format!(
@@ -36,9 +36,9 @@ impl Validator {
                         error.instance().to_string()
                     )
                 }
-                _ => closest(&error).0.to_string(),
+                _ => closest_error(&error).0.to_string(),
             };
-            InvalidSchema(format!("at #{:.300}: {why:.400}", closest(&error).0.instance_path().as_str()))
+            InvalidSchema(format!("at #{:.300}: {reason:.400}", closest_error(&error).0.instance_path().as_str()))
         })
     }
 
@@ -57,11 +57,12 @@ impl Validator {
         }
     }
 
-    /// Finding the cause costs more than the verdict, since it visits all alternatives.
+    /// Validates an invalid record again to find the cause. This is a separate pass because it visits all alternatives, and so costs more
+    /// than the plain check.
     fn explain(&self, record: &Value, record_bytes: usize) -> Mismatch {
         let meter = Meter::new(record_bytes);
         match self.0.validate(meter.view(record)) {
-            Err(error) if meter.exceeded().is_none() => mismatch(&error, record),
+            Err(error) if meter.exceeded().is_none() => to_mismatch(&error, record),
             _ => {
                 Mismatch::new("it does not fit the schema, which has too many alternatives to name the field")
             }
@@ -69,8 +70,9 @@ impl Validator {
     }
 }
 
-/// The error within the alternatives that the value comes closest to, and whether others of the value's type were passed over.
-fn closest<'e, 'i>(mut error: &'e ValidationError<'i>) -> (&'e ValidationError<'i>, bool) {
+/// Descends through `anyOf` and `oneOf` errors to the error of the alternative that matches the value most closely. Also returns whether
+/// that was a guess among several alternatives of the value's type.
+fn closest_error<'e, 'i>(mut error: &'e ValidationError<'i>) -> (&'e ValidationError<'i>, bool) {
     let mut is_guess = false;
     while let Kind::AnyOf { context } | Kind::OneOfNotValid { context } = error.kind() {
         let is_here =
@@ -78,7 +80,7 @@ fn closest<'e, 'i>(mut error: &'e ValidationError<'i>) -> (&'e ValidationError<'
         let is_other_type =
             |inner: &ValidationError| matches!(inner.kind(), Kind::Type { .. }) && is_here(inner);
         let candidates = context.iter().filter(|errors| !errors.iter().any(is_other_type));
-        // A constant that differs usually tells the alternatives apart.
+        // Prefer alternatives without a `const` mismatch, because a constant usually discriminates between them.
         let distance = |errors: &&Vec<ValidationError>| {
             (errors.iter().any(|inner| matches!(inner.kind(), Kind::Constant { .. })), errors.len())
         };
@@ -91,8 +93,8 @@ fn closest<'e, 'i>(mut error: &'e ValidationError<'i>) -> (&'e ValidationError<'
     (error, is_guess)
 }
 
-fn mismatch(error: &ValidationError, record: &Value) -> Mismatch {
-    let (error, is_guess) = closest(error);
+fn to_mismatch(error: &ValidationError, record: &Value) -> Mismatch {
+    let (error, is_guess) = closest_error(error);
     let mut mismatch = match error.kind() {
         Kind::Required { property: Value::String(name) } => {
             Mismatch::new("it is required, and missing").in_field(name)
@@ -110,7 +112,7 @@ fn mismatch(error: &ValidationError, record: &Value) -> Mismatch {
     if is_guess {
         mismatch.reason.push_str(" (in the closest of several alternatives)");
     }
-    // A pointer does not tell an index from a key of digits; the record does.
+    // A JSON pointer does not distinguish an array index from a numeric key, so follow it through the record.
     let mut value = record;
     let mut path = Vec::new();
     for segment in error.instance_path().as_str().split('/').skip(1) {

@@ -1,8 +1,9 @@
-//! The files that a schema may import without a reference, because clients never upload them. Only names, numbers and types are declared.
+//! The built-in .proto files, which a schema may import without a reference because clients never register them. The definitions here
+//! contain only names, numbers and types.
 
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
-/// The name of each file in `google/type`, the files that it imports from `google/protobuf`, and its declarations.
+/// For each file in `google/type`: its name, its imports from `google/protobuf`, and its declarations.
 const GOOGLE_TYPES: &[(&str, &[&str], &str)] = &[
     (
         "calendar_period",
@@ -63,7 +64,7 @@ const GOOGLE_TYPES: &[(&str, &[&str], &str)] = &[
     ("timeofday", &[], "message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }"),
 ];
 
-const CONFLUENT: &[(&str, &str)] = &[
+const CONFLUENT_FILES: &[(&str, &str)] = &[
     (
         "confluent/meta.proto",
         r#"package confluent; import "google/protobuf/descriptor.proto";
@@ -89,7 +90,7 @@ const CONFLUENT: &[(&str, &str)] = &[
     ),
 ];
 
-/// The built-in file of this name.
+/// Returns the built-in file with this name, if there is one.
 pub(super) fn file(name: &str) -> Option<File> {
     let declarations = if let Some(stem) = name.strip_prefix("google/type/") {
         let stem = stem.strip_suffix(".proto")?;
@@ -97,7 +98,7 @@ pub(super) fn file(name: &str) -> Option<File> {
         let imports: Vec<_> =
             imports.iter().map(|stem| format!("import 'google/protobuf/{stem}.proto';")).collect();
         format!("package google.type; {} {types}", imports.concat())
-    } else if let Some((_, declarations)) = CONFLUENT.iter().find(|(known, _)| *known == name) {
+    } else if let Some((_, declarations)) = CONFLUENT_FILES.iter().find(|(known, _)| *known == name) {
         (*declarations).to_owned()
     } else {
         return GoogleFileResolver::new().open_file(name).ok();

@@ -1,4 +1,4 @@
-//! From a text or a descriptor to a file whose names are resolved. An import is a reference or a built-in file, and nothing else.
+//! Compiles a .proto text or a descriptor to a file whose names are resolved. An import must be a schema reference or a built-in file.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -20,28 +20,28 @@ use super::{
 };
 use crate::{InvalidSchema, Mismatch, limits::IMPORT_DEPTH_MAX};
 
-/// The name of the schema's own file in the pool. No import has it.
-const OWN_NAME: &str = "";
-/// The longest chain of imports among the built-in files.
+/// The name of the schema's own file in the descriptor pool. No import can have this name.
+const ROOT_FILE_NAME: &str = "";
+/// The length of the longest chain of imports among the built-in files.
 const BUILTIN_DEPTH: usize = 3;
-/// The extensions of a file and all that it imports.
+/// The maximum number of extensions in a file and all of its imports.
 const EXTENSIONS_MAX: usize = 1000;
-/// An error's message is truncated to this length.
+/// The number of characters to which an error message is truncated.
 const MESSAGE_CHARS_MAX: usize = 1000;
 /// The file that declares Confluent's options. Kafka Connect's schemas use them without importing it.
-const META: &str = "confluent/meta.proto";
+const META_FILE: &str = "confluent/meta.proto";
 
-/// Why a file does not compile.
+/// An error in compiling a .proto file or a descriptor.
 #[derive(Debug, thiserror::Error)]
 enum CompileError {
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error(transparent)]
     Declaration(#[from] DeclarationError),
-    /// The message of `protox`, which does not expose its kinds of errors.
+    /// An error message from `protox`, which does not expose typed errors.
     #[error("{0}")]
     ParserMessage(String),
-    /// The message of `prost-reflect`, which does not expose its kinds of errors.
+    /// An error message from `prost-reflect`, which does not expose typed errors.
     #[error("{0}")]
     PoolMessage(String),
     #[error("the schema is neither a .proto file nor a descriptor in Base64: {0}")]
@@ -66,15 +66,15 @@ enum CompileError {
     TooManyExtensions,
 }
 
-/// A schema's own file, in a pool with all that it imports.
-pub(super) struct Compiled {
+/// A schema's compiled file, in a descriptor pool with all of its imports.
+pub(super) struct CompiledFile {
     pub(super) file: FileDescriptor,
-    /// The file's syntax and imports as declared. In the pool, a file imports directly all that it sees.
+    /// The file's syntax and imports as they were declared. The pool's copy instead lists every visible file as a direct import.
     pub(super) header: FileDescriptorProto,
 }
 
-impl Compiled {
-    /// The file's encoded descriptor, under the name that Confluent's clients give it.
+impl CompiledFile {
+    /// Returns the file's encoded descriptor, with the file name `default` that Confluent's clients use.
     pub(super) fn descriptor(&self) -> Result<Vec<u8>, InvalidSchema> {
         let header = FileDescriptorProto { name: Some("default".to_owned()), ..self.header.clone() };
         with_header(&self.file.encode_to_vec(), &header).map_err(|error| InvalidSchema(error.to_string()))
@@ -82,29 +82,28 @@ impl Compiled {
 }
 
 /// Compiles the text of a .proto file.
-pub(super) fn text(text: &str, imports: &[(&str, &str)]) -> Result<Compiled, InvalidSchema> {
-    compile(imports, |loader| loader.add(OWN_NAME, parse(text)?, None, 0))
+pub(super) fn from_text(text: &str, imports: &[(&str, &str)]) -> Result<CompiledFile, InvalidSchema> {
+    compile(imports, |loader| loader.add(ROOT_FILE_NAME, parse(text)?, None, 0))
 }
 
-/// Compiles an encoded `FileDescriptorProto`. With `knows_meta`, it may have Confluent's options without their import.
-pub(super) fn descriptor(
-    encoded: &[u8],
+/// Compiles an encoded `FileDescriptorProto`. If `preload_meta` is set, it may use Confluent's options without importing them.
+pub(super) fn from_descriptor(encoded: &[u8],
     imports: &[(&str, &str)],
-    knows_meta: bool,
-) -> Result<Compiled, InvalidSchema> {
+    preload_meta: bool,
+) -> Result<CompiledFile, InvalidSchema> {
     compile(imports, |loader| {
         let file = FileDescriptorProto::decode(encoded).map_err(CompileError::NotDescriptor)?;
-        if knows_meta {
-            loader.import(META, 1)?;
+        if preload_meta {
+            loader.import(META_FILE, 1)?;
         }
-        loader.add(OWN_NAME, file, Some(encoded), 0)
+        loader.add(ROOT_FILE_NAME, file, Some(encoded), 0)
     })
 }
 
 fn compile(
     imports: &[(&str, &str)],
     add: impl FnOnce(&mut Loader) -> Result<FileDescriptorProto, CompileError>,
-) -> Result<Compiled, InvalidSchema> {
+) -> Result<CompiledFile, InvalidSchema> {
     let mut loader = Loader {
         pool: DescriptorPool::new(),
         texts: imports.iter().copied().collect(),
@@ -112,13 +111,13 @@ fn compile(
     };
     let header = add(&mut loader)
         .map_err(|error| InvalidSchema(error.to_string().chars().take(MESSAGE_CHARS_MAX).collect()))?;
-    let file = loader.pool.get_file_by_name(OWN_NAME).expect("the file was added");
-    Ok(Compiled { file, header })
+    let file = loader.pool.get_file_by_name(ROOT_FILE_NAME).expect("the file was added");
+    Ok(CompiledFile { file, header })
 }
 
 fn parse(text: &str) -> Result<FileDescriptorProto, CompileError> {
     let text = source::prepare(text)?;
-    let file = File::from_source(OWN_NAME, &text).map_err(|error| parser_error(&error))?;
+    let file = File::from_source(ROOT_FILE_NAME, &text).map_err(|error| parser_error(&error))?;
     Ok(file.into())
 }
 
@@ -135,12 +134,13 @@ fn parser_error(error: &protox::Error) -> CompileError {
 struct Loader<'a> {
     pool: DescriptorPool,
     texts: HashMap<&'a str, &'a str>,
-    /// For each file in the pool, what its importers see: itself and its public imports, direct or not. `None` while it is being added.
+    /// For each file in the pool, the files that importing it makes visible: itself and its transitive public imports. The value is `None`
+    /// while the file is being added, which detects cycles.
     exports: HashMap<String, Option<BTreeSet<String>>>,
 }
 
 impl Loader<'_> {
-    /// Adds a file to the pool unless it is there, and returns what its importers see.
+    /// Adds a file to the pool unless it is already there, and returns the files that importing it makes visible.
     fn import(&mut self, name: &str, depth: usize) -> Result<BTreeSet<String>, CompileError> {
         if !self.exports.contains_key(name) {
             if depth > IMPORT_DEPTH_MAX + BUILTIN_DEPTH {
@@ -162,7 +162,8 @@ impl Loader<'_> {
             .ok_or_else(|| CompileError::ImportCycle { name: name.to_owned() })
     }
 
-    /// Adds a file behind its imports, and returns its header. Only `encoded` has the custom options of a descriptor.
+    /// Adds a file's imports and then the file itself to the pool, and returns its header. For an uploaded descriptor, `encoded` holds the
+    /// original bytes, because decoding them to `file` drops custom options.
     fn add(
         &mut self,
         name: &str,
@@ -174,7 +175,7 @@ impl Loader<'_> {
         let mut has_meta = false;
         guard::file(&mut file, &mut |option| {
             for part in &mut option.name {
-                has_meta |= is_meta(part.name_part.trim_start_matches('.'));
+                has_meta |= is_meta_option(part.name_part.trim_start_matches('.'));
                 qualify(&mut part.name_part);
             }
         })?;
@@ -186,8 +187,8 @@ impl Loader<'_> {
             weak_dependency: std::mem::take(&mut file.weak_dependency),
             ..FileDescriptorProto::default()
         };
-        // The pool follows public imports for one step only, so it is given all that the file sees.
-        let (mut seen, mut exports, mut listed) =
+        // The pool follows public imports for only one level, so list every visible file as a direct import.
+        let (mut visible, mut exports, mut listed) =
             (BTreeSet::new(), BTreeSet::from([name.to_owned()]), HashSet::new());
         for (index, import) in (0..).zip(&header.dependency) {
             if !listed.insert(import) {
@@ -197,19 +198,19 @@ impl Loader<'_> {
             if header.public_dependency.contains(&index) {
                 exports.extend(imported.iter().cloned());
             }
-            seen.extend(imported);
+            visible.extend(imported);
         }
         let is_declared = self.pool.get_extension_by_name("confluent.field_meta").is_some();
-        if has_meta && file.package() != "confluent" && (!is_declared || self.exports.contains_key(META)) {
-            seen.extend(self.import(META, depth + 1)?);
+        if has_meta && file.package() != "confluent" && (!is_declared || self.exports.contains_key(META_FILE)) {
+            visible.extend(self.import(META_FILE, depth + 1)?);
         }
-        let extensions = file.extension.len() + file.message_type.iter().map(extensions).sum::<usize>();
+        let extensions = file.extension.len() + file.message_type.iter().map(count_extensions).sum::<usize>();
         if self.pool.all_extensions().len() + extensions > EXTENSIONS_MAX {
             return Err(CompileError::TooManyExtensions);
         }
-        // With the places of declarations, the pool's work is quadratic.
-        let places = file.source_code_info.take().filter(|_| encoded.is_none());
-        let (name, syntax, dependency) = (Some(name.to_owned()), header.syntax.clone(), Vec::from_iter(seen));
+        // Remove the source locations, because they make the pool's work quadratic. They are only used for error messages.
+        let source_info = file.source_code_info.take().filter(|_| encoded.is_none());
+        let (name, syntax, dependency) = (Some(name.to_owned()), header.syntax.clone(), Vec::from_iter(visible));
         self.exports.extend(name.clone().map(|name| (name, Some(exports))));
         let added = match encoded {
             Some(encoded) => {
@@ -221,23 +222,24 @@ impl Loader<'_> {
                 self.pool.add_file_descriptor_proto(FileDescriptorProto { name, syntax, dependency, ..file })
             }
         };
-        added.map_err(|error| CompileError::PoolMessage(placed(&error, places)))?;
+        added.map_err(|error| CompileError::PoolMessage(located_message(&error, source_info)))?;
         Ok(header)
     }
 }
 
-fn extensions(message: &DescriptorProto) -> usize {
-    message.extension.len() + message.nested_type.iter().map(extensions).sum::<usize>()
+fn count_extensions(message: &DescriptorProto) -> usize {
+    message.extension.len() + message.nested_type.iter().map(count_extensions).sum::<usize>()
 }
 
-fn is_meta(option: &str) -> bool {
+fn is_meta_option(option: &str) -> bool {
     let owner = option.strip_prefix("confluent.").and_then(|name| name.strip_suffix("_meta"));
     matches!(owner, Some("file" | "message" | "field" | "enum" | "enum_value"))
 }
 
-/// Confluent's tools write its own names without a leading dot also in a package such as `io.confluent.orders`, which hides them.
+/// Adds a leading dot to Confluent's built-in names. Confluent's tools omit it even in a package such as `io.confluent.orders`, which
+/// shadows those names.
 fn qualify(name: &mut String) {
-    if is_meta(name) || matches!(name.as_str(), "confluent.type.Decimal" | "confluent.type.Variant") {
+    if is_meta_option(name) || matches!(name.as_str(), "confluent.type.Decimal" | "confluent.type.Variant") {
         name.insert(0, '.');
     }
 }
@@ -247,22 +249,22 @@ fn qualify_types(message: &mut DescriptorProto) {
     message.nested_type.iter_mut().for_each(qualify_types);
 }
 
-/// An error with the line and column of the closest declaration.
-fn placed(why: &DescriptorError, places: Option<SourceCodeInfo>) -> String {
-    let (path, places) = (why.path().unwrap_or_default(), places.unwrap_or_default().location);
-    let around = places.iter().filter(|place| !place.path.is_empty() && path.starts_with(&place.path));
-    let why = why.source().map_or_else(|| why.to_string(), |cause| format!("{why}: {cause}"));
-    match around.max_by_key(|place| place.path.len()).map(|place| &place.span[..]) {
-        Some([line, column, ..]) => format!("line {}:{}: {why}", line + 1, column + 1),
-        _ => why,
+/// Formats a pool error with the line and column of the innermost enclosing declaration.
+fn located_message(error: &DescriptorError, source_info: Option<SourceCodeInfo>) -> String {
+    let (path, source_info) = (error.path().unwrap_or_default(), source_info.unwrap_or_default().location);
+    let enclosing = source_info.iter().filter(|location| !location.path.is_empty() && path.starts_with(&location.path));
+    let error = error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
+    match enclosing.max_by_key(|location| location.path.len()).map(|location| &location.span[..]) {
+        Some([line, column, ..]) => format!("line {}:{}: {error}", line + 1, column + 1),
+        _ => error,
     }
 }
 
-/// An encoded file with the name, imports and syntax of `header`, and without the places of its declarations.
+/// Re-encodes a file descriptor with the name, imports and syntax of `header`, and without source locations.
 fn with_header(encoded: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, CompileError> {
-    /// The last field of a descriptor.
+    /// The number of `syntax`, the highest field of a proto2 or proto3 file descriptor.
     const SYNTAX: u32 = 12;
-    const NAME_IMPORTS_PLACES_SYNTAX: [u32; 6] = [1, 3, 10, 11, 9, SYNTAX];
+    const REPLACED_FIELDS: [u32; 6] = [1, 3, 10, 11, 9, SYNTAX];
     let (mut out, mut fields) = (header.encode_to_vec(), Fields(encoded));
     while !fields.0.is_empty() {
         let before = fields.0;
@@ -270,7 +272,7 @@ fn with_header(encoded: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, 
         if number > SYNTAX {
             return Err(CompileError::UnknownDescriptorField { number });
         }
-        if !NAME_IMPORTS_PLACES_SYNTAX.contains(&number) {
+        if !REPLACED_FIELDS.contains(&number) {
             out.extend_from_slice(&before[..before.len() - fields.0.len()]);
         }
     }

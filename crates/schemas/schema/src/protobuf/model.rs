@@ -8,7 +8,7 @@ use prost_reflect::{
 };
 
 use super::{
-    compile::Compiled,
+    compile::CompiledFile,
     logical::Logical,
     scalar::{Numeric, Scalar},
     wire::{Fields, WireType, unzigzag},
@@ -138,7 +138,7 @@ impl Message {
 }
 
 impl Model {
-    pub(super) fn new(Compiled { file, header }: &Compiled) -> Self {
+    pub(super) fn new(CompiledFile { file, header }: &CompiledFile) -> Self {
         let package = file.package_name().to_owned();
         let model = Self {
             package,

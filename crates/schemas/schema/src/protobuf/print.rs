@@ -15,7 +15,7 @@ use prost_reflect::{
 };
 
 use super::{
-    compile::Compiled,
+    compile::CompiledFile,
     options::{self, quoted},
 };
 use crate::{InvalidSchema, limits::CLOSURE_BYTES_MAX};
@@ -34,8 +34,8 @@ pub(super) enum Style {
 
 type Printed<T = ()> = Result<T, InvalidSchema>;
 
-pub(super) fn file(compiled: &Compiled, style: Style) -> Printed<String> {
-    let Compiled { file, header } = compiled;
+pub(super) fn file(compiled: &CompiledFile, style: Style) -> Printed<String> {
+    let CompiledFile { file, header } = compiled;
     let mut printer = Printer { compiled, style, out: String::new(), depth: 0, encoded: None };
     printer.line(&format!("syntax = \"{:?}\";", file.syntax()));
     if !file.package_name().is_empty() {
@@ -97,7 +97,7 @@ struct Scope {
 }
 
 struct Printer<'a> {
-    compiled: &'a Compiled,
+    compiled: &'a CompiledFile,
     style: Style,
     out: String,
     depth: usize,

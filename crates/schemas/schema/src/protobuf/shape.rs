@@ -12,7 +12,7 @@ const FIELDS_MAX: usize = 10_000;
 /// How deep records nest in a shape.
 const RECORDS_DEPTH_MAX: usize = 32;
 
-pub(super) fn of(model: &Model, message: &Message) -> Shape {
+pub(super) fn from_message(model: &Model, message: &Message) -> Shape {
     Shaper { model, within: Vec::new(), fields: 0 }.message(message, None)
 }
 
