@@ -95,33 +95,33 @@ impl ProtobufSchema {
     }
 
     pub(crate) fn validate(&self, body: &[u8]) -> Result<(), Mismatch> {
-        let (message, bytes) = self.model.indexed(body)?;
-        validate::message(&self.model, message, bytes, 0)
+        let (message, bytes) = self.model.read_indexes(body)?;
+        validate::check_message(&self.model, message, bytes, 0)
     }
 
     pub(crate) fn decode(&self, body: &[u8], reader: Option<&Self>) -> Result<String, Mismatch> {
-        let (written, bytes) = self.model.indexed(body)?;
-        validate::message(&self.model, written, bytes, 0)?;
+        let (written, bytes) = self.model.read_indexes(body)?;
+        validate::check_message(&self.model, written, bytes, 0)?;
         let reader = &reader.unwrap_or(self).model;
-        let read = reader.named(&written.name).ok_or_else(|| {
+        let read = reader.message_named(&written.name).ok_or_else(|| {
             Mismatch::new(format!("it is a message {}, which the reader does not have", written.name))
         })?;
-        decode::record((&self.model, written), (reader, read), bytes)
+        decode::to_json((&self.model, written), (reader, read), bytes)
     }
 
     pub(crate) fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Mismatch> {
-        let message = self.model.chosen(message).map_err(|error| Mismatch::new(error.0))?;
-        let bytes = encode::record(&self.model, message, json)?;
-        validate::message(&self.model, message, &bytes, 0)?;
-        Ok([wire::indexes(&message.indexes), bytes].concat())
+        let message = self.model.select_message(message).map_err(|error| Mismatch::new(error.0))?;
+        let bytes = encode::from_json(&self.model, message, json)?;
+        validate::check_message(&self.model, message, &bytes, 0)?;
+        Ok([wire::encode_indexes(&message.indexes), bytes].concat())
     }
 
     pub(crate) fn shape(&self, message: Option<&str>) -> Result<Shape, InvalidSchema> {
-        Ok(shape::from_message(&self.model, self.model.chosen(message)?))
+        Ok(shape::from_message(&self.model, self.model.select_message(message)?))
     }
 
     pub(crate) fn record_name(&self, body: &[u8]) -> Option<String> {
-        self.model.indexed(body).ok().map(|(message, _)| message.name.clone())
+        self.model.read_indexes(body).ok().map(|(message, _)| message.name.clone())
     }
 }
 

@@ -1,4 +1,4 @@
-//! A parsed schema of any format. The limits on sizes and references are checked here, those on nesting by each format.
+//! A parsed schema of any format. This module enforces the limits on sizes and references, and each format enforces its own nesting limits.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -10,7 +10,7 @@ use crate::{
     protobuf,
 };
 
-/// A format of schemas.
+/// A schema format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SchemaType {
     /// Apache Avro.
@@ -22,7 +22,7 @@ pub enum SchemaType {
 }
 
 impl SchemaType {
-    /// Its name in the REST API.
+    /// Returns the format's name in the registry's REST API, such as `AVRO`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Avro => "AVRO",
@@ -45,36 +45,36 @@ impl FromStr for SchemaType {
     }
 }
 
-/// A schema that another one refers to.
+/// A named reference from one schema to another.
 #[derive(Debug, Clone)]
 pub struct Import {
-    /// What the referrer calls it: a type's full name in Avro, a file's path in Protobuf, a `$ref`'s URL in JSON Schema.
+    /// The name that the referring schema uses: a type's full name in Avro, a file path in Protobuf, or a `$ref` URL in JSON Schema.
     pub name: String,
-    /// The schema.
+    /// The referenced schema.
     pub schema: Arc<Schema>,
 }
 
-enum Parsed {
+enum ParsedSchema {
     Avro(avro::AvroSchema),
     Protobuf(Box<protobuf::ProtobufSchema>),
     Json(json::JsonSchema),
 }
 
-/// A schema with all that it refers to.
+/// A parsed schema, together with the schemas that it refers to.
 pub struct Schema {
-    parsed: Parsed,
+    parsed: ParsedSchema,
     imports: Vec<Import>,
-    /// The longest chain of references from here.
+    /// The length of the longest chain of references that starts at this schema.
     depth: usize,
 }
 
-/// Calls the same method of whichever format a schema has.
+/// Evaluates `$call` with `$parsed` bound to the format-specific schema.
 macro_rules! by_format {
     ($schema:expr, $parsed:ident => $call:expr) => {
         match &$schema.parsed {
-            Parsed::Avro($parsed) => $call,
-            Parsed::Protobuf($parsed) => $call,
-            Parsed::Json($parsed) => $call,
+            ParsedSchema::Avro($parsed) => $call,
+            ParsedSchema::Protobuf($parsed) => $call,
+            ParsedSchema::Json($parsed) => $call,
         }
     };
 }
@@ -83,15 +83,15 @@ impl Schema {
     /// Parses a schema. For Protobuf, `text` may also be a file descriptor in Base64.
     ///
     /// # Errors
-    /// If it is malformed, refers to something that `imports` lack, or exceeds a limit.
+    /// If the schema is malformed, refers to something that is not in `imports`, or exceeds a limit.
     pub fn parse(kind: SchemaType, text: &str, imports: Vec<Import>) -> Result<Self, InvalidSchema> {
         Self::parse_from(Origin::Registered, kind, text, imports)
     }
 
-    /// [`Self::parse`] with the stricter limits for a schema that is being registered.
+    /// Like [`Self::parse`], but applies the stricter limits for a schema that is being registered.
     ///
     /// # Errors
-    /// As that.
+    /// The same as for [`Self::parse`].
     pub fn parse_new(kind: SchemaType, text: &str, imports: Vec<Import>) -> Result<Self, InvalidSchema> {
         Self::parse_from(Origin::New, kind, text, imports)
     }
@@ -122,18 +122,18 @@ impl Schema {
         let closure = Closure::of(text, &imports)?;
         let text = text.trim_start_matches('\u{feff}');
         let parsed = match kind {
-            SchemaType::Avro => Parsed::Avro(avro::AvroSchema::new(text, &closure.imports)?),
+            SchemaType::Avro => ParsedSchema::Avro(avro::AvroSchema::new(text, &closure.imports)?),
             SchemaType::Protobuf => {
-                // Of two versions of a file, the one that the schema itself refers to counts.
+                // If the closure has two versions of a file, the directly referenced one wins, so it is listed last.
                 let mut files = closure.imports.clone();
                 files.extend(imports.iter().map(|import| (import.name.as_str(), import.schema.text())));
-                Parsed::Protobuf(Box::new(protobuf::ProtobufSchema::new(text, &files)?))
+                ParsedSchema::Protobuf(Box::new(protobuf::ProtobufSchema::new(text, &files)?))
             }
             SchemaType::Json => {
                 let sources = closure.imports.iter().zip(&closure.edges);
                 let sources: Vec<_> =
                     sources.map(|((name, text), imports)| Source { name, text, imports }).collect();
-                Parsed::Json(json::JsonSchema::new(
+                ParsedSchema::Json(json::JsonSchema::new(
                     &Source { name: "", text, imports: &closure.direct },
                     &sources,
                     origin,
@@ -141,7 +141,7 @@ impl Schema {
             }
         };
         let schema = Self { parsed, imports, depth };
-        // What is stored must parse again, and printing may make a text longer.
+        // The stored text must be parseable again, and printing may have made it longer than the input.
         if schema.text().len() > SCHEMA_BYTES_MAX {
             return Err(InvalidSchema(format!(
                 "the schema has {} bytes in the form that is stored, and the limit is {SCHEMA_BYTES_MAX}",
@@ -151,75 +151,76 @@ impl Schema {
         Ok(schema)
     }
 
-    /// Checks what only a newly registered schema must satisfy: that Avro's defaults fit their types. Other registries hold schemas whose
-    /// defaults do not, so those parse, and such a default fails only where it is used.
+    /// Runs the check that applies only to newly registered schemas: Avro defaults must match their types. Other registries contain schemas
+    /// with invalid defaults, so `parse` accepts them, and such a default fails only when it is used.
     ///
     /// # Errors
-    /// The first default that does not fit.
+    /// The first default that does not match its type.
     pub fn check_as_new(&self) -> Result<(), InvalidSchema> {
         match &self.parsed {
-            Parsed::Avro(parsed) => parsed.check_defaults(),
+            ParsedSchema::Avro(parsed) => parsed.check_defaults(),
             _ => Ok(()),
         }
     }
 
-    /// An estimate of the memory of its compiled regular expressions, for caches. A short text can compile to megabytes.
+    /// Estimates the memory of the schema's compiled regular expressions, for cache accounting. A short text can compile to megabytes.
     pub fn pattern_bytes(&self) -> usize {
         match &self.parsed {
-            Parsed::Json(parsed) => parsed.pattern_bytes(),
+            ParsedSchema::Json(parsed) => parsed.pattern_bytes(),
             _ => 0,
         }
     }
 
-    /// Its format.
+    /// Returns the schema's format.
     pub fn kind(&self) -> SchemaType {
         match self.parsed {
-            Parsed::Avro(_) => SchemaType::Avro,
-            Parsed::Protobuf(_) => SchemaType::Protobuf,
-            Parsed::Json(_) => SchemaType::Json,
+            ParsedSchema::Avro(_) => SchemaType::Avro,
+            ParsedSchema::Protobuf(_) => SchemaType::Protobuf,
+            ParsedSchema::Json(_) => SchemaType::Json,
         }
     }
 
-    /// The text that a registry stores and returns. Parsing it gives the same text again.
+    /// Returns the text that a registry stores and serves. Parsing it yields the same text again.
     pub fn text(&self) -> &str {
         by_format!(self, parsed => parsed.text())
     }
 
-    /// What identifies the schema: it is the same for texts that differ only in layout, and for a Protobuf file and its descriptor.
+    /// Returns the text that identifies the schema. It is equal for texts that differ only in formatting, and for a Protobuf file and its
+    /// descriptor.
     pub fn canonical(&self) -> String {
         by_format!(self, parsed => parsed.canonical())
     }
 
-    /// A text that is also the same for schemas that differ only in the order of what has no order, or in how they spell names.
+    /// Returns the normalized text. Beyond formatting, it also ignores the order of unordered elements and whether names are qualified.
     pub fn normalized(&self) -> String {
         by_format!(self, parsed => parsed.normalized())
     }
 
-    /// For Protobuf, the file's descriptor in Base64.
+    /// Returns the file descriptor of a Protobuf schema in Base64, and `None` for other formats.
     pub fn serialized(&self) -> Option<String> {
         match &self.parsed {
-            Parsed::Protobuf(parsed) => Some(parsed.serialized()),
+            ParsedSchema::Protobuf(parsed) => Some(parsed.serialized()),
             _ => None,
         }
     }
 
-    /// Why this schema can't read what `writer` wrote; nothing if it can. Each reason names a place in the schema, and calls the two
-    /// schemas "the reader" and "the writer".
+    /// Returns the reasons why this schema can't read records written with `writer`, or an empty list if it can. Each reason names a
+    /// location in the schema, and calls the two schemas "the reader" and "the writer".
     pub fn incompatibilities(&self, writer: &Self) -> Vec<String> {
         self.compare(writer, Policy::Strict)
     }
 
-    /// The same under Confluent's policy `LENIENT`, which differs only for JSON Schema: optional properties may be added to an open content
-    /// model and removed from a closed one, and an open one may be closed.
+    /// Like `incompatibilities`, but under Confluent's `LENIENT` policy, which differs only for JSON Schema: optional properties may be
+    /// added to an open content model or removed from a closed one, and an open content model may be closed.
     pub fn incompatibilities_lenient(&self, writer: &Self) -> Vec<String> {
         self.compare(writer, Policy::Lenient)
     }
 
     fn compare(&self, writer: &Self, policy: Policy) -> Vec<String> {
         let mut reasons = match (&self.parsed, &writer.parsed) {
-            (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.incompatibilities(writer),
-            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.incompatibilities(writer),
-            (Parsed::Json(reader), Parsed::Json(writer)) => reader.incompatibilities(writer, policy),
+            (ParsedSchema::Avro(reader), ParsedSchema::Avro(writer)) => reader.incompatibilities(writer),
+            (ParsedSchema::Protobuf(reader), ParsedSchema::Protobuf(writer)) => reader.incompatibilities(writer),
+            (ParsedSchema::Json(reader), ParsedSchema::Json(writer)) => reader.incompatibilities(writer, policy),
             _ => vec![format!(
                 "the reader is {}, and the writer is {}",
                 self.kind().name(),
@@ -230,68 +231,70 @@ impl Schema {
         reasons
     }
 
-    /// Checks that [`crate::Framed::body`] is one record of this schema, and nothing more.
+    /// Checks that `body`, as returned by [`crate::Framed::body`], is exactly one record of this schema.
     ///
     /// # Errors
-    /// The first field that does not fit.
+    /// The first field that does not match the schema.
     pub fn validate(&self, body: &[u8]) -> Result<(), Mismatch> {
         by_format!(self, parsed => parsed.validate(body))
     }
 
-    /// A record that was written with this schema, as JSON on one line; [`Shape`] has the forms. With a `reader` of the same format, it has
-    /// the reader's fields: those that the writer lacks have their defaults, and renamed ones their new names. A record of a JSON Schema
-    /// is given as it was written, whatever the reader, and need only be well-formed: [`Self::validate`] checks it.
+    /// Decodes a record that was written with this schema to single-line JSON. [`Shape`] documents the JSON form of each type. With a
+    /// `reader` of the same format, the result has the reader's fields: fields that the writer lacks get their defaults, and renamed fields
+    /// get their new names. A JSON Schema record is returned as it was written, regardless of the reader, and only has to be well-formed;
+    /// [`Self::validate`] checks it against the schema.
     ///
     /// # Errors
-    /// If the record does not fit this schema, or the reader can't hold it.
+    /// If the record does not match this schema, or the reader can't represent it.
     pub fn decode(&self, body: &[u8], reader: Option<&Self>) -> Result<String, Mismatch> {
         match (
             &self.parsed,
             reader.filter(|reader| !std::ptr::eq(*reader, self)).map(|reader| &reader.parsed),
         ) {
-            (Parsed::Avro(writer), Some(Parsed::Avro(reader))) => writer.decode(body, Some(reader)),
-            (Parsed::Protobuf(writer), Some(Parsed::Protobuf(reader))) => writer.decode(body, Some(reader)),
-            (Parsed::Avro(writer), _) => writer.decode(body, None),
-            (Parsed::Protobuf(writer), _) => writer.decode(body, None),
-            (Parsed::Json(writer), _) => writer.decode(body),
+            (ParsedSchema::Avro(writer), Some(ParsedSchema::Avro(reader))) => writer.decode(body, Some(reader)),
+            (ParsedSchema::Protobuf(writer), Some(ParsedSchema::Protobuf(reader))) => writer.decode(body, Some(reader)),
+            (ParsedSchema::Avro(writer), _) => writer.decode(body, None),
+            (ParsedSchema::Protobuf(writer), _) => writer.decode(body, None),
+            (ParsedSchema::Json(writer), _) => writer.decode(body),
         }
     }
 
-    /// The body of a record from JSON, as [`Self::decode`] writes it. `message` chooses a Protobuf message other than the first.
+    /// Encodes JSON, in the form that [`Self::decode`] produces, as the body of a record. `message` selects a Protobuf message other than
+    /// the first.
     ///
     /// # Errors
-    /// If a value does not fit its field exactly, a field is unknown, or one without a default is missing.
+    /// If a field can't represent its value exactly, a field is unknown, or a field without a default is missing.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Mismatch> {
         match (&self.parsed, message) {
-            (Parsed::Protobuf(parsed), _) => parsed.encode(json, message),
+            (ParsedSchema::Protobuf(parsed), _) => parsed.encode(json, message),
             (_, Some(_)) => Err(Mismatch::new("only Protobuf schemas have messages to choose from")),
-            (Parsed::Avro(parsed), None) => parsed.encode(json),
-            (Parsed::Json(parsed), None) => parsed.encode(json),
+            (ParsedSchema::Avro(parsed), None) => parsed.encode(json),
+            (ParsedSchema::Json(parsed), None) => parsed.encode(json),
         }
     }
 
-    /// The type of its records. `message` chooses a Protobuf message other than the first.
+    /// Returns the type of the schema's records. `message` selects a Protobuf message other than the first.
     ///
     /// # Errors
     /// If there is no such message.
     pub fn shape(&self, message: Option<&str>) -> Result<Shape, InvalidSchema> {
         match &self.parsed {
-            Parsed::Protobuf(parsed) => parsed.shape(message),
+            ParsedSchema::Protobuf(parsed) => parsed.shape(message),
             _ if message.is_some() => {
                 Err(InvalidSchema("only Protobuf schemas have messages to choose from".to_owned()))
             }
-            Parsed::Avro(parsed) => Ok(parsed.shape()),
-            Parsed::Json(parsed) => Ok(parsed.shape()),
+            ParsedSchema::Avro(parsed) => Ok(parsed.shape()),
+            ParsedSchema::Json(parsed) => Ok(parsed.shape()),
         }
     }
 
-    /// The full name of the record's type, which Confluent's strategies by record name use: Avro's name, the Protobuf message that `body`
-    /// names, or JSON Schema's title.
+    /// Returns the full name of the record's type, as Confluent's record name strategies use it: the Avro type's name, the Protobuf message
+    /// that the indexes in `body` identify, or the JSON Schema's title.
     pub fn record_name(&self, body: &[u8]) -> Option<String> {
         match &self.parsed {
-            Parsed::Avro(parsed) => parsed.record_name(),
-            Parsed::Protobuf(parsed) => parsed.record_name(body),
-            Parsed::Json(parsed) => parsed.record_name(),
+            ParsedSchema::Avro(parsed) => parsed.record_name(),
+            ParsedSchema::Protobuf(parsed) => parsed.record_name(body),
+            ParsedSchema::Json(parsed) => parsed.record_name(),
         }
     }
 }

@@ -1,6 +1,7 @@
-//! The type of a schema's records, the same for all formats. Each variant says how [`crate::Schema::decode`] writes its values as JSON.
+//! A format-independent description of the type of a schema's records. Each variant documents how [`crate::Schema::decode`] prints its
+//! values as JSON.
 
-/// The precision of a time.
+/// The precision of a time or timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TimeUnit {
     /// Milliseconds.
@@ -11,59 +12,60 @@ pub enum TimeUnit {
     Nanos,
 }
 
-/// A type. Any value may be `null`.
+/// The type of a record or of a value in it. Every value may also be `null`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shape {
-    /// Only `null`.
+    /// A type whose only value is `null`.
     Null,
-    /// `true` or `false`.
+    /// A boolean, printed as `true` or `false`.
     Boolean,
-    /// A number.
+    /// A signed 32-bit integer, printed as a JSON number.
     Int32,
-    /// A number with all its digits.
+    /// A signed 64-bit integer, printed as a JSON number with all of its digits.
     Int64,
-    /// A number.
+    /// An unsigned 32-bit integer, printed as a JSON number.
     UInt32,
-    /// A number with all its digits.
+    /// An unsigned 64-bit integer, printed as a JSON number with all of its digits.
     UInt64,
-    /// A number, or one of the strings `NaN`, `Infinity` and `-Infinity`.
+    /// A 32-bit float, printed as a JSON number or as one of the strings `NaN`, `Infinity` and `-Infinity`.
     Float32,
-    /// As [`Self::Float32`].
+    /// A 64-bit float, printed like [`Self::Float32`].
     Float64,
-    /// A number with all its digits, and no exponent.
+    /// An exact decimal, printed as a JSON number with all of its digits and no exponent.
     Decimal {
-        /// Its digits in all.
+        /// The total number of digits.
         precision: u32,
-        /// Its digits behind the point.
+        /// The number of digits after the decimal point.
         scale: u32,
     },
-    /// A string. Enums and UUIDs are texts, too.
+    /// A string. Enums and UUIDs also have this shape.
     Text,
-    /// A string in Base64.
+    /// Binary data, printed as a Base64 string.
     Bytes,
-    /// A string such as `2026-01-31`.
+    /// A date, printed as a string such as `2026-01-31`.
     Date,
-    /// A string such as `23:59:59.5`.
+    /// A time of day, printed as a string such as `23:59:59.5`.
     Time(TimeUnit),
-    /// A string of RFC 3339, in UTC. With JSON Schema, it has the offset that its writer chose.
+    /// An instant, printed as an RFC 3339 string in UTC. With JSON Schema, the string keeps the writer's UTC offset.
     Timestamp(TimeUnit),
-    /// The same without a time zone.
+    /// A date and time without a time zone, printed like `Timestamp` but with no offset.
     LocalTimestamp(TimeUnit),
-    /// An array.
+    /// A list of values of one shape, printed as a JSON array.
     List(Box<Shape>),
-    /// An object.
+    /// A map from strings to values of one shape, printed as a JSON object.
     Map(Box<Shape>),
-    /// An object. A union of several types besides null is a record that has one of its fields, named like the branch.
+    /// A record with named fields, printed as a JSON object. A union of several non-null types is a record with one field for each branch,
+    /// of which only one is present.
     Record(Vec<Field>),
-    /// Any JSON: the schema leaves the type open, or the type contains itself here.
+    /// Any JSON value. Used where the schema does not constrain the type, or where the type is recursive.
     Json,
 }
 
 /// A field of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Field {
-    /// Its name in the JSON.
+    /// The field's name in the JSON output.
     pub name: String,
-    /// Its type.
+    /// The field's type.
     pub shape: Shape,
 }

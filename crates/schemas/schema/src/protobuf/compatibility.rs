@@ -105,7 +105,7 @@ impl CompatibilityCheck<'_> {
 
     /// Returns whether the types of two fields are compatible. Message types only need the same name here, and are queued for comparison.
     fn types_match(&mut self, read: &Field, written: &Field) -> bool {
-        match (self.reader.entry_of(read), self.writer.entry_of(written)) {
+        match (self.reader.map_entry_of(read), self.writer.map_entry_of(written)) {
             (Some(read), Some(written)) => {
                 read.fields.iter().zip(&written.fields).all(|(new, old)| self.types_match(new, old))
             }

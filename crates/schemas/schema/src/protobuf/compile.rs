@@ -16,7 +16,7 @@ use super::{
     builtin,
     guard::{self, DeclarationError},
     source::{self, SourceError},
-    wire::Fields,
+    wire::FieldReader,
 };
 use crate::{InvalidSchema, Mismatch, limits::IMPORT_DEPTH_MAX};
 
@@ -173,7 +173,7 @@ impl Loader<'_> {
     ) -> Result<FileDescriptorProto, CompileError> {
         self.exports.insert(name.to_owned(), None);
         let mut has_meta = false;
-        guard::file(&mut file, &mut |option| {
+        guard::check_file(&mut file, &mut |option| {
             for part in &mut option.name {
                 has_meta |= is_meta_option(part.name_part.trim_start_matches('.'));
                 qualify(&mut part.name_part);
@@ -265,7 +265,7 @@ fn with_header(encoded: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, 
     /// The number of `syntax`, the highest field of a proto2 or proto3 file descriptor.
     const SYNTAX: u32 = 12;
     const REPLACED_FIELDS: [u32; 6] = [1, 3, 10, 11, 9, SYNTAX];
-    let (mut out, mut fields) = (header.encode_to_vec(), Fields(encoded));
+    let (mut out, mut fields) = (header.encode_to_vec(), FieldReader(encoded));
     while !fields.0.is_empty() {
         let before = fields.0;
         let (number, _) = fields.field().map_err(CompileError::MalformedDescriptor)?;

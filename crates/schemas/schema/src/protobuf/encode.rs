@@ -1,5 +1,5 @@
-//! A record from JSON, as the decoder writes it or in Protobuf's own spellings. Fields are written in the order of their numbers.
-//! Required fields and the values of closed enums are left to validation.
+//! Encodes JSON as a Protobuf record. It accepts the form that the decoder prints, and Protobuf's own JSON mapping. Fields are written in
+//! the order of their numbers. `validate` checks required fields and the values of closed enums afterwards.
 
 use std::{
     borrow::Cow,
@@ -11,33 +11,33 @@ use serde::{Deserialize, Deserializer, de};
 use serde_json::value::RawValue;
 
 use super::{
-    logical::{self, Logical},
+    logical::{self, LogicalType},
     model::{Field, Label, Message, Model, Type},
     scalar::{self, Scalar},
     validate,
-    wire::{self, Raw, WireType},
+    wire::{self, WireValue, WireType},
 };
 use crate::{Mismatch, limits::JSON_BYTES_MAX};
 
-pub(super) fn record(model: &Model, message: &Message, json: &str) -> Result<Vec<u8>, Mismatch> {
+pub(super) fn from_json(model: &Model, message: &Message, json: &str) -> Result<Vec<u8>, Mismatch> {
     if json.len() > JSON_BYTES_MAX {
         return Err(Mismatch::new(format!("the JSON has more than {JSON_BYTES_MAX} bytes")));
     }
     let json: &RawValue =
-        serde_json::from_str(json).map_err(|why| Mismatch::new(format!("it is not JSON: {why}")))?;
-    Encoder { model, depth: 0 }.message(message, None, json.get())
+        serde_json::from_str(json).map_err(|error| Mismatch::new(format!("it is not JSON: {error}")))?;
+    Encoder { model, depth: 0 }.encode_message(message, None, json.get())
 }
 
-/// The members of an object with their JSON, which keeps all digits of numbers.
-struct Members<'a>(Vec<(String, &'a str)>);
+/// The members of a JSON object, with their values as raw JSON text so that numbers keep all their digits.
+struct RawMembers<'a>(Vec<(String, &'a str)>);
 
-impl<'de> Deserialize<'de> for Members<'de> {
+impl<'de> Deserialize<'de> for RawMembers<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Members(Vec::new()))
+        deserializer.deserialize_map(RawMembers(Vec::new()))
     }
 }
 
-impl<'de> de::Visitor<'de> for Members<'de> {
+impl<'de> de::Visitor<'de> for RawMembers<'de> {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
@@ -52,26 +52,26 @@ impl<'de> de::Visitor<'de> for Members<'de> {
     }
 }
 
-fn expected(what: &str, json: &str) -> Mismatch {
-    Mismatch::new(format!("expected {what}, but found {json:.100}"))
+fn expected(expectation: &str, json: &str) -> Mismatch {
+    Mismatch::new(format!("expected {expectation}, but found {json:.100}"))
 }
 
-fn parse<'a, T: Deserialize<'a>>(json: &'a str, what: &str) -> Result<T, Mismatch> {
-    serde_json::from_str(json).map_err(|_| expected(what, json))
+fn parse<'a, T: Deserialize<'a>>(json: &'a str, expectation: &str) -> Result<T, Mismatch> {
+    serde_json::from_str(json).map_err(|_| expected(expectation, json))
 }
 
-/// The text of a string, or else the JSON itself.
+/// Returns the content of a JSON string, or the raw JSON text of any other value.
 fn unquoted(json: &str) -> Result<Cow<'_, str>, Mismatch> {
     if json.starts_with('"') { parse(json, "a string").map(Cow::Owned) } else { Ok(json.into()) }
 }
 
-/// Writes the fields from the number `first` on, which are varints.
+/// Writes `integers` as varint fields with consecutive numbers, starting at `first`. Zeros are omitted.
 fn put_integers(out: &mut Vec<u8>, first: u32, integers: &[i64]) {
     for (number, integer) in (first..).zip(integers).filter(|(_, integer)| **integer != 0) {
         wire::put_field(
             out,
             number,
-            Raw { wire: WireType::Varint, bits: integer.cast_unsigned(), bytes: &[] },
+            WireValue { wire: WireType::Varint, bits: integer.cast_unsigned(), bytes: &[] },
         );
     }
 }
@@ -83,18 +83,18 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    /// `digits` are those that the message's field declares for a decimal.
-    fn message(
+    /// Encodes a message. `decimal_params` is the precision and scale that the enclosing field declares for a decimal.
+    fn encode_message(
         mut self,
         message: &Message,
-        digits: Option<(u32, u32)>,
+        decimal_params: Option<(u32, u32)>,
         json: &str,
     ) -> Result<Vec<u8>, Mismatch> {
-        validate::depth(self.depth)?;
+        validate::check_depth(self.depth)?;
         self.depth += 1;
         let (mut out, is_object) = (Vec::new(), json.starts_with('{'));
         match message.logical {
-            Some(Logical::Value) => {
+            Some(LogicalType::Value) => {
                 let (position, json) = match json.as_bytes()[0] {
                     b'n' => (0, "0"),
                     b'"' => (2, json),
@@ -103,27 +103,27 @@ impl Encoder<'_> {
                     b'[' => (5, json),
                     _ => (1, json),
                 };
-                self.field(&message.fields[position], json, &mut out)?;
+                self.encode_field(&message.fields[position], json, &mut out)?;
             }
-            Some(Logical::Collection) => self.field(&message.fields[0], json, &mut out)?,
-            Some(Logical::Any) => return self.any(message, json),
-            Some(logical) if !is_object => self.logical(message, logical, digits, json, &mut out)?,
-            _ => return self.fields(message, parse(json, "an object")?),
+            Some(LogicalType::Collection) => self.encode_field(&message.fields[0], json, &mut out)?,
+            Some(LogicalType::Any) => return self.encode_any(message, json),
+            Some(logical) if !is_object => self.encode_logical(message, logical, decimal_params, json, &mut out)?,
+            _ => return self.encode_fields(message, parse(json, "an object")?),
         }
         Ok(out)
     }
 
-    /// Writes a message from a string, a number or a bool.
-    fn logical(
+    /// Encodes a well-known message type from its special JSON form: a string, a number or a boolean.
+    fn encode_logical(
         self,
         message: &Message,
-        logical: Logical,
-        digits: Option<(u32, u32)>,
+        logical: LogicalType,
+        decimal_params: Option<(u32, u32)>,
         json: &str,
         out: &mut Vec<u8>,
     ) -> Result<(), Mismatch> {
         match logical {
-            Logical::Temporal(temporal) => {
+            LogicalType::Temporal(temporal) => {
                 let fields = temporal.parse(&unquoted(json)?);
                 put_integers(
                     out,
@@ -133,10 +133,10 @@ impl Encoder<'_> {
                     })?,
                 );
             }
-            Logical::Decimal => {
-                let (unscaled, precision, scale) = logical::parse_decimal(&unquoted(json)?, digits)
+            LogicalType::Decimal => {
+                let (unscaled, precision, scale) = logical::parse_decimal(&unquoted(json)?, decimal_params)
                     .ok_or_else(|| {
-                        let limits = digits.map(|(all, scale)| {
+                        let limits = decimal_params.map(|(all, scale)| {
                             format!(" of at most {all} digits, {scale} of them behind the point")
                         });
                         expected(&format!("a decimal number{}", limits.unwrap_or_default()), json)
@@ -144,7 +144,7 @@ impl Encoder<'_> {
                 wire::put_bytes(out, 1, &unscaled);
                 put_integers(out, 2, &[precision, scale]);
             }
-            Logical::FieldMask => {
+            LogicalType::FieldMask => {
                 for path in parse::<String>(json, "an object or a string")?.split_terminator(',') {
                     let underscore = |letter: char| letter.is_ascii_uppercase().then_some('_');
                     let letters = path
@@ -153,26 +153,26 @@ impl Encoder<'_> {
                     wire::put_bytes(out, 1, letters.flatten().collect::<String>().as_bytes());
                 }
             }
-            _ => self.field(&message.fields[0], json, out)?,
+            _ => self.encode_field(&message.fields[0], json, out)?,
         }
         Ok(())
     }
 
-    fn any(self, any: &Message, json: &str) -> Result<Vec<u8>, Mismatch> {
-        let Members(mut members) = parse(json, "an object")?;
+    fn encode_any(self, any: &Message, json: &str) -> Result<Vec<u8>, Mismatch> {
+        let RawMembers(mut members) = parse(json, "an object")?;
         let Some(at) = members.iter().position(|(name, _)| name == "@type") else {
-            return self.fields(any, Members(members));
+            return self.encode_fields(any, RawMembers(members));
         };
         let url: String = parse(members.remove(at).1, "a string as @type")?;
-        let packed = url.rsplit('/').next().and_then(|name| self.model.named(name));
+        let packed = url.rsplit('/').next().and_then(|name| self.model.message_named(name));
         let packed = packed
             .ok_or_else(|| Mismatch::new(format!("the schema has no message for the @type {url:.200}")))?;
         let value = match (packed.logical, &members[..]) {
-            (None, _) => Self { depth: self.depth + 1, ..self }.fields(packed, Members(members))?,
-            (Some(_), [(name, json)]) if name == "value" => self.message(packed, None, json)?,
+            (None, _) => Self { depth: self.depth + 1, ..self }.encode_fields(packed, RawMembers(members))?,
+            (Some(_), [(name, json)]) if name == "value" => self.encode_message(packed, None, json)?,
             (Some(_), _) => return Err(expected("only @type and value", json)),
         };
-        validate::message(self.model, packed, &value, self.depth)?;
+        validate::check_message(self.model, packed, &value, self.depth)?;
         let mut out = Vec::new();
         wire::put_bytes(&mut out, 1, url.as_bytes());
         if !value.is_empty() {
@@ -181,20 +181,20 @@ impl Encoder<'_> {
         Ok(out)
     }
 
-    fn fields(self, message: &Message, Members(members): Members) -> Result<Vec<u8>, Mismatch> {
+    fn encode_fields(self, message: &Message, RawMembers(members): RawMembers) -> Result<Vec<u8>, Mismatch> {
         let mut given = Vec::new();
         for (name, json) in members {
             let unknown = || Mismatch::new(format!("{} has no such field", message.name)).in_field(&name);
             given.push((message.field_named(&name).ok_or_else(unknown)?, json));
         }
         given.sort_by_key(|(field, _)| field.number);
-        if let Some(twice) = given.windows(2).find(|pair| pair[0].0.number == pair[1].0.number) {
-            return Err(Mismatch::new("it is given twice").in_field(&twice[0].0.name));
+        if let Some(duplicate) = given.windows(2).find(|pair| pair[0].0.number == pair[1].0.number) {
+            return Err(Mismatch::new("it is given twice").in_field(&duplicate[0].0.name));
         }
         let (mut out, mut oneofs) = (Vec::new(), HashMap::new());
         for (field, json) in given {
             let is_value =
-                self.model.message_of(field).is_some_and(|message| message.logical == Some(Logical::Value));
+                self.model.message_of(field).is_some_and(|message| message.logical == Some(LogicalType::Value));
             if json == "null" && (!is_value || field.label == Label::Repeated) {
                 continue;
             }
@@ -202,17 +202,17 @@ impl Encoder<'_> {
                 return Err(Mismatch::new(format!("{other} is set, too, and they are in one oneof"))
                     .in_field(&field.name));
             }
-            self.field(field, json, &mut out).map_err(|why| why.in_field(&field.name))?;
+            self.encode_field(field, json, &mut out).map_err(|error| error.in_field(&field.name))?;
         }
         Ok(out)
     }
 
-    fn field(self, field: &Field, json: &str, out: &mut Vec<u8>) -> Result<(), Mismatch> {
-        if let Some(entry) = self.model.entry_of(field) {
-            return Self { depth: self.depth + 1, ..self }.map(field.number, entry, json, out);
+    fn encode_field(self, field: &Field, json: &str, out: &mut Vec<u8>) -> Result<(), Mismatch> {
+        if let Some(entry) = self.model.map_entry_of(field) {
+            return Self { depth: self.depth + 1, ..self }.encode_map(field.number, entry, json, out);
         }
         if field.label != Label::Repeated {
-            return self.value(field, json, |raw| {
+            return self.encode_value(field, json, |raw| {
                 if field.has_presence || raw.bits != 0 || !raw.bytes.is_empty() {
                     wire::put_field(out, field.number, raw);
                 }
@@ -220,14 +220,14 @@ impl Encoder<'_> {
         }
         let mut packed = Vec::new();
         for (index, item) in parse::<Vec<&RawValue>>(json, "an array")?.into_iter().enumerate() {
-            let put = |raw: Raw| {
+            let put = |raw: WireValue| {
                 if field.is_packed {
                     wire::put_value(&mut packed, raw)
                 } else {
                     wire::put_field(out, field.number, raw)
                 }
             };
-            self.value(field, item.get(), put).map_err(|why| why.in_item(index))?;
+            self.encode_value(field, item.get(), put).map_err(|error| error.in_item(index))?;
         }
         if !packed.is_empty() {
             wire::put_bytes(out, field.number, &packed);
@@ -235,29 +235,29 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn map(self, number: u32, entry: &Message, json: &str, out: &mut Vec<u8>) -> Result<(), Mismatch> {
+    fn encode_map(self, number: u32, entry: &Message, json: &str, out: &mut Vec<u8>) -> Result<(), Mismatch> {
         let mut keys = HashSet::new();
-        for (key, json) in parse::<Members>(json, "an object")?.0 {
+        for (key, json) in parse::<RawMembers>(json, "an object")?.0 {
             let (mut bytes, mut key_json) = (Vec::new(), String::new());
             scalar::print_string(&key, &mut key_json);
             let key_json = if entry.fields[0].kind == Type::Scalar(Scalar::Bool) { &key } else { &key_json };
-            self.value(&entry.fields[0], key_json, |raw| wire::put_field(&mut bytes, 1, raw))
-                .map_err(|why| why.in_field(&key))?;
+            self.encode_value(&entry.fields[0], key_json, |raw| wire::put_field(&mut bytes, 1, raw))
+                .map_err(|error| error.in_field(&key))?;
             if !keys.insert(bytes.clone()) {
                 return Err(Mismatch::new("it is given twice").in_field(&key));
             }
-            self.value(&entry.fields[1], json, |raw| wire::put_field(&mut bytes, 2, raw))
-                .map_err(|why| why.in_field(&key))?;
+            self.encode_value(&entry.fields[1], json, |raw| wire::put_field(&mut bytes, 2, raw))
+                .map_err(|error| error.in_field(&key))?;
             wire::put_bytes(out, number, &bytes);
         }
         Ok(())
     }
 
-    /// Hands one value of a field to `put`.
-    fn value(self, field: &Field, json: &str, put: impl FnOnce(Raw)) -> Result<(), Mismatch> {
+    /// Encodes one value of a field, and passes it to `put`.
+    fn encode_value(self, field: &Field, json: &str, put: impl FnOnce(WireValue)) -> Result<(), Mismatch> {
         let (bits, bytes) = match field.kind {
             Type::Message(id) | Type::Group(id) => {
-                (0, self.message(&self.model.messages[id], field.digits, json)?)
+                (0, self.encode_message(&self.model.messages[id], field.decimal_params, json)?)
             }
             Type::Scalar(Scalar::String) => (0, parse::<String>(json, "a string")?.into_bytes()),
             Type::Scalar(Scalar::Bytes) => {
@@ -276,7 +276,7 @@ impl Encoder<'_> {
                 )
             }
         };
-        put(Raw { wire: field.kind.wire(), bits, bytes: &bytes });
+        put(WireValue { wire: field.kind.wire(), bits, bytes: &bytes });
         Ok(())
     }
 }

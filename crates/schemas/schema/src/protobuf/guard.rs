@@ -1,5 +1,6 @@
-//! Checks of a file's declarations that come before the pool: it recurses without a limit, copies a scope's name for all that is in it,
-//! searches ranges, extensions and the values of enums one by one, and trusts map entries.
+//! Checks a file's declarations before they are added to the descriptor pool. The pool needs these limits because it recurses without a
+//! bound, copies a scope's name for everything in the scope, searches ranges, extensions and enum values linearly, and does not validate
+//! map entries.
 
 use std::collections::HashSet;
 
@@ -10,15 +11,15 @@ use prost_reflect::prost_types::{
 
 use super::source::{self, NAME_BYTES_MAX, NO_EDITIONS, TokenError};
 
-/// How deep messages are declared in each other, with a map's entry in the last of `protoc`'s 31 levels. Also the parts of a package or
-/// of an option's name, and how deep an option's value goes.
+/// The maximum nesting depth of message declarations: `protoc`'s 31 levels, plus one for a map entry. It also limits the parts of a package
+/// name or option name, and the nesting of an option's value.
 const NESTING_MAX: usize = 32;
-/// The values of an enum.
-const VALUES_MAX: usize = 10_000;
-/// The reserved ranges and ranges of extensions of one message or enum.
+/// The maximum number of values in one enum.
+const ENUM_VALUES_MAX: usize = 10_000;
+/// The maximum number of reserved ranges and extension ranges in one message or enum.
 const RANGES_MAX: usize = 1000;
 
-/// Why a declaration is rejected before its names are resolved. `name` and `scope` are full names, except for a reserved name.
+/// An error in a declaration, found before its names are resolved. `name` and `scope` are full names, except for a reserved name.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DeclarationError {
     #[error("{NO_EDITIONS}")]
@@ -43,12 +44,12 @@ pub(super) enum DeclarationError {
     InvalidMapEntry { name: String },
     #[error("the default of {name} has a byte that is not escaped as in C")]
     UnescapedDefault { name: String },
-    #[error("the enum {name} has more than {VALUES_MAX} values")]
+    #[error("the enum {name} has more than {ENUM_VALUES_MAX} values")]
     TooManyValues { name: String },
 }
 
-/// Checks a file's declarations before their names are resolved. The options that are still text are handed to `visit`.
-pub(super) fn file(
+/// Checks a file's declarations before their names are resolved, and calls `visit` with each uninterpreted option.
+pub(super) fn check_file(
     file: &mut FileDescriptorProto,
     visit: &mut dyn FnMut(&mut UninterpretedOption),
 ) -> Result<(), DeclarationError> {
@@ -61,16 +62,16 @@ pub(super) fn file(
     if package.split('.').count() > NESTING_MAX {
         return Err(DeclarationError::PackageTooDeep);
     }
-    let mut guard = Guard { visit };
-    guard.options(&package, file.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
-    file.message_type.iter_mut().try_for_each(|message| guard.message(&package, message, 1))?;
-    file.enum_type.iter_mut().try_for_each(|declared| guard.enumeration(&package, declared))?;
-    file.extension.iter_mut().try_for_each(|field| guard.field(&package, field))?;
+    let mut guard = DeclarationChecker { visit };
+    guard.check_options(&package, file.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+    file.message_type.iter_mut().try_for_each(|message| guard.check_message(&package, message, 1))?;
+    file.enum_type.iter_mut().try_for_each(|declared| guard.check_enum(&package, declared))?;
+    file.extension.iter_mut().try_for_each(|field| guard.check_field(&package, field))?;
     for service in &mut file.service {
         let name = full_name(&package, service.name())?;
-        guard.options(&name, service.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+        guard.check_options(&name, service.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
         for method in &mut service.method {
-            guard.options(&name, method.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+            guard.check_options(&name, method.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
         }
     }
     Ok(())
@@ -84,7 +85,7 @@ fn full_name(scope: &str, name: &str) -> Result<String, DeclarationError> {
     Ok(name)
 }
 
-fn reserved<'a>(
+fn check_reserved<'a>(
     scope: &str,
     ranges: usize,
     reserved: &[String],
@@ -100,14 +101,14 @@ fn reserved<'a>(
 }
 
 fn is_map_entry(message: &DescriptorProto) -> bool {
-    let sets_it = |option: &UninterpretedOption| {
+    let sets_map_entry = |option: &UninterpretedOption| {
         option.name.iter().map(|part| part.name_part.as_str()).eq(["map_entry"])
             && option.identifier_value() == "true"
     };
     message
         .options
         .as_ref()
-        .is_some_and(|options| options.map_entry() || options.uninterpreted_option.iter().any(sets_it))
+        .is_some_and(|options| options.map_entry() || options.uninterpreted_option.iter().any(sets_map_entry))
 }
 
 fn has_key_and_value(entry: &DescriptorProto) -> bool {
@@ -119,12 +120,12 @@ fn has_key_and_value(entry: &DescriptorProto) -> bool {
     (key.number(), value.number()) == (1, 2) && is_key && is_plain(key) && is_plain(value)
 }
 
-struct Guard<'a> {
+struct DeclarationChecker<'a> {
     visit: &'a mut dyn FnMut(&mut UninterpretedOption),
 }
 
-impl Guard<'_> {
-    fn options(
+impl DeclarationChecker<'_> {
+    fn check_options(
         &mut self,
         scope: &str,
         options: Option<&mut Vec<UninterpretedOption>>,
@@ -133,14 +134,14 @@ impl Guard<'_> {
             if option.name.len() > NESTING_MAX {
                 return Err(DeclarationError::OptionNameTooDeep { scope: scope.to_owned() });
             }
-            source::aggregate(option.aggregate_value(), NESTING_MAX)
+            source::check_aggregate(option.aggregate_value(), NESTING_MAX)
                 .map_err(|cause| DeclarationError::OptionValue { scope: scope.to_owned(), cause })?;
             (self.visit)(option);
         }
         Ok(())
     }
 
-    fn message(
+    fn check_message(
         &mut self,
         scope: &str,
         message: &mut DescriptorProto,
@@ -154,52 +155,52 @@ impl Guard<'_> {
             return Err(DeclarationError::InvalidMapEntry { name });
         }
         let ranges = message.reserved_range.len() + message.extension_range.len();
-        reserved(&name, ranges, &message.reserved_name, message.field.iter().map(|field| field.name()))?;
-        self.options(&name, message.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+        check_reserved(&name, ranges, &message.reserved_name, message.field.iter().map(|field| field.name()))?;
+        self.check_options(&name, message.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
         for oneof in &mut message.oneof_decl {
-            self.options(&name, oneof.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+            self.check_options(&name, oneof.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
         }
         for range in &mut message.extension_range {
-            self.options(&name, range.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+            self.check_options(&name, range.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
         }
         message
             .field
             .iter_mut()
             .chain(&mut message.extension)
-            .try_for_each(|field| self.field(&name, field))?;
-        message.enum_type.iter_mut().try_for_each(|declared| self.enumeration(&name, declared))?;
-        message.nested_type.iter_mut().try_for_each(|nested| self.message(&name, nested, depth + 1))
+            .try_for_each(|field| self.check_field(&name, field))?;
+        message.enum_type.iter_mut().try_for_each(|declared| self.check_enum(&name, declared))?;
+        message.nested_type.iter_mut().try_for_each(|nested| self.check_message(&name, nested, depth + 1))
     }
 
-    fn field(&mut self, scope: &str, field: &mut FieldDescriptorProto) -> Result<(), DeclarationError> {
+    fn check_field(&mut self, scope: &str, field: &mut FieldDescriptorProto) -> Result<(), DeclarationError> {
         let name = full_name(scope, field.name())?;
         if field.r#type() == Type::Bytes && !is_escaped(field.default_value()) {
             return Err(DeclarationError::UnescapedDefault { name });
         }
-        self.options(&name, field.options.as_mut().map(|options| &mut options.uninterpreted_option))
+        self.check_options(&name, field.options.as_mut().map(|options| &mut options.uninterpreted_option))
     }
 
-    fn enumeration(
+    fn check_enum(
         &mut self,
         scope: &str,
         declared: &mut EnumDescriptorProto,
     ) -> Result<(), DeclarationError> {
         let name = full_name(scope, declared.name())?;
-        if declared.value.len() > VALUES_MAX {
+        if declared.value.len() > ENUM_VALUES_MAX {
             return Err(DeclarationError::TooManyValues { name });
         }
         let names = declared.value.iter().map(|value| value.name());
-        reserved(&name, declared.reserved_range.len(), &declared.reserved_name, names)?;
-        self.options(&name, declared.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+        check_reserved(&name, declared.reserved_range.len(), &declared.reserved_name, names)?;
+        self.check_options(&name, declared.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
         for value in &mut declared.value {
             let name = full_name(&name, value.name())?;
-            self.options(&name, value.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+            self.check_options(&name, value.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
         }
         Ok(())
     }
 }
 
-/// Whether a text is ASCII, and each of its octal escapes fits a byte.
+/// Returns whether `text` is ASCII, and each of its octal escapes fits in a byte.
 fn is_escaped(text: &str) -> bool {
     let overflows = |escape: &[u8]| matches!(escape, [b'\\', b'4'..=b'7', b'0'..=b'7', b'0'..=b'7']);
     text.is_ascii() && !text.replace(r"\\", "_").as_bytes().windows(4).any(overflows)

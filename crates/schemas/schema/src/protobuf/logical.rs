@@ -1,5 +1,5 @@
-//! The messages that have a form of their own in JSON. A value that this form can't hold exactly, such as a date without a year, has
-//! none, and is written like any other message.
+//! The well-known message types that have a special JSON form. A value that the special form can't represent exactly, such as a date
+//! without a year, is printed like any other message.
 
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
 use num_bigint::{BigInt, Sign};
@@ -8,23 +8,23 @@ use prost_reflect::MessageDescriptor;
 use super::scalar::{self, DIGITS_MAX};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
-/// Protobuf's limit: 10,000 years.
+/// Protobuf's limit for a `Duration`: 10,000 years.
 const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Logical {
+pub(super) enum LogicalType {
     Temporal(Temporal),
     Decimal,
     Wrapper,
-    /// `Struct` and `ListValue`, which are their only field.
+    /// `Struct` and `ListValue`, whose JSON form is that of their only field.
     Collection,
     Value,
     Any,
-    /// Written as a message, but also read from Protobuf's own form.
+    /// Printed as an ordinary message, but also accepted as Protobuf's comma-separated string.
     FieldMask,
 }
 
-/// A message of up to four integers that is a string in JSON.
+/// A date or time message. It has up to four integer fields, and is a string in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Temporal {
     Timestamp,
@@ -33,8 +33,8 @@ pub(super) enum Temporal {
     TimeOfDay,
 }
 
-impl Logical {
-    /// A reference may declare a well-known name in its own way, so the fields have to match, too.
+impl LogicalType {
+    /// Recognizes a well-known message type. The fields must match as well as the name, because a reference may redefine a well-known name.
     pub(super) fn of(message: &MessageDescriptor) -> Option<Self> {
         let (logical, types) = match message.full_name() {
             "google.protobuf.Timestamp" => (Self::Temporal(Temporal::Timestamp), "int64 int32"),
@@ -78,13 +78,13 @@ impl Temporal {
         }
     }
 
-    /// The string for the message's fields.
+    /// Formats the message's field values as a string. Returns `None` if they are out of range.
     pub(super) fn print(self, [first, second, third, fourth]: [i64; 4]) -> Option<String> {
-        let small = |number: i64| u32::try_from(number).ok();
+        let to_u32 = |number: i64| u32::try_from(number).ok();
         match self {
             Self::Timestamp => {
                 let time = DateTime::from_timestamp(first, 0)?;
-                Some(format!("{}T{}{}Z", date(time.date_naive())?, time.time(), fraction(second)?))
+                Some(format!("{}T{}{}Z", format_date(time.date_naive())?, time.time(), format_fraction(second)?))
             }
             Self::Duration => {
                 let is_valid =
@@ -93,21 +93,21 @@ impl Temporal {
                 is_valid.then_some(format!(
                     "{sign}{}{}s",
                     first.unsigned_abs(),
-                    fraction(second.checked_abs()?)?
+                    format_fraction(second.checked_abs()?)?
                 ))
             }
             Self::Date => {
-                date(NaiveDate::from_ymd_opt(first.try_into().ok()?, small(second)?, small(third)?)?)
+                format_date(NaiveDate::from_ymd_opt(first.try_into().ok()?, to_u32(second)?, to_u32(third)?)?)
             }
             Self::TimeOfDay => Some(format!(
                 "{}{}",
-                NaiveTime::from_hms_opt(small(first)?, small(second)?, small(third)?)?,
-                fraction(fourth)?
+                NaiveTime::from_hms_opt(to_u32(first)?, to_u32(second)?, to_u32(third)?)?,
+                format_fraction(fourth)?
             )),
         }
     }
 
-    /// The message's fields for a string.
+    /// Parses a string into the message's field values. Returns `None` if it is invalid, or more precise than nanoseconds.
     pub(super) fn parse(self, text: &str) -> Option<[i64; 4]> {
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
         if fraction.bytes().take_while(u8::is_ascii_digit).skip(9).any(|digit| digit != b'0') {
@@ -119,7 +119,7 @@ impl Temporal {
                 [time.timestamp(), time.nanosecond().into(), 0, 0]
             }
             Self::Duration => {
-                let nanos = scalar::rescale(scalar::decimal(text.strip_suffix('s')?)?, 9)?;
+                let nanos = scalar::rescale(scalar::parse_decimal_digits(text.strip_suffix('s')?)?, 9)?;
                 [
                     (&nanos / NANOS_PER_SECOND).try_into().ok()?,
                     (nanos % NANOS_PER_SECOND).try_into().ok()?,
@@ -140,12 +140,12 @@ impl Temporal {
     }
 }
 
-fn date(date: NaiveDate) -> Option<String> {
+fn format_date(date: NaiveDate) -> Option<String> {
     (1..=9999).contains(&date.year()).then(|| date.to_string())
 }
 
-/// No, three, six or nine digits.
-fn fraction(nanos: i64) -> Option<String> {
+/// Formats nanoseconds as a fraction of a second, with 0, 3, 6 or 9 digits.
+fn format_fraction(nanos: i64) -> Option<String> {
     match nanos {
         0 => Some(String::new()),
         1..NANOS_PER_SECOND => Some(format!(".{}", format!("{nanos:09}").trim_end_matches("000"))),
@@ -153,7 +153,8 @@ fn fraction(nanos: i64) -> Option<String> {
     }
 }
 
-/// The number for the fields of a `confluent.type.Decimal`. A precision below its digits asks for rounding, so there is none.
+/// Formats the fields of a `confluent.type.Decimal` as a number. Returns `None` if the number is too long, or if `precision` is below its
+/// digit count and so would require rounding.
 pub(super) fn print_decimal(unscaled: &[u8], precision: i64, scale: i64) -> Option<String> {
     if unscaled.len() > DIGITS_MAX / 2 || scale.unsigned_abs() > DIGITS_MAX as u64 {
         return None;
@@ -172,9 +173,9 @@ pub(super) fn print_decimal(unscaled: &[u8], precision: i64, scale: i64) -> Opti
     }
 }
 
-/// The fields of a `confluent.type.Decimal` for a number, with the declared precision and scale if there are any.
+/// Parses a number into the fields of a `confluent.type.Decimal`, using the declared precision and scale if there are any.
 pub(super) fn parse_decimal(text: &str, declared: Option<(u32, u32)>) -> Option<(Vec<u8>, i64, i64)> {
-    let number = scalar::decimal(text)?;
+    let number = scalar::parse_decimal_digits(text)?;
     let (precision_max, scale) =
         declared.map_or((u32::MAX, number.1), |(precision, scale)| (precision, scale.cast_signed()));
     let unscaled = scalar::rescale(number, scale)?;

@@ -1,4 +1,4 @@
-//! The messages that a schema's records can have, as tables for reading and writing them.
+//! Lookup tables of a Protobuf schema's messages and enums, for validating, decoding and encoding records.
 
 use std::collections::HashMap;
 
@@ -9,15 +9,15 @@ use prost_reflect::{
 
 use super::{
     compile::CompiledFile,
-    logical::Logical,
-    scalar::{Numeric, Scalar},
-    wire::{Fields, WireType, unzigzag},
+    logical::LogicalType,
+    scalar::{WideInteger, Scalar},
+    wire::{FieldReader, WireType, unzigzag},
 };
 use crate::{InvalidSchema, Mismatch};
 
 pub(super) struct Model {
     pub(super) package: String,
-    /// The file's own messages, by their index.
+    /// The ids of the file's top-level messages, in the order of their message indexes.
     pub(super) roots: Vec<usize>,
     pub(super) messages: Vec<Message>,
     pub(super) enums: Vec<Enum>,
@@ -25,48 +25,48 @@ pub(super) struct Model {
 }
 
 pub(super) struct Message {
-    /// With the package.
+    /// The full name, including the package.
     pub(super) name: String,
-    /// Without the package.
+    /// The name without the package.
     pub(super) local_name: String,
-    /// How a record names it. Empty if it is imported.
+    /// The message indexes with which a record identifies this message. Empty for an imported message.
     pub(super) indexes: Vec<usize>,
     pub(super) nested: Vec<usize>,
-    /// In the order of their declaration, then the extensions.
+    /// The declared fields in their declaration order, followed by the extensions.
     pub(super) fields: Vec<Field>,
-    /// Each field's number and position, sorted.
+    /// Each field's number and its position in `fields`, sorted by number.
     numbers: Vec<(u32, usize)>,
-    /// Each field's position, by its name and by its name in Protobuf's own JSON.
+    /// Each field's position in `fields`, keyed by both its declared name and its `json_name`.
     names: HashMap<String, usize>,
     /// The positions of the required fields, sorted.
     pub(super) required: Vec<usize>,
-    /// The positions of the fields that may have a value when a record lacks them.
+    /// The positions of the fields that may get a default value when a record omits them.
     pub(super) defaulted: Vec<usize>,
     pub(super) oneofs: Vec<String>,
     pub(super) is_map_entry: bool,
-    pub(super) logical: Option<Logical>,
+    pub(super) logical: Option<LogicalType>,
 }
 
 pub(super) struct Field {
-    /// An extension has its full name in square brackets.
+    /// The field's name. An extension is named by its full name in square brackets.
     pub(super) name: String,
     pub(super) number: u32,
     pub(super) kind: Type,
     pub(super) label: Label,
-    /// Its position in [`Message::oneofs`].
+    /// The position of the field's oneof in [`Message::oneofs`].
     pub(super) oneof: Option<usize>,
-    /// Whether being unset differs from having the default.
+    /// Whether an unset field is distinguishable from one that is set to its default.
     pub(super) has_presence: bool,
     pub(super) is_packed: bool,
-    /// The declared default.
+    /// The explicitly declared default value.
     pub(super) default: Option<Value>,
-    /// The precision and scale that the option `confluent.field_meta` gives a decimal.
-    pub(super) digits: Option<(u32, u32)>,
+    /// The precision and scale of a decimal field, from its `confluent.field_meta` option.
+    pub(super) decimal_params: Option<(u32, u32)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Label {
-    /// A field of proto3 or of a oneof.
+    /// No label: an implicit-presence or message field of proto3, or a member of a oneof.
     None,
     Optional,
     Required,
@@ -88,13 +88,13 @@ pub(super) struct Enum {
     /// Whether only its declared numbers are valid, as in proto2.
     pub(super) is_closed: bool,
     pub(super) default: i32,
-    /// The first name of each number.
+    /// The name of each number. If a number has aliases, this is the first one declared.
     pub(super) names: HashMap<i32, String>,
     pub(super) numbers: HashMap<String, i32>,
 }
 
 impl Type {
-    /// How a value is on the wire, unless it is a message.
+    /// Returns the scalar type that encodes this type on the wire, or `None` for a message or group.
     pub(super) fn scalar(self) -> Option<Scalar> {
         match self {
             Self::Scalar(scalar) => Some(scalar),
@@ -110,13 +110,13 @@ impl Type {
 }
 
 impl Enum {
-    pub(super) fn name_of(&self, number: Numeric) -> Option<&str> {
+    pub(super) fn name_of(&self, number: WideInteger) -> Option<&str> {
         self.names.get(&i32::try_from(number).ok()?).map(String::as_str)
     }
 }
 
 impl Message {
-    /// The position of the field with this number.
+    /// Returns the position in `fields` of the field with this number.
     pub(super) fn position(&self, number: u32) -> Option<usize> {
         match self.numbers.get((number as usize).wrapping_sub(1)) {
             Some((dense, position)) if *dense == number => Some(*position),
@@ -147,34 +147,34 @@ impl Model {
             enums: Vec::new(),
             by_name: HashMap::new(),
         };
-        let mut builder = Builder { model, found: Vec::new(), enums: HashMap::new() };
-        // A file that only passes one import on stands for that import.
-        let passed_on = match (&header.dependency[..], &header.public_dependency[..]) {
+        let mut builder = ModelBuilder { model, descriptors: Vec::new(), enums: HashMap::new() };
+        // A file that has no messages and only re-exports one public import uses that import's messages.
+        let reexported = match (&header.dependency[..], &header.public_dependency[..]) {
             ([import], [0]) if file.messages().len() == 0 => file.parent_pool().get_file_by_name(import),
             _ => None,
         };
         let roots: Vec<_> =
-            passed_on.as_ref().unwrap_or(file).messages().map(|root| builder.message_id(root)).collect();
-        while let Some(next) = builder.found.get(builder.model.messages.len()).cloned() {
-            let message = builder.message(&next);
-            if message.logical == Some(Logical::Any) {
+            reexported.as_ref().unwrap_or(file).messages().map(|root| builder.message_id(root)).collect();
+        while let Some(next) = builder.descriptors.get(builder.model.messages.len()).cloned() {
+            let message = builder.build_message(&next);
+            if message.logical == Some(LogicalType::Any) {
                 file.parent_pool().all_messages().for_each(|packable| _ = builder.message_id(packable));
             }
             builder.model.messages.push(message);
         }
-        builder.model.number(&roots, &[]);
+        builder.model.assign_indexes(&roots, &[]);
         Self { roots, ..builder.model }
     }
 
-    fn number(&mut self, siblings: &[usize], parent: &[usize]) {
+    fn assign_indexes(&mut self, siblings: &[usize], parent: &[usize]) {
         for (index, id) in siblings.iter().enumerate() {
             let indexes = [parent, &[index]].concat();
-            self.number(&self.messages[*id].nested.clone(), &indexes);
+            self.assign_indexes(&self.messages[*id].nested.clone(), &indexes);
             self.messages[*id].indexes = indexes;
         }
     }
 
-    pub(super) fn named(&self, full_name: &str) -> Option<&Message> {
+    pub(super) fn message_named(&self, full_name: &str) -> Option<&Message> {
         self.by_name.get(full_name).map(|id| &self.messages[*id])
     }
 
@@ -185,12 +185,13 @@ impl Model {
         }
     }
 
-    /// The entry of a field that is a map. Its fields are the key and the value, in this order.
-    pub(super) fn entry_of(&self, field: &Field) -> Option<&Message> {
+    /// Returns the entry message of a map field, or `None` for any other field. The entry's fields are the key and the value, in that
+    /// order.
+    pub(super) fn map_entry_of(&self, field: &Field) -> Option<&Message> {
         self.message_of(field).filter(|entry| entry.is_map_entry && field.label == Label::Repeated)
     }
 
-    /// A field's type as it is declared.
+    /// Returns a field's type in .proto notation, for error messages.
     pub(super) fn type_name(&self, field: &Field) -> String {
         let plain = |field: &Field| match field.kind {
             Type::Scalar(scalar) => scalar.name(),
@@ -199,11 +200,11 @@ impl Model {
             Type::Group(id) => format!("group {}", self.messages[id].name),
         };
         let map = |entry: &Message| format!("map<{}, {}>", plain(&entry.fields[0]), plain(&entry.fields[1]));
-        self.entry_of(field).map_or_else(|| plain(field), map)
+        self.map_entry_of(field).map_or_else(|| plain(field), map)
     }
 
-    /// The file's message of this name, with or without the package, or else its first.
-    pub(super) fn chosen(&self, name: Option<&str>) -> Result<&Message, InvalidSchema> {
+    /// Returns the file's message with this name, which may omit the package. Without a name, returns the first message.
+    pub(super) fn select_message(&self, name: Option<&str>) -> Result<&Message, InvalidSchema> {
         let Some(name) = name.map(|name| name.trim_start_matches('.')) else {
             let first = self.roots.first().map(|id| &self.messages[*id]);
             return first.ok_or_else(|| InvalidSchema("the schema declares no message".to_owned()));
@@ -222,23 +223,24 @@ impl Model {
         })
     }
 
-    /// The message that the indexes in front of a body name, and the bytes behind them.
-    pub(super) fn indexed<'a>(&self, body: &'a [u8]) -> Result<(&Message, &'a [u8]), Mismatch> {
-        let mut rest = Fields(body);
+    /// Reads the message indexes at the start of `body`. Returns the message that they identify, and the remaining bytes.
+    pub(super) fn read_indexes<'a>(&self, body: &'a [u8]) -> Result<(&Message, &'a [u8]), Mismatch> {
+        let mut rest = FieldReader(body);
         let mut next = || {
             let number = rest.varint().ok().and_then(|bits| usize::try_from(unzigzag(bits)).ok());
             number.ok_or_else(|| Mismatch::new("it does not begin with the indexes of a message"))
         };
         let count = next()?;
-        let mut message = self.child(&self.roots, if count == 0 { 0 } else { next()? })?;
+        let mut message = self.resolve_index(&self.roots, if count == 0 { 0 } else { next()? })?;
         for _ in 1..count {
-            message = self.child(&message.nested, next()?)?;
+            message = self.resolve_index(&message.nested, next()?)?;
         }
         Ok((message, rest.0))
     }
 
-    /// Most clients count the entries of maps. Java's may not, which shows if the index is that of an entry.
-    fn child(&self, siblings: &[usize], index: usize) -> Result<&Message, Mismatch> {
+    /// Resolves one message index among `siblings`. Most clients count map entries, but Java's may not. If the index points at a map entry,
+    /// it is resolved again without counting entries.
+    fn resolve_index(&self, siblings: &[usize], index: usize) -> Result<&Message, Mismatch> {
         let all = || siblings.iter().map(|id| &self.messages[*id]);
         let is_named = |message: &&Message| !message.is_map_entry;
         let counted = siblings.get(index).map(|id| &self.messages[*id]).filter(is_named);
@@ -248,18 +250,18 @@ impl Model {
     }
 }
 
-struct Builder {
+struct ModelBuilder {
     model: Model,
-    /// The messages that have an id. Those past the model's are still to be built.
-    found: Vec<MessageDescriptor>,
+    /// All messages that have been assigned an id, in id order. Those beyond the end of `model.messages` are not built yet.
+    descriptors: Vec<MessageDescriptor>,
     enums: HashMap<String, usize>,
 }
 
-impl Builder {
+impl ModelBuilder {
     fn message_id(&mut self, message: MessageDescriptor) -> usize {
         *self.model.by_name.entry(message.full_name().to_owned()).or_insert_with(|| {
-            self.found.push(message);
-            self.found.len() - 1
+            self.descriptors.push(message);
+            self.descriptors.len() - 1
         })
     }
 
@@ -277,21 +279,21 @@ impl Builder {
         })
     }
 
-    fn message(&mut self, message: &MessageDescriptor) -> Message {
+    fn build_message(&mut self, message: &MessageDescriptor) -> Message {
         let (proto, syntax) = (message.descriptor_proto(), message.parent_file().syntax());
         let mut fields = Vec::new();
         for field in proto.field.iter().filter_map(|field| message.get_field(field.number().cast_unsigned()))
         {
             let built =
-                self.field(field.field_descriptor_proto(), field.kind(), syntax, || field.default_value());
-            let digits =
-                field.field_descriptor_proto().options.as_ref().and_then(|_| digits(&field.options()));
-            fields.push(Field { digits, ..built });
+                self.build_field(field.field_descriptor_proto(), field.kind(), syntax, || field.default_value());
+            let decimal_params =
+                field.field_descriptor_proto().options.as_ref().and_then(|_| declared_decimal_params(&field.options()));
+            fields.push(Field { decimal_params, ..built });
         }
         for field in message.extensions().filter(|_| !message.is_map_entry()) {
             let syntax = field.parent_file().syntax();
             let built =
-                self.field(field.field_descriptor_proto(), field.kind(), syntax, || field.default_value());
+                self.build_field(field.field_descriptor_proto(), field.kind(), syntax, || field.default_value());
             fields.push(Field {
                 name: field.json_name().to_owned(),
                 has_presence: !field.is_list(),
@@ -315,13 +317,12 @@ impl Builder {
             defaulted: positions(|field| !field.has_presence || field.default.is_some()),
             oneofs: proto.oneof_decl.iter().map(|oneof| oneof.name().to_owned()).collect(),
             is_map_entry: message.is_map_entry(),
-            logical: Logical::of(message),
+            logical: LogicalType::of(message),
             fields,
         }
     }
 
-    fn field(
-        &mut self,
+    fn build_field(&mut self,
         proto: &FieldDescriptorProto,
         kind: Kind,
         syntax: Syntax,
@@ -354,12 +355,12 @@ impl Builder {
                 && (label != Label::None || oneof.is_some() || kind.scalar().is_none()),
             is_packed: packs && label == Label::Repeated && kind.wire().is_number(),
             default: proto.default_value.as_ref().map(|_| default()),
-            digits: None,
+            decimal_params: None,
         }
     }
 }
 
-fn digits(options: &DynamicMessage) -> Option<(u32, u32)> {
+fn declared_decimal_params(options: &DynamicMessage) -> Option<(u32, u32)> {
     let (_, meta) = options.extensions().find(|(option, _)| option.full_name() == "confluent.field_meta")?;
     let params = meta.as_message()?.get_field_by_name("params")?;
     let param = |name: &str| params.as_map()?.get(&MapKey::String(name.to_owned()))?.as_str()?.parse().ok();

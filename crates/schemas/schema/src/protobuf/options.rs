@@ -1,18 +1,18 @@
-//! Options and defaults as .proto text. Options come in the order of their numbers, and the entries of a map in the order of their text.
+//! Prints options and default values as .proto text. Options are ordered by field number, and map entries by their text.
 
 use prost_reflect::{DynamicMessage, Kind, Value};
 
-/// Each option as `name = value`, for a declaration in `package`.
+/// Formats each option as `name = value`, for a declaration in `package`.
 ///
 /// # Errors
-/// The number of an option that no imported file declares.
+/// The field number of an option that no imported file declares.
 pub(super) fn assignments(options: &DynamicMessage, package: &str) -> Result<Vec<String>, u32> {
     let mut assignments = Vec::new();
-    for Set { name, is_extension, kind, value } in set_fields(options)? {
-        let is_hidden = package.split('.').skip(1).any(|part| name.split('.').next() == Some(part));
-        let name = if is_extension { format!("({}{name})", if is_hidden { "." } else { "" }) } else { name };
-        for item in items(value, &kind)? {
-            // Outside braces, the parser knows infinity only as a number that is too large.
+    for SetField { name, is_extension, kind, value } in set_fields(options)? {
+        let is_shadowed = package.split('.').skip(1).any(|part| name.split('.').next() == Some(part));
+        let name = if is_extension { format!("({}{name})", if is_shadowed { "." } else { "" }) } else { name };
+        for item in literals(value, &kind)? {
+            // Outside braces the parser does not accept `inf`, so write infinity as a number that overflows.
             let is_float = matches!(kind, Kind::Float | Kind::Double);
             assignments
                 .push(format!("{name} = {}", if is_float { item.replace("inf", "1e999") } else { item }));
@@ -21,24 +21,24 @@ pub(super) fn assignments(options: &DynamicMessage, package: &str) -> Result<Vec
     Ok(assignments)
 }
 
-/// A field that has a value.
-struct Set<'a> {
+/// A field or extension that is set in an options message.
+struct SetField<'a> {
     name: String,
     is_extension: bool,
     kind: Kind,
     value: &'a Value,
 }
 
-fn set_fields(message: &DynamicMessage) -> Result<Vec<Set<'_>>, u32> {
+fn set_fields(message: &DynamicMessage) -> Result<Vec<SetField<'_>>, u32> {
     if let Some(unknown) = message.unknown_fields().next() {
         return Err(unknown.number());
     }
     let fields = message.fields().map(|(field, value)| {
         let kind = field.kind();
         let name = kind.as_message().filter(|_| field.is_group()).map_or(field.name(), |group| group.name());
-        Set { name: name.to_owned(), is_extension: false, kind, value }
+        SetField { name: name.to_owned(), is_extension: false, kind, value }
     });
-    let extensions = message.extensions().map(|(field, value)| Set {
+    let extensions = message.extensions().map(|(field, value)| SetField {
         name: field.full_name().to_owned(),
         is_extension: true,
         kind: field.kind(),
@@ -47,8 +47,8 @@ fn set_fields(message: &DynamicMessage) -> Result<Vec<Set<'_>>, u32> {
     Ok(fields.chain(extensions).collect())
 }
 
-/// The literal of a value, or one for each item of a list or map.
-pub(super) fn items(value: &Value, kind: &Kind) -> Result<Vec<String>, u32> {
+/// Returns the literal for a value, or one literal for each element of a list or map.
+pub(super) fn literals(value: &Value, kind: &Kind) -> Result<Vec<String>, u32> {
     let literal = match value {
         Value::Bool(value) => value.to_string(),
         Value::I32(value) => value.to_string(),
@@ -64,9 +64,9 @@ pub(super) fn items(value: &Value, kind: &Kind) -> Result<Vec<String>, u32> {
             let first = declared.iter().find(|value| value.number() == *number);
             first.map_or_else(|| number.to_string(), |value| value.name().to_owned())
         }
-        Value::Message(message) => aggregate(message)?,
+        Value::Message(message) => message_literal(message)?,
         Value::List(list) => {
-            return Ok(list.iter().map(|item| items(item, kind)).collect::<Result<Vec<_>, _>>()?.concat());
+            return Ok(list.iter().map(|item| literals(item, kind)).collect::<Result<Vec<_>, _>>()?.concat());
         }
         Value::Map(map) => {
             let value_kind =
@@ -74,7 +74,7 @@ pub(super) fn items(value: &Value, kind: &Kind) -> Result<Vec<String>, u32> {
             let mut entries = Vec::new();
             for (key, value) in map {
                 let (key, value) =
-                    (items(&key.clone().into(), kind)?.concat(), items(value, &value_kind)?.concat());
+                    (literals(&key.clone().into(), kind)?.concat(), literals(value, &value_kind)?.concat());
                 entries.push(format!("{{ key: {key}, value: {value} }}"));
             }
             entries.sort();
@@ -84,18 +84,18 @@ pub(super) fn items(value: &Value, kind: &Kind) -> Result<Vec<String>, u32> {
     Ok(vec![literal])
 }
 
-fn aggregate(message: &DynamicMessage) -> Result<String, u32> {
+fn message_literal(message: &DynamicMessage) -> Result<String, u32> {
     let mut fields = Vec::new();
-    for Set { name, is_extension, kind, value } in set_fields(message)? {
+    for SetField { name, is_extension, kind, value } in set_fields(message)? {
         let name = if is_extension { format!("[{name}]") } else { name };
-        let items = items(value, &kind)?.join(", ");
+        let literals = literals(value, &kind)?.join(", ");
         let is_list = matches!(value, Value::List(_) | Value::Map(_));
-        fields.push(if is_list { format!("{name}: [{items}]") } else { format!("{name}: {items}") });
+        fields.push(if is_list { format!("{name}: [{literals}]") } else { format!("{name}: {literals}") });
     }
     Ok(if fields.is_empty() { "{}".to_owned() } else { format!("{{ {} }}", fields.join(", ")) })
 }
 
-/// A string literal.
+/// Formats `text` as a .proto string literal.
 pub(super) fn quoted(text: &str) -> String {
     let escape = |letter: char| if letter.is_ascii() { escaped(letter as u8) } else { letter.to_string() };
     format!("\"{}\"", text.chars().map(escape).collect::<String>())

@@ -1,7 +1,7 @@
-//! A compiled file as .proto text, with full names and without comments.
+//! Prints a compiled file as .proto text, with fully qualified names and without comments.
 //!
-//! Invariant: each message but a map's entry has the same index in the text as in the file. A map or a group declares a nested message
-//! where it stands, so the other nested messages are printed between the fields as their turn comes.
+//! Invariant: every message except a map entry has the same message index in the text as in the file. A map or group field implicitly
+//! declares a nested message at its position, so the other nested messages are interleaved with the fields to preserve their order.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -24,17 +24,18 @@ const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
-    /// As `Canonical`, but a map's entry in front of a nested message is spelled out: Confluent's Java client counts only what is written.
+    /// Like `Canonical`, but a map entry that precedes a nested message is printed as an explicit message, because Confluent's Java client
+    /// counts only explicit messages in its indexes.
     Stored,
-    /// In the order of the file.
+    /// Declarations are printed in the order of the file.
     Canonical,
-    /// With imports, fields, enums, their values, extensions and reservations sorted.
+    /// Imports, fields, enums, enum values, extensions and reservations are sorted.
     Normalized,
 }
 
-type Printed<T = ()> = Result<T, InvalidSchema>;
+type PrintResult<T = ()> = Result<T, InvalidSchema>;
 
-pub(super) fn file(compiled: &CompiledFile, style: Style) -> Printed<String> {
+pub(super) fn file(compiled: &CompiledFile, style: Style) -> PrintResult<String> {
     let CompiledFile { file, header } = compiled;
     let mut printer = Printer { compiled, style, out: String::new(), depth: 0, encoded: None };
     printer.line(&format!("syntax = \"{:?}\";", file.syntax()));
@@ -42,23 +43,23 @@ pub(super) fn file(compiled: &CompiledFile, style: Style) -> Printed<String> {
         printer.line(&format!("package {};", file.package_name()));
     }
     let mut imports: Vec<_> = (0..).zip(&header.dependency).collect();
-    printer.sort(&mut imports, |(_, name)| *name);
-    printer.gap();
+    printer.sort_if_normalized(&mut imports, |(_, name)| *name);
+    printer.blank_line();
     for (index, name) in imports {
         let weak = if header.weak_dependency.contains(&index) { "weak " } else { "" };
         let modifier = if header.public_dependency.contains(&index) { "public " } else { weak };
         printer.line(&format!("import {modifier}{};", quoted(name)));
     }
-    printer.gap();
-    printer.statements(&file.options(), "the file")?;
+    printer.blank_line();
+    printer.print_option_statements(&file.options(), "the file")?;
     let mut scope = printer.scope(file.messages().collect(), file.extensions().collect(), &[]);
-    printer.rest(&mut scope, file.enums().collect())?;
-    file.services().try_for_each(|service| printer.service(&service))?;
+    printer.print_remaining(&mut scope, file.enums().collect())?;
+    file.services().try_for_each(|service| printer.print_service(&service))?;
     Ok(printer.out.trim_end().to_owned() + "\n")
 }
 
-/// A field or an extension.
-struct Member<'a> {
+/// A field or an extension that is to be printed.
+struct PrintableField<'a> {
     proto: &'a FieldDescriptorProto,
     full_name: &'a str,
     kind: Kind,
@@ -68,7 +69,7 @@ struct Member<'a> {
 
 macro_rules! member {
     ($field:expr) => {
-        Member {
+        PrintableField {
             proto: $field.field_descriptor_proto(),
             full_name: $field.full_name(),
             kind: $field.kind(),
@@ -78,19 +79,19 @@ macro_rules! member {
     };
 }
 
-/// What declares a message of a scope.
-enum Slot {
+/// The declaration that introduces one of the messages in a scope: a `message`, a group extension, a map field or a group field.
+enum MessageSlot {
     Message(MessageDescriptor),
     Extension(ExtensionDescriptor),
-    /// Any map: no record names an entry, so entries may change places with each other.
+    /// Any map field. Records never refer to a map entry by index, so entries may swap positions with each other.
     Map,
-    /// The group with this number.
+    /// The group field with this number.
     Group(u32),
 }
 
-/// What is left to print of a file or message.
+/// The declarations of a file or message that remain to be printed.
 struct Scope {
-    slots: VecDeque<Slot>,
+    slots: VecDeque<MessageSlot>,
     /// The numbers of the fields that are printed as `map<…>`.
     maps: HashSet<u32>,
     extensions: Vec<ExtensionDescriptor>,
@@ -101,7 +102,7 @@ struct Printer<'a> {
     style: Style,
     out: String,
     depth: usize,
-    /// The file as a message, which alone has the options of ranges.
+    /// The file's descriptor as a dynamic message, decoded on first use. Only this form exposes the options of extension ranges.
     encoded: Option<DynamicMessage>,
 }
 
@@ -110,14 +111,14 @@ impl Printer<'_> {
         self.out.extend([&"  ".repeat(self.depth), line, "\n"]);
     }
 
-    fn gap(&mut self) {
+    fn blank_line(&mut self) {
         if self.depth == 0 && !self.out.ends_with("\n\n") {
             self.out.push('\n');
         }
     }
 
-    fn block(&mut self, head: &str, body: impl FnOnce(&mut Self) -> Printed) -> Printed {
-        self.gap();
+    fn block(&mut self, head: &str, body: impl FnOnce(&mut Self) -> PrintResult) -> PrintResult {
+        self.blank_line();
         self.line(&format!("{head} {{"));
         self.depth += 1;
         body(self)?;
@@ -126,14 +127,14 @@ impl Printer<'_> {
         Ok(())
     }
 
-    fn sort<T, K: Ord>(&self, items: &mut [T], key: impl FnMut(&T) -> K) {
+    fn sort_if_normalized<T, K: Ord>(&self, items: &mut [T], key: impl FnMut(&T) -> K) {
         if self.style == Style::Normalized {
             items.sort_by_cached_key(key);
         }
     }
 
-    /// The options of a declaration. Since each declaration comes by here, this also stops a text that grows too long.
-    fn assignments(&self, options: &DynamicMessage, owner: &str) -> Printed<Vec<String>> {
+    /// Formats the options of a declaration. Every declaration passes through here, so this also enforces the limit on the output's size.
+    fn assignments(&self, options: &DynamicMessage, owner: &str) -> PrintResult<Vec<String>> {
         if self.out.len() > CLOSURE_BYTES_MAX {
             return Err(InvalidSchema(format!(
                 "with full names, the schema has more than {CLOSURE_BYTES_MAX} bytes"
@@ -146,7 +147,7 @@ impl Printer<'_> {
         })
     }
 
-    fn statements(&mut self, options: &DynamicMessage, owner: &str) -> Printed {
+    fn print_option_statements(&mut self, options: &DynamicMessage, owner: &str) -> PrintResult {
         self.assignments(options, owner)?.iter().for_each(|option| self.line(&format!("option {option};")));
         Ok(())
     }
@@ -171,63 +172,63 @@ impl Printer<'_> {
         let mut maps = HashSet::new();
         let slots = messages.into_iter().enumerate().map(|(index, message)| {
             match declaring.get(message.full_name()) {
-                Some(field) if field.is_group() => Slot::Group(field.number()),
+                Some(field) if field.is_group() => MessageSlot::Group(field.number()),
                 Some(field) if last_named.is_none_or(|last| last < index) => {
                     maps.insert(field.number());
-                    Slot::Map
+                    MessageSlot::Map
                 }
-                _ => extending.remove(message.full_name()).map_or(Slot::Message(message), Slot::Extension),
+                _ => extending.remove(message.full_name()).map_or(MessageSlot::Message(message), MessageSlot::Extension),
             }
         });
         let slots = slots.collect();
         extensions.extend(extending.into_values());
-        self.sort(&mut extensions, |field| {
+        self.sort_if_normalized(&mut extensions, |field| {
             (field.containing_message().full_name().to_owned(), field.number())
         });
         Scope { slots, maps, extensions }
     }
 
-    /// Prints the messages of a scope up to the next one that a field declares.
-    fn messages(&mut self, scope: &mut Scope) -> Printed {
-        while let Some(Slot::Message(_) | Slot::Extension(_)) = scope.slots.front() {
+    /// Prints the pending messages of a scope, up to the next one that a map or group field declares.
+    fn print_messages(&mut self, scope: &mut Scope) -> PrintResult {
+        while let Some(MessageSlot::Message(_) | MessageSlot::Extension(_)) = scope.slots.front() {
             match scope.slots.pop_front() {
-                Some(Slot::Message(message)) => {
-                    self.block(&format!("message {}", message.name()), |printer| printer.body(&message))?;
+                Some(MessageSlot::Message(message)) => {
+                    self.block(&format!("message {}", message.name()), |printer| printer.print_message_body(&message))?;
                 }
-                Some(Slot::Extension(field)) => self.extend(&[field])?,
+                Some(MessageSlot::Extension(field)) => self.print_extensions(&[field])?,
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn rest(&mut self, scope: &mut Scope, mut enums: Vec<EnumDescriptor>) -> Printed {
-        self.messages(scope)?;
-        self.sort(&mut enums, |declared| declared.name().to_owned());
-        enums.iter().try_for_each(|declared| self.enumeration(declared))?;
+    fn print_remaining(&mut self, scope: &mut Scope, mut enums: Vec<EnumDescriptor>) -> PrintResult {
+        self.print_messages(scope)?;
+        self.sort_if_normalized(&mut enums, |declared| declared.name().to_owned());
+        enums.iter().try_for_each(|declared| self.print_enum(declared))?;
         let mut blocks =
             scope.extensions.chunk_by(|one, next| one.containing_message() == next.containing_message());
-        blocks.try_for_each(|fields| self.extend(fields))
+        blocks.try_for_each(|fields| self.print_extensions(fields))
     }
 
-    fn extend(&mut self, fields: &[ExtensionDescriptor]) -> Printed {
+    fn print_extensions(&mut self, fields: &[ExtensionDescriptor]) -> PrintResult {
         self.block(&format!("extend .{}", fields[0].containing_message().full_name()), |printer| {
-            fields.iter().try_for_each(|field| printer.field(member!(field), false))
+            fields.iter().try_for_each(|field| printer.print_field(member!(field), false))
         })
     }
 
-    fn body(&mut self, message: &MessageDescriptor) -> Printed {
+    fn print_message_body(&mut self, message: &MessageDescriptor) -> PrintResult {
         let proto = message.descriptor_proto();
-        self.statements(&message.options(), message.full_name())?;
+        self.print_option_statements(&message.options(), message.full_name())?;
         let ranges = proto.reserved_range.iter().map(|range| (range.start(), range.end().saturating_sub(1)));
-        self.reserved(ranges.collect(), FIELD_NUMBER_MAX, &proto.reserved_name);
+        self.print_reserved(ranges.collect(), FIELD_NUMBER_MAX, &proto.reserved_name);
         let mut fields: Vec<_> = proto
             .field
             .iter()
             .filter_map(|field| message.get_field(field.number().cast_unsigned()))
             .collect();
         if !fields.iter().any(FieldDescriptor::is_group) {
-            self.sort(&mut fields, FieldDescriptor::number);
+            self.sort_if_normalized(&mut fields, FieldDescriptor::number);
         }
         let mut scope =
             self.scope(message.child_messages().collect(), message.child_extensions().collect(), &fields);
@@ -237,18 +238,18 @@ impl Printer<'_> {
                 field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
             else {
                 self.take_slot(&mut scope, field)?;
-                self.field(member!(field), scope.maps.contains(&field.number()))?;
+                self.print_field(member!(field), scope.maps.contains(&field.number()))?;
                 continue;
             };
             if printed_oneofs.insert(oneof.name().to_owned()) {
                 let mut members: Vec<_> = oneof.fields().collect();
                 if !members.iter().any(FieldDescriptor::is_group) {
-                    self.sort(&mut members, FieldDescriptor::number);
+                    self.sort_if_normalized(&mut members, FieldDescriptor::number);
                 }
                 members.iter().try_for_each(|field| self.take_slot(&mut scope, field))?;
                 self.block(&format!("oneof {}", oneof.name()), |printer| {
-                    printer.statements(&oneof.options(), oneof.full_name())?;
-                    members.iter().try_for_each(|field| printer.field(member!(field), false))
+                    printer.print_option_statements(&oneof.options(), oneof.full_name())?;
+                    members.iter().try_for_each(|field| printer.print_field(member!(field), false))
                 })?;
             }
         }
@@ -256,21 +257,21 @@ impl Printer<'_> {
             let options = range.options.as_ref().and_then(|_| self.range_options(message, index));
             let options =
                 options.map_or(Ok(Vec::new()), |options| self.assignments(&options, message.full_name()))?;
-            let numbers = numbers((range.start(), range.end().saturating_sub(1)), FIELD_NUMBER_MAX);
+            let numbers = format_range((range.start(), range.end().saturating_sub(1)), FIELD_NUMBER_MAX);
             self.line(&format!("extensions {numbers}{};", bracketed(&options)));
         }
-        self.rest(&mut scope, message.child_enums().collect())
+        self.print_remaining(&mut scope, message.child_enums().collect())
     }
 
-    /// If a field declares a message, prints the messages in front of that one.
-    fn take_slot(&mut self, scope: &mut Scope, field: &FieldDescriptor) -> Printed {
+    /// If `print_field` implicitly declares a message, prints the messages that precede that one and consumes its slot.
+    fn take_slot(&mut self, scope: &mut Scope, field: &FieldDescriptor) -> PrintResult {
         if !field.is_group() && !scope.maps.contains(&field.number()) {
             return Ok(());
         }
-        self.messages(scope)?;
+        self.print_messages(scope)?;
         match scope.slots.pop_front() {
-            Some(Slot::Group(number)) if number == field.number() => Ok(()),
-            Some(Slot::Map) if !field.is_group() => Ok(()),
+            Some(MessageSlot::Group(number)) if number == field.number() => Ok(()),
+            Some(MessageSlot::Map) if !field.is_group() => Ok(()),
             _ => Err(InvalidSchema(format!(
                 "the message of {} is not declared where the field is",
                 field.full_name()
@@ -288,25 +289,25 @@ impl Printer<'_> {
                 .or_else(|| DescriptorPool::global().get_message_by_name(FILE))?;
             self.encoded = DynamicMessage::decode(file, &self.compiled.file.encode_to_vec()[..]).ok();
         }
-        let mut at = self.encoded.as_ref()?;
+        let mut current = self.encoded.as_ref()?;
         for step in [message.path(), &[RANGES, index as i32]].concat().chunks(2) {
-            let (_, list) = at.fields().find(|(field, _)| field.number() == step[0].cast_unsigned())?;
-            at = list.as_list()?.get(step[1] as usize)?.as_message()?;
+            let (_, list) = current.fields().find(|(field, _)| field.number() == step[0].cast_unsigned())?;
+            current = list.as_list()?.get(step[1] as usize)?.as_message()?;
         }
-        at.get_field_by_name("options")?.as_message().cloned()
+        current.get_field_by_name("options")?.as_message().cloned()
     }
 
-    fn field(
+    fn print_field(
         &mut self,
-        Member { proto, full_name, kind, options, default }: Member,
+        PrintableField { proto, full_name, kind, options, default }: PrintableField,
         is_map: bool,
-    ) -> Printed {
+    ) -> PrintResult {
         let mut assignments = Vec::new();
         match (&default, &kind) {
             (None, _) => {}
             (Some(_), Kind::Enum(_)) => assignments.push(format!("default = {}", proto.default_value())),
             (Some(value), _) => assignments.extend(
-                options::items(value, &kind).iter().flatten().map(|value| format!("default = {value}")),
+                options::literals(value, &kind).iter().flatten().map(|value| format!("default = {value}")),
             ),
         }
         if proto.extendee.is_none() && proto.json_name() != camel_case(proto.name(), false) {
@@ -333,7 +334,7 @@ impl Printer<'_> {
                     )));
                 }
                 return self
-                    .block(&format!("{label}group {} {tail}", group.name()), |printer| printer.body(group));
+                    .block(&format!("{label}group {} {tail}", group.name()), |printer| printer.print_message_body(group));
             }
             Kind::Message(entry) if is_map => {
                 let (key, value) = (entry.map_entry_key_field().kind(), entry.map_entry_value_field().kind());
@@ -344,27 +345,27 @@ impl Printer<'_> {
         Ok(())
     }
 
-    fn reserved(&mut self, mut ranges: Vec<(i32, i32)>, max: i32, names: &[String]) {
+    fn print_reserved(&mut self, mut ranges: Vec<(i32, i32)>, max: i32, names: &[String]) {
         let mut names: Vec<_> = names.iter().map(|name| quoted(name)).collect();
-        self.sort(&mut ranges, |range| *range);
-        self.sort(&mut names, String::clone);
-        for list in [ranges.into_iter().map(|range| numbers(range, max)).collect(), names] {
+        self.sort_if_normalized(&mut ranges, |range| *range);
+        self.sort_if_normalized(&mut names, String::clone);
+        for list in [ranges.into_iter().map(|range| format_range(range, max)).collect(), names] {
             if !list.is_empty() {
                 self.line(&format!("reserved {};", list.join(", ")));
             }
         }
     }
 
-    fn enumeration(&mut self, declared: &EnumDescriptor) -> Printed {
+    fn print_enum(&mut self, declared: &EnumDescriptor) -> PrintResult {
         let proto = declared.enum_descriptor_proto();
         let mut values: Vec<_> =
             proto.value.iter().filter_map(|value| declared.get_value_by_name(value.name())).collect();
-        // The first value is the default.
-        self.sort(values.get_mut(1..).unwrap_or_default(), |value| value.number());
+        // The first value is the enum's default, so it must stay first.
+        self.sort_if_normalized(values.get_mut(1..).unwrap_or_default(), |value| value.number());
         self.block(&format!("enum {}", declared.name()), |printer| {
-            printer.statements(&declared.options(), declared.full_name())?;
+            printer.print_option_statements(&declared.options(), declared.full_name())?;
             let ranges = proto.reserved_range.iter().map(|range| (range.start(), range.end()));
-            printer.reserved(ranges.collect(), i32::MAX, &proto.reserved_name);
+            printer.print_reserved(ranges.collect(), i32::MAX, &proto.reserved_name);
             for value in values {
                 let options = printer.assignments(&value.options(), value.full_name())?;
                 printer.line(&format!("{} = {}{};", value.name(), value.number(), bracketed(&options)));
@@ -373,12 +374,12 @@ impl Printer<'_> {
         })
     }
 
-    fn service(&mut self, service: &ServiceDescriptor) -> Printed {
+    fn print_service(&mut self, service: &ServiceDescriptor) -> PrintResult {
         let side = |streams, message: MessageDescriptor| {
             format!("({}.{})", if streams { "stream " } else { "" }, message.full_name())
         };
         self.block(&format!("service {}", service.name()), |printer| {
-            printer.statements(&service.options(), service.full_name())?;
+            printer.print_option_statements(&service.options(), service.full_name())?;
             for method in service.methods() {
                 let input = side(method.is_client_streaming(), method.input());
                 let head = format!(
@@ -390,7 +391,7 @@ impl Printer<'_> {
                     printer.line(&format!("{head};"));
                 } else {
                     printer
-                        .block(&head, |printer| printer.statements(&method.options(), method.full_name()))?;
+                        .block(&head, |printer| printer.print_option_statements(&method.options(), method.full_name()))?;
                 }
             }
             Ok(())
@@ -398,7 +399,7 @@ impl Printer<'_> {
     }
 }
 
-/// Whether `map<…>` declares exactly this field and its entry.
+/// Returns whether `map<…>` syntax reproduces this field and its entry message exactly.
 fn is_plain_map(field: &FieldDescriptor) -> bool {
     let Kind::Message(entry) = field.kind() else { return false };
     let proto = entry.descriptor_proto();
@@ -422,7 +423,7 @@ fn type_name(kind: &Kind) -> String {
     format!("{}{kind:?}", if matches!(kind, Kind::Message(_) | Kind::Enum(_)) { "." } else { "" })
 }
 
-fn numbers((first, last): (i32, i32), max: i32) -> String {
+fn format_range((first, last): (i32, i32), max: i32) -> String {
     match last {
         _ if first == last => first.to_string(),
         _ if last >= max => format!("{first} to max"),

@@ -1,4 +1,5 @@
-//! Protobuf's scalar types, between the wire, their values and JSON. A value that a type can't hold is refused, never cut.
+//! Protobuf's scalar types, and their conversion between the wire format and JSON. A value that does not fit its type is rejected, never
+//! truncated.
 
 use std::{fmt::Display, ops::RangeInclusive, str::FromStr};
 
@@ -9,14 +10,14 @@ use base64::{
 use num_bigint::BigInt;
 use prost_reflect::Kind;
 
-use super::wire::{Raw, WireType, unzigzag, zigzag};
+use super::wire::{WireValue, WireType, unzigzag, zigzag};
 use crate::Mismatch;
 
-/// The digits of a decimal number, and how far its point may be from them.
+/// The limit on the digits of a decimal number, and on the magnitude of its scale.
 pub(super) const DIGITS_MAX: usize = 1000;
 
-/// Holds an integer of any type.
-pub(super) type Numeric = i128;
+/// An integer type that is wide enough for every Protobuf integer type.
+pub(super) type WideInteger = i128;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scalar {
@@ -37,17 +38,17 @@ pub(super) enum Scalar {
     Bytes,
 }
 
-/// The value of a scalar.
+/// A decoded scalar value.
 #[derive(Clone, Copy)]
-pub(super) enum Datum<'a> {
-    Integer(Numeric),
+pub(super) enum ScalarValue<'a> {
+    Integer(WideInteger),
     Float(f32),
     Double(f64),
     Bytes(&'a [u8]),
 }
 
 impl Scalar {
-    /// An enum is its number here, and a message its bytes.
+    /// Returns the scalar type that encodes `kind` on the wire: `Int32` for an enum, and `Bytes` for a message.
     pub(super) fn of(kind: &Kind) -> Self {
         match kind {
             Kind::Double => Self::Double,
@@ -81,8 +82,8 @@ impl Scalar {
         }
     }
 
-    /// The integers that it holds.
-    fn range(self) -> Option<RangeInclusive<Numeric>> {
+    /// Returns the range of an integer type or of `bool`, and `None` for other types.
+    fn range(self) -> Option<RangeInclusive<WideInteger>> {
         match self {
             Self::Int32 | Self::Sint32 | Self::Sfixed32 => Some(i32::MIN.into()..=i32::MAX.into()),
             Self::Int64 | Self::Sint64 | Self::Sfixed64 => Some(i64::MIN.into()..=i64::MAX.into()),
@@ -93,61 +94,61 @@ impl Scalar {
         }
     }
 
-    fn fit(self, integer: Numeric) -> Result<Numeric, Mismatch> {
+    fn check_range(self, integer: WideInteger) -> Result<WideInteger, Mismatch> {
         let fits = self.range().is_some_and(|range| range.contains(&integer));
-        if fits { Ok(integer) } else { Err(self.misfit(integer)) }
+        if fits { Ok(integer) } else { Err(self.out_of_range(integer)) }
     }
 
-    fn misfit(self, value: impl Display) -> Mismatch {
+    fn out_of_range(self, value: impl Display) -> Mismatch {
         Mismatch::new(format!("{:.100} does not fit the type {}", value.to_string(), self.name()))
     }
 
-    pub(super) fn zero(self) -> Raw<'static> {
-        Raw { wire: self.wire(), bits: 0, bytes: &[] }
+    pub(super) fn zero(self) -> WireValue<'static> {
+        WireValue { wire: self.wire(), bits: 0, bytes: &[] }
     }
 
-    /// The value of `raw`, which has this type's wire type.
-    pub(super) fn read(self, Raw { bits, bytes, .. }: Raw) -> Result<Datum, Mismatch> {
+    /// Decodes a wire value, which must have this type's wire type.
+    pub(super) fn read(self, WireValue { bits, bytes, .. }: WireValue) -> Result<ScalarValue, Mismatch> {
         let integer = match self {
-            Self::Double => return Ok(Datum::Double(f64::from_bits(bits))),
-            Self::Float => return Ok(Datum::Float(f32::from_bits(bits as u32))),
-            Self::String | Self::Bytes => return Ok(Datum::Bytes(bytes)),
-            // Some encoders do not extend the sign of an int32 to 64 bits.
+            Self::Double => return Ok(ScalarValue::Double(f64::from_bits(bits))),
+            Self::Float => return Ok(ScalarValue::Float(f32::from_bits(bits as u32))),
+            Self::String | Self::Bytes => return Ok(ScalarValue::Bytes(bytes)),
+            // Some encoders do not sign-extend an int32 to 64 bits.
             Self::Int32 | Self::Sfixed32 if bits >> 32 == 0 => (bits as i32).into(),
             Self::Int32 | Self::Sfixed32 | Self::Int64 | Self::Sfixed64 => bits.cast_signed().into(),
             Self::Sint32 | Self::Sint64 => unzigzag(bits).into(),
             Self::Uint32 | Self::Uint64 | Self::Fixed32 | Self::Fixed64 | Self::Bool => bits.into(),
         };
-        self.fit(integer).map(Datum::Integer)
+        self.check_range(integer).map(ScalarValue::Integer)
     }
 
-    /// Writes a value as JSON of this type.
-    pub(super) fn print(self, datum: Datum, out: &mut String) -> Result<(), Mismatch> {
+    /// Prints `datum` as the JSON for this type. Fails if it does not fit the type.
+    pub(super) fn print(self, datum: ScalarValue, out: &mut String) -> Result<(), Mismatch> {
         match (self, datum) {
-            (Self::Bool, Datum::Integer(integer)) => {
-                out.push_str(if self.fit(integer)? == 0 { "false" } else { "true" })
+            (Self::Bool, ScalarValue::Integer(integer)) => {
+                out.push_str(if self.check_range(integer)? == 0 { "false" } else { "true" })
             }
-            (_, Datum::Integer(integer)) => out.push_str(&self.fit(integer)?.to_string()),
-            (Self::Float, Datum::Float(float)) if float.is_finite() => out.push_str(&format!("{float:?}")),
-            (Self::Float | Self::Double, Datum::Float(float)) => print_double(float.into(), out),
-            (Self::Double, Datum::Double(double)) => print_double(double, out),
-            (Self::String, Datum::Bytes(bytes)) => print_string(utf8(bytes)?, out),
-            (Self::Bytes, Datum::Bytes(bytes)) => out.extend(["\"", &BASE64_STANDARD.encode(bytes), "\""]),
-            _ => return Err(self.misfit("the writer's value")),
+            (_, ScalarValue::Integer(integer)) => out.push_str(&self.check_range(integer)?.to_string()),
+            (Self::Float, ScalarValue::Float(float)) if float.is_finite() => out.push_str(&format!("{float:?}")),
+            (Self::Float | Self::Double, ScalarValue::Float(float)) => print_double(float.into(), out),
+            (Self::Double, ScalarValue::Double(double)) => print_double(double, out),
+            (Self::String, ScalarValue::Bytes(bytes)) => print_string(utf8(bytes)?, out),
+            (Self::Bytes, ScalarValue::Bytes(bytes)) => out.extend(["\"", &BASE64_STANDARD.encode(bytes), "\""]),
+            _ => return Err(self.out_of_range("the writer's value")),
         }
         Ok(())
     }
 
-    /// The bits on the wire of a number or bool of this type, from its text in JSON without any quotes.
+    /// Parses the unquoted JSON text of a number or boolean, and returns its wire bits for this type.
     pub(super) fn parse(self, text: &str) -> Result<u64, Mismatch> {
         let bits = match self {
-            Self::Double => float::<f64>(text).map(f64::to_bits),
-            Self::Float => float::<f32>(text).map(|float| float.to_bits().into()),
+            Self::Double => parse_float::<f64>(text).map(f64::to_bits),
+            Self::Float => parse_float::<f32>(text).map(|float| float.to_bits().into()),
             Self::Bool => text.parse::<bool>().ok().map(u64::from),
             _ => {
                 let integer =
-                    text.parse().ok().or_else(|| Numeric::try_from(rescale(decimal(text)?, 0)?).ok());
-                let integer = self.fit(integer.ok_or_else(|| self.misfit(text))?)?;
+                    text.parse().ok().or_else(|| WideInteger::try_from(rescale(parse_decimal_digits(text)?, 0)?).ok());
+                let integer = self.check_range(integer.ok_or_else(|| self.out_of_range(text))?)?;
                 Some(if matches!(self, Self::Sint32 | Self::Sint64) {
                     zigzag(integer as i64)
                 } else {
@@ -155,25 +156,25 @@ impl Scalar {
                 })
             }
         };
-        bits.ok_or_else(|| self.misfit(text))
+        bits.ok_or_else(|| self.out_of_range(text))
     }
 }
 
-/// The nearest float, unless the number is out of range, or a whole number that would change.
-fn float<F: FromStr + Display + Copy + Into<f64>>(text: &str) -> Option<F> {
+/// Parses `text` as the nearest float. Returns `None` if it overflows, underflows to zero, or is an integer that would be rounded.
+fn parse_float<F: FromStr + Display + Copy + Into<f64>>(text: &str) -> Option<F> {
     let float: F = text.parse().ok()?;
     if matches!(text, "NaN" | "Infinity" | "-Infinity") {
         return Some(float);
     }
     let is_whole = text.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
-    let changes = is_whole && format!("{float:.0}") != text && float.to_string() != text;
+    let is_rounded = is_whole && format!("{float:.0}") != text && float.to_string() != text;
     let mantissa = text.split(['e', 'E']).next().unwrap_or(text);
-    let vanishes = float.into() == 0.0 && mantissa.contains(|digit| matches!(digit, '1'..='9'));
-    (float.into().is_finite() && !changes && !vanishes).then_some(float)
+    let underflows = float.into() == 0.0 && mantissa.contains(|digit| matches!(digit, '1'..='9'));
+    (float.into().is_finite() && !is_rounded && !underflows).then_some(float)
 }
 
-/// A number in JSON, as its digits and how many of them are behind the point.
-pub(super) fn decimal(text: &str) -> Option<(BigInt, i32)> {
+/// Parses a JSON number into its unscaled value and its scale (the number of digits after the decimal point).
+pub(super) fn parse_decimal_digits(text: &str) -> Option<(BigInt, i32)> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let mut digits = whole.strip_prefix('-').unwrap_or(whole).bytes().chain(fraction.bytes());
@@ -184,7 +185,7 @@ pub(super) fn decimal(text: &str) -> Option<(BigInt, i32)> {
     (scale.unsigned_abs() as usize <= DIGITS_MAX).then_some(([whole, fraction].concat().parse().ok()?, scale))
 }
 
-/// The digits of the same number with `to` of them behind the point.
+/// Returns the unscaled value of the same number at the scale `to`, or `None` if that would drop nonzero digits.
 pub(super) fn rescale((digits, scale): (BigInt, i32), to: i32) -> Option<BigInt> {
     let factor = BigInt::from(10).pow(scale.abs_diff(to));
     if scale <= to {
@@ -201,7 +202,7 @@ pub(super) fn base64(text: &str) -> Option<Vec<u8>> {
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Mismatch> {
     str::from_utf8(bytes)
-        .map_err(|why| Mismatch::new(format!("the string is not UTF-8 from byte {} on", why.valid_up_to())))
+        .map_err(|error| Mismatch::new(format!("the string is not UTF-8 from byte {} on", error.valid_up_to())))
 }
 
 pub(super) fn print_string(text: &str, out: &mut String) {

@@ -1,73 +1,74 @@
-//! The shape of a message. A message within itself is [`Shape::Json`], and so is one that would make the shape too deep or too large.
+//! Computes the shape of a Protobuf message. A recursive message becomes [`Shape::Json`], as does one that would make the shape too deep or
+//! too large.
 
 use super::{
-    logical::{Logical, Temporal},
+    logical::{LogicalType, Temporal},
     model::{Field, Label, Message, Model, Type},
     scalar::Scalar,
 };
 use crate::{Shape, TimeUnit};
 
-/// The fields of all records in a shape. The outermost record has all of its fields anyway.
+/// The maximum total number of fields in a shape. The outermost record always has all of its fields.
 const FIELDS_MAX: usize = 10_000;
-/// How deep records nest in a shape.
+/// The maximum nesting depth of records in a shape.
 const RECORDS_DEPTH_MAX: usize = 32;
 
 pub(super) fn from_message(model: &Model, message: &Message) -> Shape {
-    Shaper { model, within: Vec::new(), fields: 0 }.message(message, None)
+    ShapeBuilder { model, enclosing: Vec::new(), fields: 0 }.message_shape(message, None)
 }
 
-struct Shaper<'a> {
+struct ShapeBuilder<'a> {
     model: &'a Model,
-    within: Vec<&'a str>,
+    enclosing: Vec<&'a str>,
     fields: usize,
 }
 
-impl<'a> Shaper<'a> {
-    fn message(&mut self, message: &'a Message, digits: Option<(u32, u32)>) -> Shape {
+impl<'a> ShapeBuilder<'a> {
+    fn message_shape(&mut self, message: &'a Message, digits: Option<(u32, u32)>) -> Shape {
         match message.logical {
-            Some(Logical::Temporal(Temporal::Timestamp)) => Shape::Timestamp(TimeUnit::Nanos),
-            Some(Logical::Temporal(Temporal::TimeOfDay)) => Shape::Time(TimeUnit::Nanos),
-            Some(Logical::Temporal(Temporal::Date)) => Shape::Date,
-            Some(Logical::Temporal(Temporal::Duration)) => Shape::Text,
-            Some(Logical::Decimal) => {
+            Some(LogicalType::Temporal(Temporal::Timestamp)) => Shape::Timestamp(TimeUnit::Nanos),
+            Some(LogicalType::Temporal(Temporal::TimeOfDay)) => Shape::Time(TimeUnit::Nanos),
+            Some(LogicalType::Temporal(Temporal::Date)) => Shape::Date,
+            Some(LogicalType::Temporal(Temporal::Duration)) => Shape::Text,
+            Some(LogicalType::Decimal) => {
                 digits.map_or(Shape::Json, |(precision, scale)| Shape::Decimal { precision, scale })
             }
-            Some(Logical::Wrapper) => self.value(&message.fields[0]),
-            Some(Logical::Collection | Logical::Value | Logical::Any) => Shape::Json,
-            Some(Logical::FieldMask) | None => self.record(message),
+            Some(LogicalType::Wrapper) => self.value_shape(&message.fields[0]),
+            Some(LogicalType::Collection | LogicalType::Value | LogicalType::Any) => Shape::Json,
+            Some(LogicalType::FieldMask) | None => self.record_shape(message),
         }
     }
 
-    fn record(&mut self, message: &'a Message) -> Shape {
-        let is_too_much =
-            self.fields + message.fields.len() > FIELDS_MAX || self.within.len() == RECORDS_DEPTH_MAX;
-        if !self.within.is_empty()
-            && (is_too_much || message.fields.is_empty() || self.within.contains(&message.name.as_str()))
+    fn record_shape(&mut self, message: &'a Message) -> Shape {
+        let exceeds_limit =
+            self.fields + message.fields.len() > FIELDS_MAX || self.enclosing.len() == RECORDS_DEPTH_MAX;
+        if !self.enclosing.is_empty()
+            && (exceeds_limit || message.fields.is_empty() || self.enclosing.contains(&message.name.as_str()))
         {
             return Shape::Json;
         }
         self.fields += message.fields.len();
-        self.within.push(&message.name);
+        self.enclosing.push(&message.name);
         let fields = message
             .fields
             .iter()
-            .map(|field| crate::Field { name: field.name.clone(), shape: self.field(field) });
+            .map(|field| crate::Field { name: field.name.clone(), shape: self.field_shape(field) });
         let fields = fields.collect();
-        self.within.pop();
+        self.enclosing.pop();
         Shape::Record(fields)
     }
 
-    fn field(&mut self, field: &Field) -> Shape {
-        match self.model.entry_of(field) {
-            Some(entry) => Shape::Map(Box::new(self.value(&entry.fields[1]))),
-            None if field.label == Label::Repeated => Shape::List(Box::new(self.value(field))),
-            None => self.value(field),
+    fn field_shape(&mut self, field: &Field) -> Shape {
+        match self.model.map_entry_of(field) {
+            Some(entry) => Shape::Map(Box::new(self.value_shape(&entry.fields[1]))),
+            None if field.label == Label::Repeated => Shape::List(Box::new(self.value_shape(field))),
+            None => self.value_shape(field),
         }
     }
 
-    fn value(&mut self, field: &Field) -> Shape {
+    fn value_shape(&mut self, field: &Field) -> Shape {
         match field.kind {
-            Type::Message(id) | Type::Group(id) => self.message(&self.model.messages[id], field.digits),
+            Type::Message(id) | Type::Group(id) => self.message_shape(&self.model.messages[id], field.decimal_params),
             Type::Enum(_) | Type::Scalar(Scalar::String) => Shape::Text,
             Type::Scalar(Scalar::Double) => Shape::Float64,
             Type::Scalar(Scalar::Float) => Shape::Float32,

@@ -1,27 +1,28 @@
-//! A text on its way to the parser, which recurses without a limit in options, copies the name behind `extend` for each field and the
-//! options behind `extensions` for each range, and reads no options behind a single number.
+//! Checks and adjusts a .proto text before the parser sees it. The parser recurses without a bound in options, copies the name after
+//! `extend` for each field and the options after `extensions` for each range, and does not accept options after a single extension number.
 
 use std::borrow::Cow;
 
 use crate::limits::DEPTH_MAX;
 
-/// The bytes of a full name.
+/// The maximum length of a full name, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 512;
-/// The bytes of options that a file's ranges of extensions share, counted for each range but the first.
-const SHARED_BYTES_MAX: usize = 64 << 10;
+/// The maximum total size of the options that the parser copies for a file's extension ranges. A statement's options are copied for each of
+/// its ranges but the first.
+const SHARED_OPTIONS_BYTES_MAX: usize = 64 << 10;
 
 pub(super) const NO_EDITIONS: &str = "Protobuf editions are not supported: use the syntax proto2 or proto3";
 
-/// A word, a number, a string or one other byte.
+/// A token of a .proto text: a word, a number, a string literal or any other single byte.
 #[derive(Clone, Copy)]
 struct Token<'a> {
-    at: usize,
+    offset: usize,
     bytes: &'a [u8],
 }
 
 impl Token<'_> {
     fn end(self) -> usize {
-        self.at + self.bytes.len()
+        self.offset + self.bytes.len()
     }
 
     fn is_number(self) -> bool {
@@ -29,7 +30,7 @@ impl Token<'_> {
     }
 }
 
-/// An error in the text of a .proto file, and its line, which counts from 1.
+/// An error in the text of a .proto file, with its 1-based line number.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {cause}")]
 pub(super) struct SourceError {
@@ -37,7 +38,7 @@ pub(super) struct SourceError {
     cause: TokenError,
 }
 
-/// Why a text is rejected before it is parsed.
+/// The reasons for rejecting a .proto text before it is parsed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TokenError {
     #[error("{NO_EDITIONS}")]
@@ -52,22 +53,22 @@ pub(super) enum TokenError {
     TooDeep { depth_max: usize },
     #[error("a name has more than {NAME_BYTES_MAX} bytes")]
     NameTooLong,
-    #[error("ranges of extensions share more than {SHARED_BYTES_MAX} bytes of options")]
+    #[error("ranges of extensions share more than {SHARED_OPTIONS_BYTES_MAX} bytes of options")]
     SharedOptionsTooLarge,
 }
 
 /// A byte offset in the text, and the error at that offset.
-type Fault = (usize, TokenError);
+type ErrorAtOffset = (usize, TokenError);
 
-/// Checks a file's text, and returns it as the parser reads it.
+/// Checks a file's text against the limits, and returns it in a form that the parser accepts.
 pub(super) fn prepare(text: &str) -> Result<Cow<'_, str>, SourceError> {
-    let prepared = tokens(text).and_then(|tokens| {
+    let prepared = tokenize(text).and_then(|tokens| {
         if let Some(first) = tokens.first().filter(|first| first.bytes == b"edition") {
-            return Err((first.at, TokenError::Editions));
+            return Err((first.offset, TokenError::Editions));
         }
-        brackets(&tokens, b"{[", DEPTH_MAX)?;
-        names(&tokens)?;
-        ranges(text, &tokens)
+        check_brackets(&tokens, b"{[", DEPTH_MAX)?;
+        check_names(&tokens)?;
+        prepare_extension_ranges(text, &tokens)
     });
     prepared.map_err(|(at, cause)| SourceError {
         line: 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count(),
@@ -75,39 +76,39 @@ pub(super) fn prepare(text: &str) -> Result<Cow<'_, str>, SourceError> {
     })
 }
 
-/// Checks what stands between the braces of an option's value.
-pub(super) fn aggregate(text: &str, depth_max: usize) -> Result<(), TokenError> {
-    tokens(&format!("{{{text}}}"))
-        .and_then(|tokens| brackets(&tokens, b"{[<", depth_max))
-        .map_err(|(_, why)| why)
+/// Checks the bracket nesting of an option's aggregate value. `text` excludes the outer braces.
+pub(super) fn check_aggregate(text: &str, depth_max: usize) -> Result<(), TokenError> {
+    tokenize(&format!("{{{text}}}"))
+        .and_then(|tokens| check_brackets(&tokens, b"{[<", depth_max))
+        .map_err(|(_, error)| error)
 }
 
-/// All but the comments and the white space.
-fn tokens(text: &str) -> Result<Vec<Token<'_>>, Fault> {
+/// Splits `text` into tokens, and drops comments and white space.
+fn tokenize(text: &str) -> Result<Vec<Token<'_>>, ErrorAtOffset> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-    let (mut at, mut tokens) = (0, Vec::new());
-    while let Some(rest) = text.as_bytes().get(at..).filter(|rest| !rest.is_empty()) {
-        let (length, counts) = match rest {
+    let (mut offset, mut tokens) = (0, Vec::new());
+    while let Some(rest) = text.as_bytes().get(offset..).filter(|rest| !rest.is_empty()) {
+        let (length, is_token) = match rest {
             [b'/', b'/', ..] | [b'#', ..] => (rest.iter().take_while(|byte| **byte != b'\n').count(), false),
             [b'/', b'*', comment @ ..] => {
                 match comment.windows(2).position(|pair| pair == b"*/" || pair == b"/*") {
                     Some(end) if comment[end] == b'*' => (end + 4, false),
-                    _ => return Err((at, TokenError::UnterminatedComment)),
+                    _ => return Err((offset, TokenError::UnterminatedComment)),
                 }
             }
-            [b'"' | b'\'', ..] => (string_length(rest).ok_or((at, TokenError::UnterminatedString))?, true),
+            [b'"' | b'\'', ..] => (string_length(rest).ok_or((offset, TokenError::UnterminatedString))?, true),
             [b' ' | b'\t'..=b'\r', ..] => (1, false),
             _ => (rest.iter().take_while(|byte| is_word(byte)).count().max(1), true),
         };
-        if counts {
-            tokens.push(Token { at, bytes: &rest[..length] });
+        if is_token {
+            tokens.push(Token { offset, bytes: &rest[..length] });
         }
-        at += length;
+        offset += length;
     }
     Ok(tokens)
 }
 
-/// The bytes of the string literal that `text` begins with.
+/// Returns the length of the string literal at the start of `text`, including its quotes, or `None` if it is not closed on the same line.
 fn string_length(text: &[u8]) -> Option<usize> {
     let mut at = 1;
     while *text.get(at)? != text[0] {
@@ -118,8 +119,8 @@ fn string_length(text: &[u8]) -> Option<usize> {
     Some(at + 1)
 }
 
-/// Checks that the brackets that begin with one of `openers` pair up, and nest at most `depth_max` deep.
-fn brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<(), Fault> {
+/// Checks that the brackets of the kinds in `openers` are properly matched, and nest at most `depth_max` deep.
+fn check_brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<(), ErrorAtOffset> {
     let mut open = Vec::new();
     for Token { at, bytes } in tokens {
         let opener = match bytes {
@@ -145,25 +146,25 @@ fn brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<(), Fa
     Ok(())
 }
 
-/// Checks the length of each name with its dots.
-fn names(tokens: &[Token]) -> Result<(), Fault> {
+/// Checks the length of each dotted name.
+fn check_names(tokens: &[Token]) -> Result<(), ErrorAtOffset> {
     let is_word = |token: &Token| token.bytes[0].is_ascii_alphabetic() || token.bytes[0] == b'_';
     let is_dot = |token: &Token| token.bytes == b".";
     for name in tokens.chunk_by(|one, next| is_word(one) && is_dot(next) || is_dot(one) && is_word(next)) {
-        // In `extend .a.B`, the keyword and the dot look like the beginning of the name.
+        // Skip two tokens, because in `extend .a.B` the keyword and the dot look like the start of the name.
         let parts = if name.len() > 2 { &name[2..] } else { &[] };
         let bytes = parts.iter().map(|part| part.bytes.len()).sum::<usize>();
         if bytes > NAME_BYTES_MAX
             || name.iter().any(|part| is_word(part) && part.bytes.len() > NAME_BYTES_MAX)
         {
-            return Err((name[0].at, TokenError::NameTooLong));
+            return Err((name[0].offset, TokenError::NameTooLong));
         }
     }
     Ok(())
 }
 
-/// Checks the options that ranges of extensions share, and spells `extensions 5 [` as `extensions 5 to 5 [`.
-fn ranges<'a>(text: &'a str, mut tokens: &[Token]) -> Result<Cow<'a, str>, Fault> {
+/// Limits the size of the options that extension ranges share, and rewrites `extensions 5 [` as `extensions 5 to 5 [`.
+fn prepare_extension_ranges<'a>(text: &'a str, mut tokens: &[Token]) -> Result<Cow<'a, str>, ErrorAtOffset> {
     let (mut out, mut copied, mut shared) = (String::new(), 0, 0_usize);
     while let Some(start) =
         tokens.windows(2).position(|pair| pair[0].bytes == b"extensions" && pair[1].is_number())
@@ -172,24 +173,24 @@ fn ranges<'a>(text: &'a str, mut tokens: &[Token]) -> Result<Cow<'a, str>, Fault
         let in_list =
             |token: &&Token| token.is_number() || matches!(token.bytes, b"," | b"-" | b"to" | b"max");
         let (list, rest) = tokens.split_at(tokens.iter().take_while(in_list).count());
-        let (options, rest) = rest.split_at(bracketed(rest));
+        let (options, rest) = rest.split_at(bracketed_length(rest));
         tokens = rest;
         let (Some(first), Some(last)) = (options.first(), options.last()) else { continue };
         let copies = list.iter().filter(|token| token.bytes == b",").count();
-        shared = shared.saturating_add(copies.saturating_mul(last.end() - first.at));
-        if shared > SHARED_BYTES_MAX {
-            return Err((first.at, TokenError::SharedOptionsTooLarge));
+        shared = shared.saturating_add(copies.saturating_mul(last.end() - first.offset));
+        if shared > SHARED_OPTIONS_BYTES_MAX {
+            return Err((first.offset, TokenError::SharedOptionsTooLarge));
         }
         if let Some([single]) = list.rsplit(|token| token.bytes == b",").next() {
             out.extend([&text[copied..single.end()], " to "]);
-            copied = single.at;
+            copied = single.offset;
         }
     }
     Ok(if out.is_empty() { text.into() } else { (out + &text[copied..]).into() })
 }
 
-/// The count of the tokens in square brackets that `tokens` begin with, with the brackets.
-fn bracketed(tokens: &[Token]) -> usize {
+/// Returns the number of tokens in the square-bracketed list at the start of `tokens`, including the brackets, or 0 if there is none.
+fn bracketed_length(tokens: &[Token]) -> usize {
     let mut depth = 0;
     let is_inside = |token: &&Token| {
         depth += usize::from(token.bytes == b"[");

@@ -1,14 +1,15 @@
-//! Checks a record against its message by walking the wire. Nothing is allocated unless a message has required fields, or does not fit.
+//! Validates a record against its Protobuf message by walking the wire format. It allocates only for a message with required fields, or for
+//! an error.
 
 use super::{
     model::{Field, Label, Message, Model, Type},
-    scalar::{self, Datum, Scalar},
-    wire::{Fields, Raw, WireType},
+    scalar::{self, ScalarValue, Scalar},
+    wire::{FieldReader, WireValue, WireType},
 };
 use crate::{Mismatch, limits::DEPTH_MAX};
 
-/// Refuses a message within `depth` others.
-pub(super) fn depth(depth: usize) -> Result<(), Mismatch> {
+/// Fails if a message that is nested in `depth` others exceeds the nesting limit.
+pub(super) fn check_depth(depth: usize) -> Result<(), Mismatch> {
     if depth < DEPTH_MAX {
         Ok(())
     } else {
@@ -16,10 +17,10 @@ pub(super) fn depth(depth: usize) -> Result<(), Mismatch> {
     }
 }
 
-/// Checks the bytes of a message within `level` others.
-pub(super) fn message(model: &Model, message: &Message, bytes: &[u8], level: usize) -> Result<(), Mismatch> {
-    depth(level)?;
-    let (mut fields, mut present) = (Fields(bytes), vec![false; message.required.len()]);
+/// Validates the encoded `bytes` of a message that is nested in `level` others.
+pub(super) fn check_message(model: &Model, message: &Message, bytes: &[u8], level: usize) -> Result<(), Mismatch> {
+    check_depth(level)?;
+    let (mut fields, mut present) = (FieldReader(bytes), vec![false; message.required.len()]);
     while !fields.0.is_empty() {
         let before = &bytes[..bytes.len() - fields.0.len()];
         let (number, wire) = fields.key()?;
@@ -35,9 +36,9 @@ pub(super) fn message(model: &Model, message: &Message, bytes: &[u8], level: usi
         }
         let mut done = 0;
         let checked = fields.value(number, wire).and_then(|raw| {
-            each_value(field, raw, |raw| value(model, field, raw, level).map(|()| done += 1))
+            each_value(field, raw, |raw| check_value(model, field, raw, level).map(|()| done += 1))
         });
-        checked.map_err(|why| placed(why, field, before, done))?;
+        checked.map_err(|error| with_field_path(error, field, before, done))?;
     }
     match present.iter().position(|is_present| !is_present) {
         Some(at) => {
@@ -48,11 +49,11 @@ pub(super) fn message(model: &Model, message: &Message, bytes: &[u8], level: usi
     }
 }
 
-/// Calls `visit` with a field's value, or with each value that is packed into it.
+/// Calls `visit` with a field's value, or with each of its values if they are packed.
 pub(super) fn each_value<'a>(
     field: &Field,
-    raw: Raw<'a>,
-    mut visit: impl FnMut(Raw<'a>) -> Result<(), Mismatch>,
+    raw: WireValue<'a>,
+    mut visit: impl FnMut(WireValue<'a>) -> Result<(), Mismatch>,
 ) -> Result<(), Mismatch> {
     let wire = field.kind.wire();
     if raw.wire == wire {
@@ -65,20 +66,20 @@ pub(super) fn each_value<'a>(
             raw.wire.name()
         )));
     }
-    let mut packed = Fields(raw.bytes);
+    let mut packed = FieldReader(raw.bytes);
     while !packed.0.is_empty() {
         visit(packed.value(field.number, wire)?)?;
     }
     Ok(())
 }
 
-fn value(model: &Model, field: &Field, raw: Raw, level: usize) -> Result<(), Mismatch> {
+fn check_value(model: &Model, field: &Field, raw: WireValue, level: usize) -> Result<(), Mismatch> {
     match field.kind {
-        Type::Message(id) | Type::Group(id) => message(model, &model.messages[id], raw.bytes, level + 1),
+        Type::Message(id) | Type::Group(id) => check_message(model, &model.messages[id], raw.bytes, level + 1),
         Type::Scalar(Scalar::String) => scalar::utf8(raw.bytes).map(drop),
         Type::Scalar(scalar) => scalar.read(raw).map(drop),
         Type::Enum(id) => match (Scalar::Int32.read(raw)?, &model.enums[id]) {
-            (Datum::Integer(number), declared)
+            (ScalarValue::Integer(number), declared)
                 if declared.is_closed && declared.name_of(number).is_none() =>
             {
                 Err(Mismatch::new(format!("the enum {} has no value {number}", declared.name)))
@@ -88,13 +89,14 @@ fn value(model: &Model, field: &Field, raw: Raw, level: usize) -> Result<(), Mis
     }
 }
 
-/// Names the field. A list's index is the count of its items in the bytes `before` the field, and of those `done` within it.
+/// Adds the field's name to an error's path. For a repeated field it also adds the index, which is the number of its values in the
+/// preceding bytes `before`, plus the `done` values of the current occurrence.
 #[cold]
-fn placed(why: Mismatch, field: &Field, before: &[u8], mut done: usize) -> Mismatch {
+fn with_field_path(error: Mismatch, field: &Field, before: &[u8], mut done: usize) -> Mismatch {
     if field.label != Label::Repeated {
-        return why.in_field(&field.name);
+        return error.in_field(&field.name);
     }
-    let mut before = Fields(before);
+    let mut before = FieldReader(before);
     while let Ok((number, raw)) = before.field() {
         if number == field.number {
             _ = each_value(field, raw, |_| {
@@ -103,5 +105,5 @@ fn placed(why: Mismatch, field: &Field, before: &[u8], mut done: usize) -> Misma
             });
         }
     }
-    why.in_item(done).in_field(&field.name)
+    error.in_item(done).in_field(&field.name)
 }

@@ -1,8 +1,8 @@
-//! Protobuf's wire format, without a schema.
+//! Reads and writes Protobuf's wire format, independently of any schema.
 
 use crate::Mismatch;
 
-/// How a value is laid out.
+/// The wire type in a field's tag, which determines how its value is encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WireType {
     Varint = 0,
@@ -26,24 +26,24 @@ impl WireType {
         }
     }
 
-    /// Whether a list of such values may be packed.
+    /// Returns whether this is a numeric wire type, whose repeated values may be packed.
     pub(super) fn is_number(self) -> bool {
         !matches!(self, Self::Delimited | Self::Group)
     }
 }
 
-/// A value as it is on the wire: a number has `bits`, anything else `bytes`.
+/// An undecoded field value. Numeric wire types use `bits`, and the others use `bytes`.
 #[derive(Clone, Copy)]
-pub(super) struct Raw<'a> {
+pub(super) struct WireValue<'a> {
     pub(super) wire: WireType,
     pub(super) bits: u64,
     pub(super) bytes: &'a [u8],
 }
 
-/// The bytes of a message that are not read yet.
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+/// A reader of a message's fields. It holds the unread bytes.
+pub(super) struct FieldReader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     pub(super) fn varint(&mut self) -> Result<u64, Mismatch> {
         let mut value = 0;
         for (index, byte) in self.0.iter().enumerate() {
@@ -68,7 +68,7 @@ impl<'a> Fields<'a> {
         Ok(taken)
     }
 
-    /// A field's number and wire type, which is `None` at the end of a group.
+    /// Reads a tag, and returns its field number and wire type. The wire type is `None` for the end of a group.
     fn tag(&mut self) -> Result<(u32, Option<WireType>), Mismatch> {
         let tag = self.varint()?;
         let wire = match tag & 7 {
@@ -88,14 +88,14 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The next field's number and wire type.
+    /// Reads the next field's number and wire type. An end-of-group tag is an error.
     pub(super) fn key(&mut self) -> Result<(u32, WireType), Mismatch> {
         let (number, wire) = self.tag()?;
         Ok((number, wire.ok_or_else(|| Mismatch::new(format!("the group {number} ends without a start")))?))
     }
 
-    /// The value behind a key.
-    pub(super) fn value(&mut self, number: u32, wire: WireType) -> Result<Raw<'a>, Mismatch> {
+    /// Reads the value that follows a field's tag.
+    pub(super) fn value(&mut self, number: u32, wire: WireType) -> Result<WireValue<'a>, Mismatch> {
         let little_endian = |bytes: &[u8]| bytes.iter().rfold(0, |bits, byte| bits << 8 | u64::from(*byte));
         let (bits, bytes) = match wire {
             WireType::Varint => (self.varint()?, &[][..]),
@@ -104,15 +104,15 @@ impl<'a> Fields<'a> {
             WireType::Delimited => (0, self.varint().and_then(|length| self.take(length))?),
             WireType::Group => (0, self.group(number)?),
         };
-        Ok(Raw { wire, bits, bytes })
+        Ok(WireValue { wire, bits, bytes })
     }
 
-    pub(super) fn field(&mut self) -> Result<(u32, Raw<'a>), Mismatch> {
+    pub(super) fn field(&mut self) -> Result<(u32, WireValue<'a>), Mismatch> {
         let (number, wire) = self.key()?;
         Ok((number, self.value(number, wire)?))
     }
 
-    /// The bytes up to the end of a group. Whether the groups within it end with their own numbers shows when they are read.
+    /// Reads a group's content and its end tag. The end tags of nested groups are checked only when those groups are read.
     fn group(&mut self, number: u32) -> Result<&'a [u8], Mismatch> {
         let (start, mut inner) = (self.0, 0_usize);
         while !self.0.is_empty() {
@@ -142,7 +142,7 @@ pub(super) fn put_varint(out: &mut Vec<u8>, value: u64) {
 }
 
 /// Writes a value without a tag.
-pub(super) fn put_value(out: &mut Vec<u8>, raw: Raw) {
+pub(super) fn put_value(out: &mut Vec<u8>, raw: WireValue) {
     match raw.wire {
         WireType::Varint => put_varint(out, raw.bits),
         WireType::Fixed64 => out.extend(raw.bits.to_le_bytes()),
@@ -153,7 +153,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, raw: Raw) {
     out.extend_from_slice(raw.bytes);
 }
 
-pub(super) fn put_field(out: &mut Vec<u8>, number: u32, raw: Raw) {
+pub(super) fn put_field(out: &mut Vec<u8>, number: u32, raw: WireValue) {
     put_varint(out, u64::from(number) << 3 | raw.wire as u64);
     put_value(out, raw);
     if raw.wire == WireType::Group {
@@ -162,11 +162,12 @@ pub(super) fn put_field(out: &mut Vec<u8>, number: u32, raw: Raw) {
 }
 
 pub(super) fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
-    put_field(out, number, Raw { wire: WireType::Delimited, bits: 0, bytes });
+    put_field(out, number, WireValue { wire: WireType::Delimited, bits: 0, bytes });
 }
 
-/// How a record names its message: the count and the indexes as zigzag varints, or a single 0 for the first message.
-pub(super) fn indexes(indexes: &[usize]) -> Vec<u8> {
+/// Encodes the message indexes that identify a record's message: their count and then each index, as zigzag varints. The first message is
+/// encoded as a single 0.
+pub(super) fn encode_indexes(indexes: &[usize]) -> Vec<u8> {
     let indexes = if indexes == [0] { &[] } else { indexes };
     let mut out = Vec::new();
     [indexes.len()].iter().chain(indexes).for_each(|number| put_varint(&mut out, zigzag(*number as i64)));
