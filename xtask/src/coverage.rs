@@ -63,6 +63,7 @@ const RECOVERY: &[(&str, &[&str])] = &[
             "runtime",
             "runtime/appending",
             "runtime/background",
+            "runtime/deciding",
         ],
     ),
     ("crates/machines/partition/src", &["machine", "record", "snapshot", "producer", "epochs", "state"]),

@@ -16,6 +16,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm",
         &[
+            "klamm-http-client",
             "klamm-registry-client",
             "klamm-schema",
             "klamm-node",
@@ -37,6 +38,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-node",
         &[
+            "klamm-http-client",
             "klamm-registry-client",
             "klamm-net",
             "klamm-grpc",
@@ -195,7 +197,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     // The messages of the private API for roles and access checks, and its client.
     ("klamm-access-api", &["klamm-client"]),
     // A client of any schema registry.
-    ("klamm-registry-client", &["klamm-client", "klamm-schema", "klamm-tls", "klamm-env"]),
+    ("klamm-registry-client", &["klamm-client", "klamm-schema", "klamm-http-client", "klamm-tls", "klamm-env"]),
     // Talks to any broker over the wire, so it knows nothing of this one.
     (
         "klamm-client",
@@ -226,12 +228,14 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-store-redis", &["klamm-store-remote", "klamm-store", "klamm-model"]),
     ("klamm-store-tikv", &["klamm-store-remote", "klamm-store", "klamm-env", "klamm-model"]),
     // Calls between brokers. Knows nothing of what they mean.
-    ("klamm-peer", &["klamm-env", "klamm-model"]),
+    ("klamm-peer", &["klamm-machine", "klamm-env", "klamm-model"]),
     // What machines are, and how their records look as bytes.
     ("klamm-machine", &["klamm-model"]),
     // How carriers call servers.
-    ("klamm-store-remote", &["klamm-store"]),
+    ("klamm-store-remote", &["klamm-store", "klamm-env"]),
     ("klamm-store", &["klamm-model"]),
+    // The HTTP client for identity providers, schema registries and the SQL shell.
+    ("klamm-http-client", &["klamm-tls", "klamm-env"]),
     // TLS around listeners and connections.
     ("klamm-tls", &["klamm-env"]),
     // Avro, Protobuf and JSON Schema.

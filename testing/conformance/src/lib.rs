@@ -20,5 +20,5 @@ pub use klamm_testing::{Signal, TempDir, not_run};
 pub use process::{Finished, run};
 pub use raw::{Raw, Sent};
 pub use record::{Read, Record, offsets_from};
-pub use server::{Server, run_klamm};
+pub use server::{Server, binary, run_klamm};
 pub use tools::{COMPRESSIONS, CONSOLE_FORMAT, KCAT_FORMAT, Tool, console_line, kcat_line};

@@ -222,7 +222,7 @@ pub(crate) fn beside(name: &str) -> PathBuf {
 }
 
 /// `KLAMM_BIN`, else `klamm` beside the folder of this test's own binary.
-fn binary() -> PathBuf {
+pub fn binary() -> PathBuf {
     let path = env::var_os("KLAMM_BIN").map_or_else(|| beside("klamm"), PathBuf::from);
     assert!(
         path.is_file(),

@@ -34,7 +34,7 @@ pub(crate) fn find(
     jobs: Option<usize>,
 ) -> Result<(), String> {
     if let Some(name) = only {
-        Bug::named(name)?;
+        Bug::named(name).map_err(|error| error.to_string())?;
     }
     let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, NonZero::get)).max(1) as u64;
     let mut missed = Vec::new();

@@ -4,6 +4,7 @@ mod builds;
 mod cycles;
 mod generated_is_current;
 mod layers;
+mod links;
 mod runner;
 mod tidy;
 mod timestamps;

@@ -68,7 +68,7 @@ pub(crate) fn decode_listeners(input: &mut PayloadReader) -> Result<Vec<Endpoint
 }
 
 fn port(input: &mut PayloadReader) -> Result<u16, Corrupt> {
-    u16::try_from(input.u32()?).map_err(|_| Corrupt("a broker's port"))
+    u16::try_from(input.u32()?).map_err(|_| Corrupt::Malformed("a broker's port"))
 }
 
 /// A broker of the cluster.
@@ -164,7 +164,7 @@ pub(crate) fn standing_of(tag: u8) -> Result<Standing, Corrupt> {
         0 => Ok(Standing::Live),
         1 => Ok(Standing::Leaving),
         2 => Ok(Standing::Fenced),
-        _ => Err(Corrupt("an unknown broker state")),
+        _ => Err(Corrupt::Unknown("an unknown broker state")),
     }
 }
 

@@ -139,9 +139,9 @@ pub(crate) fn encode(out: &mut PayloadWriter, level: FormatLevel) {
 /// Every reader of shard 0 stops here if the level is a later release's.
 pub(crate) fn decode(input: &mut PayloadReader) -> Result<FormatLevel, Corrupt> {
     match i16::try_from(input.i32()?).map(FormatLevel) {
-        Ok(level) if level > FormatLevel::NEWEST => Err(Corrupt("the cluster has an unknown format level")),
+        Ok(level) if level > FormatLevel::NEWEST => Err(Corrupt::Unknown("the cluster has an unknown format level")),
         Ok(level) if level > FormatLevel::FIRST => Ok(level),
-        _ => Err(Corrupt("a format level")),
+        _ => Err(Corrupt::Malformed("a format level")),
     }
 }
 

@@ -132,12 +132,12 @@ impl MirrorChange {
                     1 => MirrorPhase::Failed(input.text()?),
                     2 => MirrorPhase::Promoting,
                     3 => MirrorPhase::Promoted,
-                    _ => return Err(Corrupt("an unknown phase of a mirrored topic")),
+                    _ => return Err(Corrupt::Unknown("an unknown phase of a mirrored topic")),
                 };
                 Self::Topic(name, MirroredTopic { id, source_id, phase })
             }
             IMPORTED => Self::Imported(input.text()?, input.u8()? == 1),
-            _ => return Err(Corrupt("an unknown change of a mirror")),
+            _ => return Err(Corrupt::Unknown("an unknown change of a mirror")),
         };
         Ok((mirror, change))
     }

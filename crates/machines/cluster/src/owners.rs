@@ -65,7 +65,7 @@ impl ConfigOwner {
             BROKER => input.i32().map(Self::Broker),
             CLIENT_METRICS => input.text().map(Self::ClientMetrics),
             GROUP => input.text().map(Self::Group),
-            _ => Err(Corrupt("an unknown owner of a configuration")),
+            _ => Err(Corrupt::Unknown("an unknown owner of a configuration")),
         }
     }
 }

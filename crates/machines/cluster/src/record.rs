@@ -235,7 +235,7 @@ fn class_of(tag: u8) -> Result<StorageClass, Corrupt> {
         6 => Ok(StorageClass::Redis),
         7 => Ok(StorageClass::Tikv),
         9 => Ok(StorageClass::Tiered),
-        _ => Err(Corrupt("an unknown storage class")),
+        _ => Err(Corrupt::Unknown("an unknown storage class")),
     }
 }
 
@@ -291,7 +291,7 @@ pub(crate) fn decode_configs(input: &mut PayloadReader) -> Result<BTreeMap<Strin
 }
 
 pub(crate) fn decode_topic(input: &mut PayloadReader) -> Result<Topic, Corrupt> {
-    let name = TopicName::parse(&input.text()?).map_err(|_| Corrupt("a topic's name"))?;
+    let name = TopicName::parse(&input.text()?).map_err(|_| Corrupt::Malformed("a topic's name"))?;
     let (id, class) = (TopicId(input.array()?), decode_class(input)?);
     let (partitions, configs) = (decode_partitions(input)?, decode_configs(input)?);
     Ok(Topic { name, id, class, partitions, configs })
@@ -530,7 +530,7 @@ impl Record for ClusterRecord {
                 end: input.i64()?,
             }),
             EFFECT_DONE => Ok(Self::EffectDone { sequence: input.u64()? }),
-            _ => Err(Corrupt("an unknown kind of cluster record")),
+            _ => Err(Corrupt::Unknown("an unknown kind of cluster record")),
         }
     }
 }

@@ -91,7 +91,7 @@ pub enum SecurityChange {
 pub(crate) struct Users(OrdMap<(Arc<str>, Mechanism), Arc<Credential>>);
 
 fn mechanism_of(code: u8) -> Result<Mechanism, Corrupt> {
-    i8::try_from(code).ok().and_then(Mechanism::of).ok_or(Corrupt("an unknown SCRAM mechanism"))
+    i8::try_from(code).ok().and_then(Mechanism::of).ok_or(Corrupt::Unknown("an unknown SCRAM mechanism"))
 }
 
 pub(crate) fn encode_acl(out: &mut PayloadWriter, acl: &Acl) {
@@ -105,7 +105,7 @@ pub(crate) fn decode_acl(input: &mut PayloadReader) -> Result<Acl, Corrupt> {
         i8::try_from(input.u8()?)
             .ok()
             .and_then(of)
-            .ok_or(Corrupt("an unknown enum value in an access control list"))
+            .ok_or(Corrupt::Unknown("an unknown enum value in an access control list"))
     }
     let (resource, pattern) = (known(input, ResourceType::of)?, known(input, Pattern::of)?);
     let (operation, permission) = (known(input, Operation::of)?, known(input, Permission::of)?);
@@ -234,7 +234,7 @@ impl SecurityChange {
             CREDENTIAL_SET => {
                 let (user, mechanism) = (input.text()?, mechanism_of(input.u8()?)?);
                 let iterations =
-                    NonZeroU32::new(input.u32()?).ok_or(Corrupt("a password without iterations"))?;
+                    NonZeroU32::new(input.u32()?).ok_or(Corrupt::Malformed("a password without iterations"))?;
                 let (salt, stored_key, server_key) =
                     (input.bytes()?.into(), input.bytes()?.into(), input.bytes()?.into());
                 let credential = Credential { salt, iterations, stored_key, server_key };
@@ -262,9 +262,9 @@ impl SecurityChange {
                         address: None,
                     },
                 };
-                let quota = Quota::named(&input.text()?).ok_or(Corrupt("an unknown quota"))?;
+                let quota = Quota::named(&input.text()?).ok_or(Corrupt::Unknown("an unknown quota"))?;
                 let (is_there, rate) = (input.u8()? != 0, Rate::new(f64::from_bits(input.u64()?)));
-                let rate = rate.ok_or(Corrupt("a quota that is not a number"))?;
+                let rate = rate.ok_or(Corrupt::Malformed("a quota that is not a number"))?;
                 Ok(Self::SetQuota { owner, quota, rate: is_there.then_some(rate) })
             }
             MEMBER_ADDED => decode_membership(input).map(Self::AddMember),
@@ -274,7 +274,7 @@ impl SecurityChange {
                 id: SessionId { issued_ms: input.i64()?, nonce: input.u64()? },
                 expired_before_ms: input.i64()?,
             }),
-            _ => Err(Corrupt("an unknown change of security")),
+            _ => Err(Corrupt::Unknown("an unknown change of security")),
         }
     }
 }
@@ -314,7 +314,7 @@ fn decode_named(kind: u8, input: &mut PayloadReader) -> Result<Option<Named>, Co
         0 => Ok(None),
         1 => Ok(Some(Named::Default)),
         2 => input.text().map(|name| Some(Named::Exactly(name))),
-        _ => Err(Corrupt("an unknown owner of a quota")),
+        _ => Err(Corrupt::Unknown("an unknown owner of a quota")),
     }
 }
 

@@ -187,7 +187,7 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
 pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
     let (mut key, mut input) = (PayloadReader::new(key), PayloadReader::new(value));
     if input.u8()? != VERSION {
-        return Err(Corrupt("a cluster snapshot of an unknown version"));
+        return Err(Corrupt::Unknown("a cluster snapshot of an unknown version"));
     }
     match key.u8()? {
         FORMAT_LEVEL => cluster.format_level = format_level::decode(&mut input)?,
@@ -203,14 +203,14 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         TOPIC => {
             let topic = record::decode_topic(&mut input)?;
             if cluster.names.contains_key(&topic.name) || cluster.topics.contains_key(&topic.id) {
-                return Err(Corrupt("a topic that is there twice in a cluster snapshot"));
+                return Err(Corrupt::Duplicate("a topic that is there twice in a cluster snapshot"));
             }
             cluster.insert(topic);
         }
         MOVE => {
             let partition = PartitionId::from_bytes(key.array()?);
             if cluster.partition(partition).is_none() {
-                return Err(Corrupt("a move of a partition that is not there"));
+                return Err(Corrupt::MissingReferent("a move of a partition that is not there"));
             }
             let (to, number) = (ShardId(input.u32()?), input.u64()?);
             cluster.begin_move(partition, PartitionMove { to, number });
@@ -225,13 +225,13 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         }
         LISTENERS => {
             let broker = cluster.brokers.get_mut(&key.i32()?);
-            let broker = broker.ok_or(Corrupt("listeners of a broker that is not there"))?;
+            let broker = broker.ok_or(Corrupt::MissingReferent("listeners of a broker that is not there"))?;
             Arc::make_mut(broker).registration.listeners = brokers::decode_listeners(&mut input)?;
         }
         ACL => cluster.acls.add(security::decode_acl(&mut key)?),
         QUOTA => match SecurityChange::decode(&mut key)? {
             change @ SecurityChange::SetQuota { .. } => cluster.replay_security(&change),
-            _ => return Err(Corrupt("a change instead of a quota")),
+            _ => return Err(Corrupt::Malformed("a change instead of a quota")),
         },
         CONFIGS => {
             let owner = ConfigOwner::decode(&mut key)?;
@@ -239,15 +239,15 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         }
         TOKEN => match SecurityChange::decode(&mut input)? {
             change @ SecurityChange::SetToken(_) => cluster.replay_security(&change),
-            _ => return Err(Corrupt("a change instead of a delegation token")),
+            _ => return Err(Corrupt::Malformed("a change instead of a delegation token")),
         },
         CREDENTIAL => match SecurityChange::decode(&mut input)? {
             change @ SecurityChange::SetCredential { .. } => cluster.replay_security(&change),
-            _ => return Err(Corrupt("a change instead of a password")),
+            _ => return Err(Corrupt::Malformed("a change instead of a password")),
         },
         OWNER => {
             let shard = cluster.shards.get_mut(&ShardId(key.u32()?));
-            let shard = shard.ok_or(Corrupt("an owner of a shard that is not there"))?;
+            let shard = shard.ok_or(Corrupt::MissingReferent("an owner of a shard that is not there"))?;
             (shard.owner, shard.epoch) = (Some(input.i32()?), Epoch(input.u32()?));
             shard.handovers = input.u32()?;
         }
@@ -276,18 +276,18 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         }
         MEMBERSHIP => match SecurityChange::decode(&mut key)? {
             SecurityChange::AddMember(membership) => cluster.roles.add(&membership),
-            _ => return Err(Corrupt("a change instead of a role's member")),
+            _ => return Err(Corrupt::Malformed("a change instead of a role's member")),
         },
         ENDED_SESSION => match SecurityChange::decode(&mut key)? {
             SecurityChange::EndSession { user, id, .. } => cluster.ended_sessions.insert(&user, id),
-            _ => return Err(Corrupt("a change instead of an ended session")),
+            _ => return Err(Corrupt::Malformed("a change instead of an ended session")),
         },
         LAST_ID => cluster.last_id = input.i32()?,
         FORGOTTEN => cluster.forgotten_below = input.i64()?,
         EFFECT => {
             cluster.outbox.insert(key.u64()?, Arc::new(decode_effect(&mut input)?));
         }
-        _ => return Err(Corrupt("an unknown kind of cluster snapshot")),
+        _ => return Err(Corrupt::Unknown("an unknown kind of cluster snapshot")),
     }
     input.finish()
 }
@@ -351,13 +351,13 @@ pub(crate) fn decode_effect(input: &mut PayloadReader) -> Result<Effect, Corrupt
         0 => EffectKind::Drop,
         1 => EffectKind::Create(decode_partitions(input)?),
         2 => {
-            let name = TopicName::parse(&input.text()?).map_err(|_| Corrupt("a topic's name"))?;
+            let name = TopicName::parse(&input.text()?).map_err(|_| Corrupt::Malformed("a topic's name"))?;
             EffectKind::ForgetOffsets(name)
         }
         3 => EffectKind::Fork { source: TopicId(input.array()?), partitions: decode_partitions(input)? },
         4 => EffectKind::Forget(decode_indexes(input)?),
         5 => EffectKind::Stay(decode_indexes(input)?),
-        _ => return Err(Corrupt("an unknown kind of effect")),
+        _ => return Err(Corrupt::Unknown("an unknown kind of effect")),
     };
     Ok(Effect { shard, topic, kind })
 }

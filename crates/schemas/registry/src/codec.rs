@@ -44,7 +44,7 @@ macro_rules! coded_enum {
                         $($(let $field = $crate::codec::Coded::get(input)?;)*)?
                         Ok(Self::$variant $(($only))? $({ $($field),* })?)
                     })*
-                    _ => Err(klamm_machine::Corrupt($unknown)),
+                    _ => Err(klamm_machine::Corrupt::Unknown($unknown)),
                 }
             }
         }
@@ -75,7 +75,7 @@ impl Coded for bool {
         match input.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(Corrupt("an unknown flag of the schema registry")),
+            _ => Err(Corrupt::Unknown("an unknown flag of the schema registry")),
         }
     }
 }

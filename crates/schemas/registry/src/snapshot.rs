@@ -44,7 +44,7 @@ impl Registry {
         }
         let edit = from_bytes(value)?;
         if self::key(&edit).is_none_or(|expected| expected != key) {
-            return Err(Corrupt("an unknown key of the schema registry"));
+            return Err(Corrupt::Unknown("an unknown key of the schema registry"));
         }
         state.apply(&edit)
     }

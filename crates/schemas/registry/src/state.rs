@@ -253,13 +253,13 @@ impl State {
             Edit::ImportedGuid { context, id, guid } => {
                 let own = self.ids.get(context.as_str()).and_then(|ids| ids.get(id));
                 self.own_guids
-                    .insert(*guid, *own.ok_or(Corrupt("an imported GUID of an id that is not there"))?);
+                    .insert(*guid, *own.ok_or(Corrupt::MissingReferent("an imported GUID of an id that is not there"))?);
                 self.imported_guids.entry(context.as_str().into()).or_default().insert(*id, *guid);
             }
             &Edit::Version { ref subject, number, id, deleted, created_ms } => {
                 let guid = self.ids.get(split(subject).0).and_then(|ids| ids.get(&id));
                 let content = guid.and_then(|guid| self.contents.get(guid)).cloned();
-                let content = content.ok_or(Corrupt("a version of a schema that is not there"))?;
+                let content = content.ok_or(Corrupt::MissingReferent("a version of a schema that is not there"))?;
                 let name = self.subject_key(subject);
                 // The version number can belong to another schema only if the change that removed that version was lost.
                 let old = self.versions.get(&(name.clone(), number));

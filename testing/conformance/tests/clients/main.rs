@@ -67,4 +67,5 @@ mod security;
 mod shapes;
 mod streams;
 mod topics;
+mod tutorial;
 mod wake;

@@ -72,9 +72,9 @@ fn variants(source: &str) -> Vec<String> {
 fn each_private_api_is_classified() {
     let session = include_str!("../../../../../../crates/server/broker/src/request/session.rs");
     let modules: Vec<_> =
-        session.lines().filter_map(|line| line.split_once("::is_call(")?.0.rsplit(' ').next()).collect();
-    // `wire` carries the registry's routes, which `registry` classifies. The only call of `snapshot::wire` reads metrics.
-    assert_eq!(modules, ["backup", "wire", "snapshot::wire", "mirror::wire", "access_api"]);
+        session.lines().filter_map(|line| line.trim().strip_suffix("::PRIVATE_API,")).collect();
+    // `registry::wire` carries the registry's routes, which `registry` classifies. The only call of `snapshot::wire` reads metrics.
+    assert_eq!(modules, ["backup", "registry::wire", "snapshot::wire", "mirror::wire", "access_api"]);
 }
 
 #[test]
