@@ -1,4 +1,4 @@
--- A month of made-up taxi trips in New York, for docs/sql.md and bench/sql. The topic has 10,000,000 records, and takes about 2 GB.
+-- A month of made-up taxi trips in New York, for docs/use/sql.md and bench/sql. The topic has 10,000,000 records, and takes about 2 GB.
 CREATE TABLE trips (
   id BIGINT, pickup_at TIMESTAMPTZ, zone INT, lon DOUBLE, lat DOUBLE, passengers INT, miles DOUBLE, fare DOUBLE, tip DOUBLE, payment TEXT
 ) WITH (format = 'json', partitions = 4);

@@ -23,7 +23,7 @@ COPY --chown=klamm deploy/confluent/configure /etc/confluent/docker/configure
 COPY --chown=klamm deploy/confluent/configure /etc/confluent/docker/ensure
 USER 10001
 WORKDIR /var/lib/klamm
-# Whoever publishes the ports decides who reaches them: docs/security.md has logins.
+# Whoever publishes the ports decides who reaches them: docs/operate/security.md has logins.
 ENV KLAMM_LISTEN=0.0.0.0:9092 KLAMM_HTTP=0.0.0.0:8080 KLAMM_INSECURE=true KLAMM_DATA=/var/lib/klamm/data KLAMM_KAFKA_ENV=true
 EXPOSE 9092 9093 8080
 ENTRYPOINT ["klamm-entry"]

@@ -4,7 +4,7 @@
     examples/delivery.py at-most-once|at-least-once|exactly-once [BROKER]
 
 With DIE=1 in the environment, the process dies at the worst moment: between the two steps of its first round. It needs
-confluent-kafka. docs/delivery.md explains it."""
+confluent-kafka. docs/concepts/delivery.md explains it."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""The expensive inputs. Each stays within the limits of docs/limits.md, so a refusal is a failure.
+"""The expensive inputs. Each stays within the limits of docs/reference/limits.md, so a refusal is a failure.
 
 A row prepares the broker, builds its request, and returns a function that sends the request and checks the response. Where a success does
 not prove the work, the row first sends a variant that the broker can only refuse after doing that work.

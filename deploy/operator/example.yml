@@ -1,4 +1,4 @@
-# Three brokers on their own disks, with logins. docs/kubernetes.md has all fields.
+# Three brokers on their own disks, with logins. docs/operate/kubernetes.md has all fields.
 apiVersion: klamm.io/v1alpha1
 kind: KlammCluster
 metadata: { name: events }

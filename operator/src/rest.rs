@@ -1,4 +1,4 @@
-//! A client of the brokers' REST API (docs/http.md). No error and no `Debug` output has the password.
+//! A client of the brokers' REST API (docs/reference/http.md). No error and no `Debug` output has the password.
 
 mod url;
 

@@ -67,7 +67,7 @@ class Companion:
             for message in consumer.consume(500, 0.02):
                 if message.error():
                     if message.error().code() == KafkaError.NOT_COORDINATOR:
-                        # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/groups.md.
+                        # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/use/groups.md.
                         consumer.unsubscribe()
                         consumer.subscribe([self.topic])
                         continue

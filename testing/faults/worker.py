@@ -47,7 +47,7 @@ class Worker:
             if not message.error():
                 self.batch.append(message)
             elif message.error().code() == KafkaError.NOT_COORDINATOR:
-                # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/groups.md.
+                # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/use/groups.md.
                 self.batch.clear()
                 self.consumer.unsubscribe()
                 self.subscribe()

@@ -74,7 +74,7 @@ def test_passwords_are_only_in_a_secret():
 
 
 def test_every_key_that_the_broker_hides_is_in_the_secret():
-    rows = (ROOT / "docs/configuration.md").read_text().splitlines()
+    rows = (ROOT / "docs/reference/configuration.md").read_text().splitlines()
     hidden = [row.split("`")[1] for row in rows if "it is never shown" in row]
     assert len(hidden) > 10
     assert "hunter2" not in template({"config": dict.fromkeys(hidden, "hunter2")}).stdout
@@ -255,6 +255,6 @@ def test_the_chart_knows_its_own_values():
 
 
 def test_the_manual_has_every_value():
-    manual = (ROOT / "docs/helm.md").read_text()
+    manual = (ROOT / "docs/operate/helm.md").read_text()
     values = yaml.safe_load((ROOT / "deploy/helm/klamm/values.yaml").read_text())
     assert [name for name in values if f"`{name}`" not in manual and f"`{name}." not in manual] == []

@@ -212,7 +212,7 @@ def test_the_manuals_examples_become_ready(ns):
     ns.kubectl("apply", "-f", "deploy/operator/example.yml")
     ns.patch("KlammCluster", "events", {"spec": {"minReadySeconds": 1}})
     ns.secret("billing-login", {"password": "of the user's own"})
-    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/kubernetes-resources.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/operate/kubernetes-resources.md").read_text(), re.DOTALL)
     examples = [ns.apply(yaml.safe_load(block)) for block in blocks]
     assert len(examples) == 4
 

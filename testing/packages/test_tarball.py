@@ -1,4 +1,4 @@
-"""The tarball, unpacked into a prefix as docs/install.md says."""
+"""The tarball, unpacked into a prefix as docs/start/install.md says."""
 
 import re
 
@@ -8,7 +8,7 @@ from support import ROOT, call
 
 
 def unpack(tarball, prefix):
-    (flags,) = re.findall(r"^sudo tar -xf \S+ (.*) -C /usr/local$", (ROOT / "docs/install.md").read_text(), re.MULTILINE)
+    (flags,) = re.findall(r"^sudo tar -xf \S+ (.*) -C /usr/local$", (ROOT / "docs/start/install.md").read_text(), re.MULTILINE)
     call("tar", "-xf", tarball, *flags.split(), "-C", prefix)
 
 

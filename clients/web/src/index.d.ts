@@ -14,7 +14,7 @@ export interface Result<Row = Record<string, unknown>> {
   warnings: string[];
 }
 
-/** What is not stated is sniffed. docs/sql/files.md describes the options. */
+/** What is not stated is sniffed. docs/use/sql/files.md describes the options. */
 export interface ImportOptions {
   /** Whether a table of this name is replaced. Otherwise that is an error. */
   replace?: boolean;

@@ -1,4 +1,4 @@
-# docs/helm.md explains these values.
+# docs/operate/helm.md explains these values.
 
 # Brokers. On disks of their own, at least three keep what one of them loses.
 replicas: 3

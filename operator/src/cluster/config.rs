@@ -58,7 +58,7 @@ pub enum SettingError {
     UnknownReference { name: String },
 }
 
-/// The variable of a configuration key (docs/configuration.md).
+/// The variable of a configuration key (docs/reference/configuration.md).
 fn variable(key: &str) -> String {
     format!("KLAMM_{}", key.strip_prefix("klamm.").unwrap_or(key).to_uppercase().replace('.', "_"))
 }

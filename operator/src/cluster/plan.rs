@@ -216,7 +216,7 @@ impl Planner<'_> {
             return Some(Stall(
                 "DisksLost",
                 format!(
-                    "these claims are gone, and with them perhaps most replicas of some data: {}. Restore them, or see \"Lost disks\" in docs/kubernetes.md",
+                    "these claims are gone, and with them perhaps most replicas of some data: {}. Restore them, or see \"Lost disks\" in docs/operate/kubernetes.md",
                     claims.join(", ")
                 ),
             ));

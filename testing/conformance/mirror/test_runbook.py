@@ -1,4 +1,4 @@
-"""docs/from-kafka.md is true: its commands run in order, and print what it shows. Only numbers may differ, and `…` stands for any lines."""
+"""docs/migrate/from-kafka.md is true: its commands run in order, and print what it shows. Only numbers may differ, and `…` stands for any lines."""
 
 import os
 import pathlib
@@ -8,7 +8,7 @@ import subprocess
 from broker import CLEAN, KLAMM, eventually
 from clusters import assert_equal, numbered, receive, send
 
-PAGE = pathlib.Path(__file__).parents[3] / "docs/from-kafka.md"
+PAGE = pathlib.Path(__file__).parents[3] / "docs/migrate/from-kafka.md"
 
 
 def examples():

@@ -39,7 +39,7 @@ pub enum Tool {
     JavaTools,
     /// kafka-topics.
     Topics,
-    /// The example of `docs/delivery.md`.
+    /// The example of `docs/concepts/delivery.md`.
     Delivery,
     /// Kafka Streams, counting words.
     WordCount,

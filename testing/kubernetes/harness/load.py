@@ -103,7 +103,7 @@ class Load:
                 if error.fatal():
                     raise KafkaException(error)
                 if reader == GROUP_MEMBER and error.code() == KafkaError.NOT_COORDINATOR:
-                    # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/groups.md.
+                    # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/use/groups.md.
                     consumer.unsubscribe()
                     self._subscribe(consumer)
                 continue

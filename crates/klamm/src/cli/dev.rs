@@ -29,7 +29,7 @@ Examples:
   klamm dev -c num.partitions=3
 
 Topics are created automatically, and live in memory. Ctrl-C stops the broker and discards all data.
-docs/testing.md describes the flags for tests, the controls and the fixtures.")]
+docs/start/testing.md describes the flags for tests, the controls and the fixtures.")]
 pub(crate) struct DevArgs {
     /// Where Kafka clients connect; port 0 chooses a free one [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]

@@ -30,7 +30,7 @@ a broker did not finish before it was killed. A broker removes them about a minu
     /// Make a single broker start again whose data directory is damaged, at the cost of what is damaged
     #[command(after_help = "\
 Stop the broker first, and give the flags that name its directories. The command verifies every file, prints what is lost, and asks before
-it changes anything. The damaged files are kept. See docs/recovery.md.
+it changes anything. The damaged files are kept. See docs/operate/recovery.md.
 
 Examples:
   klamm storage salvage --data /data --dry-run      only show what is lost

@@ -8,17 +8,17 @@ use crate::common::pages::is_true;
 
 #[test]
 fn the_command_line() {
-    is_true("cli.md");
+    is_true("use/cli.md");
 }
 
 #[test]
 fn administration_by_http() {
-    is_true("http.md");
+    is_true("reference/http.md");
 }
 
 #[test]
 fn the_schema_registry() {
-    is_true("schemas.md");
+    is_true("use/schemas.md");
 }
 
 const UPDATE: &str = "KLAMM_UPDATE_DOCS=1 cargo test -p klamm --test all docs::the_configuration_reference";
@@ -40,7 +40,7 @@ A key's variable is `KLAMM_` and the key in upper case, with underscores for dot
 In TOML, quote a key that is a prefix of another one in the file: `\"max.connections\" = 5`.
 
 Unknown keys, unknown `KLAMM_…` variables and values out of range are errors. `klamm config check` validates a configuration, and
-`klamm config print` shows each value with its source ([cli.md](cli.md#configuration)).
+`klamm config print` shows each value with its source ([cli.md](../use/cli.md#configuration)).
 
 ## Keys
 
@@ -97,10 +97,10 @@ fn the_configuration_reference() {
     let per_listener = LISTENER_KEYS.map(|key| format!("- `{key}`\n")).concat();
     let source = "This page is generated from `crates/server/node/src/config/keys.rs`";
     let page = format!("{INTRODUCTION}{rows}{PER_LISTENER}{per_listener}\n{source} by\n`{UPDATE}`.\n");
-    let path = klamm_testing::in_repository("docs/configuration.md");
+    let path = klamm_testing::in_repository("docs/reference/configuration.md");
     if env::var_os("KLAMM_UPDATE_DOCS").is_some_and(|value| value == "1") {
         fs::write(&path, &page).expect("the page can be written");
     }
     let is_current = fs::read_to_string(path).is_ok_and(|committed| committed == page);
-    assert!(is_current, "docs/configuration.md is out of date; run {UPDATE}");
+    assert!(is_current, "docs/reference/configuration.md is out of date; run {UPDATE}");
 }

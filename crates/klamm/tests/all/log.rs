@@ -211,7 +211,7 @@ fn json_has_an_object_a_line() {
 #[test]
 fn the_page_on_the_log_has_lines_that_there_are() {
     let root = klamm_testing::in_repository("");
-    let page = fs::read_to_string(root.join("docs/log.md")).unwrap();
+    let page = fs::read_to_string(root.join("docs/reference/log.md")).unwrap();
     let (mut folders, mut sources) = (vec![root.join("crates")], String::new());
     while let Some(folder) = folders.pop() {
         for path in fs::read_dir(folder).unwrap().map(|item| item.unwrap().path()) {

@@ -144,7 +144,7 @@ fn files(folder: PathBuf) -> Vec<(PathBuf, Vec<u8>)> {
 
 #[test]
 fn the_page_shows_what_happens() {
-    is_true("upgrading.md");
+    is_true("operate/upgrading.md");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -160,7 +160,7 @@ async fn the_rust_of_the_page_runs() {
     assert_eq!(klamm.client().refresh(Some(&[]), false).await.unwrap().controller, 7);
     klamm.stop().await;
 
-    let page = include_str!("../../../../docs/upgrading.md");
+    let page = include_str!("../../../../docs/operate/upgrading.md");
     let (_, rest) = page.split_once("```rust\n").expect("the page has Rust");
     let (example, _) = rest.split_once("```").expect("the block ends");
     let plain = |text: &str| text.split_whitespace().collect::<String>();

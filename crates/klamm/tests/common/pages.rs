@@ -64,7 +64,7 @@ pub(crate) fn is_true(name: &str) {
         "-c",
         "sql.priority=normal",
         "-c",
-        &format!("postgres={}", if name == "sql.md" { &postgres } else { "" }),
+        &format!("postgres={}", if name == "use/sql.md" { &postgres } else { "" }),
     ];
     // A page may begin with `klamm dev` and flags of its own.
     let flags = examples[0].line.strip_prefix("klamm dev ").unwrap_or_default().split_whitespace();

@@ -16,5 +16,5 @@ mod traces;
 
 #[test]
 fn the_page_about_sql_is_true() {
-    common::pages::is_true("sql.md");
+    common::pages::is_true("use/sql.md");
 }

@@ -124,7 +124,7 @@ impl fmt::Display for RaiseError {
                 write!(
                     f,
                     "Not all brokers support it: {}. Start them with a newer release, or remove those that will not return \
-                     (docs/upgrading.md).",
+                     (docs/operate/upgrading.md).",
                     named.join("; ")
                 )
             }

@@ -1,4 +1,4 @@
-//! `klamm dev`: brokers in memory, in one process, with controls for tests (docs/testing.md, ADR 0048).
+//! `klamm dev`: brokers in memory, in one process, with controls for tests (docs/start/testing.md, ADR 0048).
 //!
 //! Code map: `layout` configures the brokers, `cluster` and `broker` run them, `ports` is their network, and `control` serves the controls.
 //! The crate's `faults` fails and delays requests.

@@ -1,4 +1,4 @@
-//! Offline repairs of the folders that a configuration names (`docs/recovery.md`). Each function only reads, and returns a [`Repair`]
+//! Offline repairs of the folders that a configuration names (`docs/operate/recovery.md`). Each function only reads, and returns a [`Repair`]
 //! to look at and to apply.
 
 use klamm_env::Env;

@@ -1,4 +1,4 @@
-//! Preserves the values of numbers and timestamps in literals, casts, arithmetic and sums (`docs/sql/numbers.md`).
+//! Preserves the values of numbers and timestamps in literals, casts, arithmetic and sums (`docs/reference/sql-numbers.md`).
 //!
 //! Contract: a statement has DataFusion's result types and column names as long as those types can hold its values. Otherwise it fails, is
 //! retried with wider types ([`Widening`]), or gets a warning.

@@ -1,4 +1,4 @@
-//! The functions that Klamm adds to DataFusion's. `docs/sql/functions.md` lists them for users.
+//! The functions that Klamm adds to DataFusion's. `docs/reference/sql-functions.md` lists them for users.
 //!
 //! Contract: a scalar function returns NULL for a row with a NULL argument. The function that implements `= ANY` instead follows the rules
 //! in `quantified`.

@@ -131,7 +131,7 @@ pub use survivor::{Forced, LocalReplica, RaftLogs, Survivor};
 pub use verification_progress::Verification;
 
 const REPLACE: &str =
-    "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/recovery.md";
+    "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/operate/recovery.md";
 
 /// The shard number of the log that all groups share: no shard of a cluster has it.
 pub const LOG_SHARD: ShardId = ShardId(u32::MAX);

@@ -98,6 +98,6 @@ Scaling to 0 stops the whole cluster, which is safe.
   {{- end -}}
   {{- with $members -}}
     {{- $command := printf "kubectl exec -n %s %s-0 -- klamm cluster" $.Release.Namespace $.Release.Name -}}
-    {{- fail (printf "%s must leave the cluster first. `%s brokers` shows the ids; run `%s remove ID` for each. See docs/helm.md#scaling" (join ", " .) $command $command) -}}
+    {{- fail (printf "%s must leave the cluster first. `%s brokers` shows the ids; run `%s remove ID` for each. See docs/operate/helm.md#scaling" (join ", " .) $command $command) -}}
   {{- end -}}
 {{- end -}}

@@ -68,7 +68,7 @@ fn put_connector(port: u16) -> Option<String> {
 }
 
 /// Works around a race in the Java producer, which can send EndTxn ahead of the transaction's batches
-/// (`docs/delivery.md`). Under transaction version 2, Klamm and Kafka both refuse that commit, and the task fails.
+/// (`docs/concepts/delivery.md`). Under transaction version 2, Klamm and Kafka both refuse that commit, and the task fails.
 /// Under version 1, the task's last record needs an AddPartitionsToTxn request, which keeps EndTxn behind the batches.
 fn use_transaction_version_1(broker: &str) {
     let update = FeatureUpdateKey {

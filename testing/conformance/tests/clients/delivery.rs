@@ -1,4 +1,4 @@
-//! The program of `docs/delivery.md`, killed between its two steps in each of its three ways.
+//! The program of `docs/concepts/delivery.md`, killed between its two steps in each of its three ways.
 
 use std::collections::BTreeMap;
 

@@ -110,7 +110,7 @@ fn dashboards_and_alerts_are_answered() {
             "{told}"
         );
     }
-    for page in ["deploy/grafana/klamm.json", "deploy/grafana/alerts.yml", "docs/monitoring.md"] {
+    for page in ["deploy/grafana/klamm.json", "deploy/grafana/alerts.yml", "docs/operate/monitoring.md"] {
         let text = fs::read_to_string(root.join(page)).unwrap();
         for name in metrics(&text).into_iter().filter(|name| name != "kafka_exporter" && name != "kafka_") {
             let family = name.trim_end_matches("_total"); // a family without members yet

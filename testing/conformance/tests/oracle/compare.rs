@@ -1,4 +1,4 @@
-//! Field by field, and what `docs/differences.md` says of it.
+//! Field by field, and what `docs/reference/differences.md` says of it.
 
 use std::fmt;
 use std::fs;
@@ -58,7 +58,7 @@ fn walk(path: String, kafka: Option<&Value>, klamm: Option<&Value>, found: Found
     }
 }
 
-/// An entry of `docs/differences.md`.
+/// An entry of `docs/reference/differences.md`.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Entry {
     /// `AREA/NAME`.
@@ -80,13 +80,13 @@ impl Entry {
     }
 }
 
-/// The entries of `docs/differences.md`.
+/// The entries of `docs/reference/differences.md`.
 ///
 /// # Errors
 /// A line that is not of an entry's form.
 pub(crate) fn entries() -> Result<Vec<Entry>, String> {
-    let path = klamm_testing::in_repository("docs/differences.md");
-    parse(&fs::read_to_string(path).map_err(|e| format!("docs/differences.md: {e}"))?)
+    let path = klamm_testing::in_repository("docs/reference/differences.md");
+    parse(&fs::read_to_string(path).map_err(|e| format!("docs/reference/differences.md: {e}"))?)
 }
 
 /// An entry is a heading `### AREA/NAME` and five lines: rows, field, Kafka, Klamm, reason.
@@ -108,7 +108,7 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
             "Klamm" => &mut entry.klamm,
             "reason" => &mut entry.reason,
             other => {
-                return Err(format!("docs/differences.md:{number}: no line of an entry is called {other}"));
+                return Err(format!("docs/reference/differences.md:{number}: no line of an entry is called {other}"));
             }
         };
         *place = value.trim_matches('`').into();
@@ -116,7 +116,7 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
     for entry in &entries {
         let all = [&entry.rows, &entry.field, &entry.kafka, &entry.klamm, &entry.reason];
         if all.iter().any(|value| value.is_empty()) || !entry.id.contains('/') {
-            return Err(format!("docs/differences.md: {} lacks a line", entry.id));
+            return Err(format!("docs/reference/differences.md: {} lacks a line", entry.id));
         }
     }
     Ok(entries)

@@ -1,5 +1,5 @@
 //! The oracle's table: the same requests to Apache Kafka 4.4 and to Klamm, the decoded answers compared field by field.
-//! What differs must stand in `docs/differences.md`; what stands there must differ. The areas need Apache Kafka:
+//! What differs must stand in `docs/reference/differences.md`; what stands there must differ. The areas need Apache Kafka:
 //! `testing/conformance/oracle/kafka with cargo test -p klamm-conformance --test oracle -- --include-ignored`.
 #![allow(clippy::disallowed_methods)] // Drives real processes from outside; nothing here is simulated.
 
@@ -114,6 +114,6 @@ fn judge(area: &str, theirs: &[Answer], ours: &[Answer]) -> Result<usize, String
             .push(format!("Kafka gave {} answers (to {kafka:?}), Klamm {} ({klamm:?})", counts.0, counts.1));
     }
     let unmet = entries.iter().filter(|(_, met)| !met);
-    complaints.extend(unmet.map(|(entry, _)| format!("docs/differences.md: {} does not differ", entry.id)));
+    complaints.extend(unmet.map(|(entry, _)| format!("docs/reference/differences.md: {} does not differ", entry.id)));
     if complaints.is_empty() { Ok(known) } else { Err(format!("{area}:\n{}", complaints.join("\n"))) }
 }

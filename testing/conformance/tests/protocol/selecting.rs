@@ -1,4 +1,4 @@
-//! Fetches of clients that want some of the records only (docs/filters.md).
+//! Fetches of clients that want some of the records only (docs/use/filters.md).
 
 use std::thread;
 use std::time::{Duration, Instant};

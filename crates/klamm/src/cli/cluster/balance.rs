@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The controller can't tell this command from an operator's own reassignment.
 const PINNED: &str = "from format level 2 on, durable shards that get partitions are pinned, and do not move for load or to new brokers; \
-    a pin ends when its broker restarts or is drained (docs/clusters.md)";
+    a pin ends when its broker restarts or is drained (docs/operate/clusters.md)";
 
 /// Who leads each partition.
 type Leaders = BTreeMap<TopicPartition, i32>;

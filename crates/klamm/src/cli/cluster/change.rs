@@ -113,7 +113,7 @@ Examples:
     /// Make a cluster of the one disk that is left, when most disks are lost for good
     #[command(after_help = "\
 Stop all brokers first, and recover only one disk. The command prints what may be lost, and asks before it changes anything. Afterwards
-the broker starts alone, new brokers can join it, and the old disks are refused. See docs/recovery.md.
+the broker starts alone, new brokers can join it, and the old disks are refused. See docs/operate/recovery.md.
 
 Examples:
   klamm cluster recover --data /data --dry-run      only show what may be lost

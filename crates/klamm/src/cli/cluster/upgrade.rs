@@ -84,7 +84,7 @@ async fn raise(
         let behind = found.brokers.iter().filter(is_behind).map(|broker| format!("broker {}", broker.broker));
         let behind = behind.collect::<Vec<_>>().join(", ");
         return Ok(Some(format!(
-            "format level {level} is not supported by {behind}; start them with a newer release (docs/upgrading.md)"
+            "format level {level} is not supported by {behind}; start them with a newer release (docs/operate/upgrading.md)"
         )));
     }
     match client.upgrade_feature(FormatLevel::FEATURE, level, is_dry_run).await {

@@ -1,4 +1,4 @@
-//! Runs the console blocks of docs/backup.md. `new-cluster:9092` is a second broker.
+//! Runs the console blocks of docs/operate/backup.md. `new-cluster:9092` is a second broker.
 
 use super::{Site, in_memory};
 use crate::common::pages::{Example, examples, plain};
@@ -7,7 +7,7 @@ use crate::common::pages::{Example, examples, plain};
 fn the_page_is_true() {
     let site = Site::new();
     let (source, target) = (site.broker("source", ""), in_memory());
-    let examples = examples(include_str!("../../../../../docs/backup.md"));
+    let examples = examples(include_str!("../../../../../docs/operate/backup.md"));
     assert!(examples.len() > 6, "the page has {} commands", examples.len());
     for Example { line, output } in examples {
         let line = line.replace("new-cluster:9092", &target.address);

@@ -1,4 +1,4 @@
-//! The console blocks of docs/recovery.md show what really happens. Numbers may differ, and a line `…` stands for any lines.
+//! The console blocks of docs/operate/recovery.md show what really happens. Numbers may differ, and a line `…` stands for any lines.
 
 use std::fs;
 
@@ -23,7 +23,7 @@ fn the_page_on_recovery() {
     );
     drop(brokers);
 
-    let page = fs::read_to_string(klamm_testing::in_repository("docs/recovery.md")).unwrap();
+    let page = fs::read_to_string(klamm_testing::in_repository("docs/operate/recovery.md")).unwrap();
     let examples = examples(&page);
     assert!(examples.len() >= 5, "the page has {} commands", examples.len());
     for Example { line, output } in examples {
@@ -39,6 +39,6 @@ fn the_page_on_recovery() {
             true => wanted.iter().filter(|line| *line != "…").all(|line| found.any(|next| next == *line)),
             false => found.eq(wanted),
         };
-        assert!(is_true, "docs/recovery.md shows something else than:\n$ {line}\n{said}");
+        assert!(is_true, "docs/operate/recovery.md shows something else than:\n$ {line}\n{said}");
     }
 }

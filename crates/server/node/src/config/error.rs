@@ -127,7 +127,7 @@ impl fmt::Display for ConfigError {
             }
             Self::Open { address } => write!(
                 f,
-                "anyone who reaches {address} could read and change everything; enable authentication (docs/security.md), \
+                "anyone who reaches {address} could read and change everything; enable authentication (docs/operate/security.md), \
                  or pass --insecure if the network is trusted"
             ),
             Self::Syntax { source, problem } => write!(f, "{source}: {problem}"),

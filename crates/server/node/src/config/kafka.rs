@@ -126,7 +126,7 @@ fn translate_settings(all: &[Setting], own: &[Setting]) -> Vec<(Translated, Sour
         } else if matches!(key.as_str(), "listeners" | "advertised.listeners") {
             vec![fate(key, &addresses(value, &controllers, key != "listeners"))]
         } else if let Some(offered) = offered_part(key, value) {
-            let why = "Klamm lacks some of its entries; only the others apply: docs/security.md";
+            let why = "Klamm lacks some of its entries; only the others apply: docs/operate/security.md";
             vec![fate(key, &offered), Fate::Ignored(why)]
         } else {
             vec![fate(key, value)]

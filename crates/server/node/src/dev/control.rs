@@ -1,4 +1,4 @@
-//! The controls of `klamm dev` by HTTP, on a port of their own that stays open while brokers stop. docs/testing.md has the routes.
+//! The controls of `klamm dev` by HTTP, on a port of their own that stays open while brokers stop. docs/start/testing.md has the routes.
 //!
 //! There is no login. Requests of web pages are refused.
 

@@ -138,7 +138,7 @@ impl Round<'_> {
         }
         if !self.host.has_acls() {
             let warning = format!(
-                "{} ACLs are not copied: this cluster does not authorize clients (docs/security.md)",
+                "{} ACLs are not copied: this cluster does not authorize clients (docs/operate/security.md)",
                 theirs.len()
             );
             outcome.plan.warnings.extend((!theirs.is_empty()).then_some(warning));

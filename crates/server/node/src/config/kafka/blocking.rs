@@ -57,10 +57,10 @@ pub(super) fn expected(key: &str, value: &str) -> Option<&'static str> {
         }
         "group.coordinator.rebalance.protocols" => (
             !value.split(',').any(|protocol| protocol.trim().eq_ignore_ascii_case("consumer")),
-            "a list with consumer; the feature group.version turns that protocol off: docs/groups.md",
+            "a list with consumer; the feature group.version turns that protocol off: docs/use/groups.md",
         ),
         "errors.deadletterqueue.auto.create.topics.enable" => {
-            (is("true"), "false; create the dead-letter topics first: docs/share-groups.md")
+            (is("true"), "false; create the dead-letter topics first: docs/use/share-groups.md")
         }
         "transaction.two.phase.commit.enable" => {
             (is("true"), "false, because two-phase commits (KIP-939) are not served")

@@ -373,13 +373,13 @@ impl<'a> Node<'a> {
             Some(hint) => self.block(
                 ZOOKEEPER,
                 format!(
-                    "cluster.seeds and cluster.bootstrap.expect (docs/clusters.md), because {hint} suggests several brokers, \
+                    "cluster.seeds and cluster.bootstrap.expect (docs/operate/clusters.md), because {hint} suggests several brokers, \
                      which can't find each other by ZooKeeper; for a single broker, remove it"
                 ),
             ),
             None => self.ignore(
                 ZOOKEEPER,
-                "there is no ZooKeeper, so this broker runs alone; several brokers need cluster.seeds: docs/clusters.md",
+                "there is no ZooKeeper, so this broker runs alone; several brokers need cluster.seeds: docs/operate/clusters.md",
             ),
         }
     }
@@ -416,13 +416,13 @@ impl<'a> Node<'a> {
         if is_unclean && is_replicated {
             self.block(
                 UNCLEAN,
-                "false, because a partition waits for a majority of its replicas: docs/recovery.md",
+                "false, because a partition waits for a majority of its replicas: docs/operate/recovery.md",
             );
         }
         if is_remote && self.own_stores().iter().all(|urls| urls.starts_with("file:")) {
             self.block(
                 REMOTE,
-                "an object store in store.log, or all records would stay on the disks: docs/stores.md",
+                "an object store in store.log, or all records would stay on the disks: docs/operate/stores.md",
             );
         }
     }

@@ -7,7 +7,7 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
     (&["process.roles"], "each broker can be the controller"),
     (
         &["controller.quorum."],
-        "brokers form a cluster by cluster.brokers or by a shared store: docs/clusters.md",
+        "brokers form a cluster by cluster.brokers or by a shared store: docs/operate/clusters.md",
     ),
     (
         &["controller.quota.", "quota.window.", "replication.quota.", "alter.log.dirs.replication.quota."],
@@ -67,11 +67,11 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
             "server.max.startup.",
             "socket.connection.setup.",
         ],
-        "the timeouts between brokers are fixed: docs/clusters.md",
+        "the timeouts between brokers are fixed: docs/operate/clusters.md",
     ),
     (&["controlled.shutdown."], "a broker that shuts down always hands its shards over"),
     (&["inter.broker."], "brokers have a port of their own: peer.listen"),
-    (&["replica.", "follower.fetch."], "replicas are kept by Raft or by a shared store: docs/clusters.md"),
+    (&["replica.", "follower.fetch."], "replicas are kept by Raft or by a shared store: docs/operate/clusters.md"),
     (&["unclean.leader.election"], "only a broker that has all records can lead"),
     (&["leader.imbalance."], "klamm.balance.interval.ms sets the pace of balancing"),
     (
@@ -94,7 +94,7 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
         &["log.remote.copy.lag."],
         "partitions share segments, which the storage class tiered copies once they are complete",
     ),
-    (&["remote."], "the storage class tiered is built in and needs no plugin: docs/stores.md"),
+    (&["remote."], "the storage class tiered is built in and needs no plugin: docs/operate/stores.md"),
     (
         &["delete.records.purgatory.", "fetch.purgatory.", "producer.purgatory."],
         "requests that wait need no purging",
@@ -102,7 +102,7 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
     (&["max.request.partition.size.limit"], "the largest page of DescribeTopicPartitions is fixed"),
     (
         &["group.coordinator.rebalance.protocols"],
-        "the feature group.version turns the consumer protocol on and off: docs/groups.md",
+        "the feature group.version turns the consumer protocol on and off: docs/use/groups.md",
     ),
     (
         &["group.coordinator.", "offsets.commit.", "offsets.load."],
@@ -110,7 +110,7 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
     ),
     (
         &["group.consumer.assignor.offload.", "group.consumer.regex."],
-        "the coordinator chooses when it assigns partitions and matches patterns: docs/groups.md",
+        "the coordinator chooses when it assigns partitions and matches patterns: docs/use/groups.md",
     ),
     (
         &["group.share.assign", "group.share.min.assignment.", "group.share.max.assignment."],
@@ -118,11 +118,11 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
     ),
     (
         &["share.", "group.share.initialize.", "group.share.persister.", "group.share.dlq."],
-        "the state of share groups is kept with that of other groups: docs/share-groups.md",
+        "the state of share groups is kept with that of other groups: docs/use/share-groups.md",
     ),
     (
         &["errors.deadletterqueue.auto.create."],
-        "a dead-letter topic has to be created first: docs/share-groups.md",
+        "a dead-letter topic has to be created first: docs/use/share-groups.md",
     ),
     (&["group.streams."], "streams groups (KIP-1071) are not served; Kafka Streams uses classic groups"),
     (&["offsets.topic."], "offsets are kept with the metadata of groups"),
@@ -137,7 +137,7 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
     (&["add.partitions.to.txn.", "producer.id.expiration.check."], "this interval is fixed"),
     (
         &["metric.reporters", "metrics.", "kafka.metrics."],
-        "metrics are served at /metrics: docs/monitoring.md",
+        "metrics are served at /metrics: docs/operate/monitoring.md",
     ),
     (&["telemetry.max.bytes"], "a push of client metrics may have 1 MiB"),
     (&["client.quota.callback.", "config.providers"], "Klamm can't load Java classes"),

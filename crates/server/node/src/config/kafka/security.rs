@@ -63,7 +63,7 @@ const OUTGOING: &[&str] = &[
 ];
 
 /// What is expected instead of a setting of which nothing is known.
-pub(super) const UNKNOWN: &str = "one of the settings of docs/security.md instead";
+pub(super) const UNKNOWN: &str = "one of the settings of docs/operate/security.md instead";
 
 /// Whether a key decides who may connect, or what they may do.
 pub(super) fn is_security(key: &str) -> bool {
