@@ -1,4 +1,4 @@
-//! Avro.
+//! Tests of Avro schemas and records, and their shared helpers.
 
 mod compatibility;
 mod records;
@@ -8,17 +8,17 @@ mod schemas;
 use klamm_schema::{Schema, SchemaType};
 
 fn parse(text: &str) -> Schema {
-    Schema::parse(SchemaType::Avro, text, Vec::new()).unwrap_or_else(|why| panic!("{text:.300}: {why}"))
+    Schema::parse(SchemaType::Avro, text, Vec::new()).unwrap_or_else(|error| panic!("{text:.300}: {error}"))
 }
 
-/// The text of a record `R`.
+/// Returns the schema text of a record `R` with the given fields.
 fn record(fields: &str) -> String {
     format!(r#"{{"type":"record","name":"R","fields":[{fields}]}}"#)
 }
 
-/// The text of a record `R` with one field `f`.
-fn holding(of: &str) -> String {
-    record(&format!(r#"{{"name":"f","type":{of}}}"#))
+/// Returns the schema text of a record `R` with a single field `f` of the given type.
+fn record_with_field(field_type: &str) -> String {
+    record(&format!(r#"{{"name":"f","type":{field_type}}}"#))
 }
 
 fn logical(base: &str, name: &str) -> String {
@@ -29,8 +29,9 @@ fn decimal(precision: u32, scale: u32) -> String {
     format!(r#"{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":{scale}}}"#)
 }
 
-/// A flat text in which each of `levels` records has two fields of the record before it, down to `leaf`. The last field has the largest.
-fn doubling(levels: usize, leaf: &str, default: &str) -> String {
+/// Returns a schema with `levels` record types, each of which has two fields of the previous type, starting from `leaf`. The text grows
+/// linearly but the expanded type exponentially. The last field has the largest type.
+fn exponential_schema(levels: usize, leaf: &str, default: &str) -> String {
     let field = |level: usize| {
         let inner = if level == 0 { leaf.to_owned() } else { format!(r#""T{}""#, level - 1) };
         let fields =
@@ -43,7 +44,7 @@ fn doubling(levels: usize, leaf: &str, default: &str) -> String {
 }
 
 #[track_caller]
-fn assert_fails<T: std::fmt::Debug>(result: Result<T, impl ToString>, part: &str) {
-    let why = result.map_err(|why| why.to_string()).expect_err(part);
-    assert!(why.contains(part), "{why:.500} lacks {part}");
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, impl ToString>, expected_text: &str) {
+    let error = result.map_err(|error| error.to_string()).expect_err(expected_text);
+    assert!(error.contains(expected_text), "{error:.500} lacks {expected_text}");
 }

@@ -1,9 +1,9 @@
-//! Confluent's wire format.
+//! Tests of Confluent's wire format.
 
 use klamm_schema::{Framed, Guid, SchemaId, Side, frame};
 
 #[test]
-fn the_id_is_in_front_of_the_payload() {
+fn reads_schema_id_from_payload_prefix() {
     let payload = frame(0x0102_0304, b"body");
     assert_eq!(payload, b"\0\x01\x02\x03\x04body");
     let framed = Framed::parse(&payload, None).unwrap();
@@ -14,7 +14,7 @@ fn the_id_is_in_front_of_the_payload() {
 }
 
 #[test]
-fn a_header_wins_and_its_indexes_lead_the_body() {
+fn header_id_takes_precedence_and_its_indexes_prefix_the_body() {
     let payload = frame(5, b"");
     for indexes in [&[][..], &[2, 4]] {
         let header = [&[1][..], &[7; 16], indexes].concat();
@@ -26,7 +26,7 @@ fn a_header_wins_and_its_indexes_lead_the_body() {
 }
 
 #[test]
-fn a_header_has_no_part_of_the_record() {
+fn header_must_contain_exactly_the_id_and_indexes() {
     let fits = |rest: &[u8], has_indexes| {
         Framed::parse(b"\0", Some(&frame(1, rest))).unwrap().check_header(has_indexes).is_ok()
     };
@@ -39,7 +39,7 @@ fn a_header_has_no_part_of_the_record() {
 }
 
 #[test]
-fn short_and_foreign_prefixes_are_refused() {
+fn rejects_truncated_and_unknown_prefixes() {
     for bytes in [&b""[..], &[0; 4], &[1; 16], &[2; 20], b"{\"a\":1}"] {
         assert!(Framed::parse(bytes, None).unwrap_err().reason.contains("does not begin"));
         assert!(Framed::parse(&frame(1, b""), Some(bytes)).unwrap_err().reason.contains("header"));
@@ -62,7 +62,7 @@ fn guids_are_written_as_uuids() {
 }
 
 #[test]
-fn sides_name_their_subjects_and_headers() {
+fn key_and_value_have_standard_subject_and_header_names() {
     assert_eq!([Side::Key.subject("t"), Side::Value.subject("t")], ["t-key", "t-value"]);
     assert_eq!([Side::Key.header(), Side::Value.header()], ["__key_schema_id", "__value_schema_id"]);
 }

@@ -1,4 +1,4 @@
-//! JSON Schema.
+//! Tests of JSON Schemas and their records, and their shared helpers.
 
 mod compatibility;
 mod guards;
@@ -37,12 +37,13 @@ fn assert_refused(text: impl ToString, cause: &str) {
     assert!(message.contains(cause), "{message}");
 }
 
-fn fits(schema: &Schema, record: impl ToString) -> bool {
+fn is_valid(schema: &Schema, record: impl ToString) -> bool {
     schema.validate(record.to_string().as_bytes()).is_ok()
 }
 
-/// A schema that refers to the first of `count` definitions. Each is made from a reference to the next; the last is an integer.
-fn ladder(count: usize, step: impl Fn(Value) -> Value) -> Value {
+/// Builds a schema that is a chain of `count` definitions. `step` builds each definition from a reference to the next, and the chain ends
+/// in an integer.
+fn definition_chain(count: usize, step: impl Fn(Value) -> Value) -> Value {
     let reference = |index: usize| serde_json::json!({ "$ref": format!("#/definitions/d{index}") });
     let mut root = reference(0);
     for index in 0..count {

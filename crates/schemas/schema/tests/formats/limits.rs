@@ -1,4 +1,4 @@
-//! The limits and checks that all formats share.
+//! Tests of the limits and checks that all schema formats share.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ fn sizes_are_limited() {
 }
 
 #[test]
-fn imports_are_counted_once_with_the_indirect_ones() {
+fn import_limit_counts_indirect_imports_and_ignores_duplicates() {
     let leaf = parse("true", Vec::new()).unwrap();
     let full = parse("{}", copies(&leaf, IMPORTS_MAX)).unwrap();
     assert_refused(vec![Import { name: "full".to_owned(), schema: full }], "more than 1000 others");
@@ -43,7 +43,7 @@ fn imports_are_counted_once_with_the_indirect_ones() {
 }
 
 #[test]
-fn chains_are_limited_and_diamonds_are_walked_once() {
+fn import_depth_is_limited_and_shared_imports_are_visited_once() {
     let mut schema = parse("{}", Vec::new()).unwrap();
     for level in 0..IMPORT_DEPTH_MAX {
         schema = parse(&json!({"title": level.to_string()}).to_string(), copies(&schema, 2)).unwrap();
@@ -52,7 +52,7 @@ fn chains_are_limited_and_diamonds_are_walked_once() {
 }
 
 #[test]
-fn imports_have_one_format_and_distinct_names() {
+fn imports_need_the_same_format_and_distinct_names() {
     let avro = Arc::new(Schema::parse(SchemaType::Avro, "\"int\"", Vec::new()).unwrap());
     assert_refused(copies(&avro, 1), "the reference i0 is AVRO, not JSON");
     let [yes, no] = ["true", "false"].map(|text| parse(text, Vec::new()).unwrap());

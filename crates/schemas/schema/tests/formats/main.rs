@@ -1,4 +1,4 @@
-//! The three formats, by the public interface.
+//! Tests of Avro, Protobuf and JSON Schema through the crate's public interface.
 
 mod avro;
 mod frame;

@@ -1,4 +1,4 @@
-//! Protobuf.
+//! Tests of Protobuf schemas and records, and their shared helpers.
 
 mod compatibility;
 mod records;
@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use klamm_schema::{Import, InvalidSchema, Schema, SchemaType};
 
-/// Parses a text with references, each of which may refer to those before it.
-fn parse_with(text: &str, named: &[(&str, &str)]) -> Result<Schema, InvalidSchema> {
+/// Parses a schema with references. Each reference may import the ones that precede it.
+fn parse_with(text: &str, references: &[(&str, &str)]) -> Result<Schema, InvalidSchema> {
     let mut imports = Vec::new();
-    for (name, text) in named {
+    for (name, text) in references {
         let schema = Arc::new(Schema::parse(SchemaType::Protobuf, text, imports.clone())?);
         imports.push(Import { name: (*name).to_owned(), schema });
     }
@@ -29,9 +29,9 @@ fn proto3(declarations: &str) -> Schema {
 }
 
 #[track_caller]
-fn assert_refused<T: std::fmt::Debug>(result: Result<T, impl std::fmt::Display>, part: &str) {
+fn assert_refused<T: std::fmt::Debug>(result: Result<T, impl std::fmt::Display>, expected_text: &str) {
     match result {
-        Ok(value) => panic!("expected an error with '{part}', got {value:?}"),
-        Err(why) => assert!(why.to_string().contains(part), "expected '{part}' in: {why}"),
+        Ok(value) => panic!("expected an error with '{expected_text}', got {value:?}"),
+        Err(error) => assert!(error.to_string().contains(expected_text), "expected '{expected_text}' in: {error}"),
     }
 }

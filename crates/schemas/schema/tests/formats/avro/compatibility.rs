@@ -1,6 +1,7 @@
-//! Which readers can read which writers. `testing/conformance/schemas/avro-pairs` compares many more pairs with Java.
+//! Tests of compatibility between Avro reader and writer schemas. `testing/conformance/schemas/avro-pairs` compares many more pairs with
+//! Java.
 
-use super::{decimal, doubling, holding, parse, record};
+use super::{decimal, exponential_schema, record_with_field, parse, record};
 
 fn reasons(reader: &str, writer: &str) -> Vec<String> {
     parse(reader).incompatibilities(&parse(writer))
@@ -11,12 +12,12 @@ fn fixed(name: &str, rest: &str) -> String {
 }
 
 #[test]
-fn compatible_changes() {
+fn accepts_compatible_changes() {
     let pairs: &[(&str, &str)] = &[
         (&record(r#"{"name":"f","type":["null","int"],"default":null}"#), &record("")),
-        (&record(""), &holding(r#""int""#)),
-        (&record(r#"{"name":"g","aliases":["f"],"type":"double"}"#), &holding(r#"["int","float"]"#)),
-        (&holding(r#"["null","R","bytes"]"#), &holding(r#"["R","string"]"#)),
+        (&record(""), &record_with_field(r#""int""#)),
+        (&record(r#"{"name":"g","aliases":["f"],"type":"double"}"#), &record_with_field(r#"["int","float"]"#)),
+        (&record_with_field(r#"["null","R","bytes"]"#), &record_with_field(r#"["R","string"]"#)),
         (&fixed("a.F", ""), &fixed("b.F", "")),
         (&fixed("a.G", r#","aliases":["b.F"]"#), &fixed("b.F", "")),
         (&decimal(4, 1), &decimal(9, 2)),
@@ -31,13 +32,13 @@ fn compatible_changes() {
 }
 
 #[test]
-fn reasons_have_a_path() {
+fn incompatibilities_include_the_field_path() {
     let inner = |fields: &str| {
-        holding(&format!(r#"["null",{{"type":"array","items":{}}}]"#, record(fields).replace('R', "I")))
+        record_with_field(&format!(r#"["null",{{"type":"array","items":{}}}]"#, record(fields).replace('R', "I")))
     };
     let pairs: &[(&str, &str, &str)] = &[
         (
-            &holding(r#"["null","int"]"#),
+            &record_with_field(r#"["null","int"]"#),
             &record(""),
             "field f: the writer lacks the field, and the reader has no default",
         ),
@@ -52,7 +53,7 @@ fn reasons_have_a_path() {
         (&fixed("a.G", r#","aliases":[".F"]"#), &fixed("F", ""), "nor an alias"),
         (
             &record(r#"{"name":"f","aliases":["f"],"type":"int"}"#),
-            &holding(r#""int""#),
+            &record_with_field(r#""int""#),
             "own name as an alias",
         ),
         (&fixed("F", ""), &fixed("F", "").replace('1', "2"), "has 1 bytes, and the writer's has 2"),
@@ -75,7 +76,7 @@ fn reasons_have_a_path() {
 
 #[test]
 fn shared_types_are_compared_once() {
-    let (ints, longs) = (parse(&doubling(1000, r#""int""#, "")), parse(&doubling(1000, r#""long""#, "")));
+    let (ints, longs) = (parse(&exponential_schema(1000, r#""int""#, "")), parse(&exponential_schema(1000, r#""long""#, "")));
     assert_eq!(longs.incompatibilities(&ints), [""; 0]);
     let reason = |field| format!("field f0.{field}: the reader's int can't read the writer's long");
     assert_eq!(ints.incompatibilities(&longs), ["a", "b"].map(reason));
@@ -96,7 +97,7 @@ fn wide_unions_are_compared_by_name() {
 }
 
 #[test]
-fn a_branch_is_found_by_its_alias() {
+fn union_branch_matches_by_alias() {
     let reader = format!(r#"["null",{}]"#, fixed("a.G", r#","aliases":["b.F","c.F","H"]"#));
     for (writer, count) in [("b.F", 0), ("c.F", 0), ("a.H", 0), ("d.G", 0), ("a.F", 1)] {
         assert_eq!(reasons(&reader, &fixed(writer, "")).len(), count, "{writer}");

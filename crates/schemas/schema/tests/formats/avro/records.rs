@@ -1,6 +1,6 @@
-//! Records by one schema: their bytes, their JSON, and bad ones.
+//! Tests of encoding, validating and decoding Avro records with a single schema.
 
-use super::{assert_fails, decimal, doubling, holding, logical, parse, record};
+use super::{assert_fails, decimal, exponential_schema, record_with_field, logical, parse, record};
 
 const LIST: &str = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
 const UNION: &str =
@@ -15,9 +15,9 @@ fn fixed(size: usize, rest: &str) -> String {
 }
 
 #[test]
-fn values_have_their_bytes_and_their_json() {
+fn values_round_trip_between_json_and_bytes() {
     let uuid = r#""00112233-4455-6677-8899-aabbccddeeff""#;
-    for (of, json, hex) in [
+    for (field_type, json, hex) in [
         (r#""boolean""#, "true", "01"),
         (r#""int""#, "-2147483648", "ffffffff0f"),
         (r#""long""#, "9223372036854775807", "feffffffffffffffff01"),
@@ -59,17 +59,17 @@ fn values_have_their_bytes_and_their_json() {
         (&logical("long", "timestamp-nanos"), r#""2262-04-11T23:47:16.854775807Z""#, "feffffffffffffffff01"),
         (&logical("long", "local-timestamp-micros"), r#""1970-01-01T00:00:00.000001""#, "02"),
     ] {
-        let (schema, json, body) = (parse(&holding(of)), format!(r#"{{"f":{json}}}"#), bytes(hex));
+        let (schema, json, body) = (parse(&record_with_field(field_type)), format!(r#"{{"f":{json}}}"#), bytes(hex));
         assert_eq!(schema.encode(&json, None).as_ref(), Ok(&body), "{json}");
         assert_eq!(schema.validate(&body), Ok(()), "{json}");
         assert_eq!(schema.decode(&body, None), Ok(json));
-        assert!((0..body.len()).all(|end| schema.validate(&body[..end]).is_err()), "{of}");
+        assert!((0..body.len()).all(|end| schema.validate(&body[..end]).is_err()), "{field_type}");
     }
 }
 
 #[test]
-fn input_has_further_forms() {
-    for (of, json, hex) in [
+fn encoding_accepts_alternative_json_forms() {
+    for (field_type, json, hex) in [
         (UNION, r#""a""#, "060261"),
         (UNION, "2147483648", "048080808010"),
         (UNION, r#"{"x":1}"#, "0802"),
@@ -87,13 +87,13 @@ fn input_has_further_forms() {
             "02ff02",
         ),
     ] {
-        assert_eq!(parse(of).encode(json, None), Ok(bytes(hex)), "{json}");
+        assert_eq!(parse(field_type).encode(json, None), Ok(bytes(hex)), "{json}");
     }
 }
 
 #[test]
-fn input_is_not_rounded_or_dropped() {
-    for (of, json, part) in [
+fn encoding_rejects_lossy_or_invalid_input() {
+    for (field_type, json, expected_error) in [
         (r#""int""#, "2147483648", "field f: expected int"),
         (r#""long""#, "1.5", "expected long"),
         (r#""long""#, "1e999999999", "expected long"),
@@ -117,13 +117,13 @@ fn input_is_not_rounded_or_dropped() {
         (&logical("long", "timestamp-nanos"), r#""2300-01-01T00:00:00Z""#, "out of range"),
         (&logical("long", "local-timestamp-millis"), r#""2026-01-01T00:00:00Z""#, "a timestamp"),
     ] {
-        assert_fails(parse(&holding(of)).encode(&format!(r#"{{"f":{json}}}"#), None), part);
+        assert_fails(parse(&record_with_field(field_type)).encode(&format!(r#"{{"f":{json}}}"#), None), expected_error);
     }
 }
 
 #[test]
-fn bad_records_name_the_field() {
-    for (of, hex, part) in [
+fn invalid_record_errors_name_the_field() {
+    for (field_type, hex, expected_error) in [
         (r#""int""#, "0000", "1 bytes follow"),
         (r#""int""#, "8080808010", "field f: 2147483648 is out of range"),
         (r#""long""#, "ffffffffffffffffff7f", "more than 64 bits"),
@@ -140,26 +140,26 @@ fn bad_records_name_the_field() {
         (&logical("int", "time-millis"), "01", "time of day"),
         (&decimal(5000, 0), &format!("d00f{}", "11".repeat(1000)), "more than 1000 digits"),
     ] {
-        let schema = parse(&holding(of));
-        assert_fails(schema.validate(&bytes(hex)), part);
-        assert_fails(schema.decode(&bytes(hex), None), part);
+        let schema = parse(&record_with_field(field_type));
+        assert_fails(schema.validate(&bytes(hex)), expected_error);
+        assert_fails(schema.decode(&bytes(hex), None), expected_error);
     }
 }
 
 #[test]
-fn validation_checks_logical_types_that_decoding_can_show() {
-    for (of, hex, part, json) in [
+fn invalid_logical_values_fail_validation_but_still_decode() {
+    for (field_type, hex, expected_error, json) in [
         (logical("string", "uuid"), "0278", "no UUID", r#"{"f":"x"}"#),
         (decimal(2, 0), "0264", "precision", r#"{"f":100}"#),
     ] {
-        let schema = parse(&holding(&of));
-        assert_fails(schema.validate(&bytes(hex)), part);
+        let schema = parse(&record_with_field(&field_type));
+        assert_fails(schema.validate(&bytes(hex)), expected_error);
         assert_eq!(schema.decode(&bytes(hex), None).unwrap(), json);
     }
 }
 
 #[test]
-fn blocks_may_state_their_size() {
+fn decodes_blocks_with_a_byte_size() {
     assert_eq!(
         parse(r#"{"type":"array","items":"int"}"#).decode(&bytes("03040204020600"), None).unwrap(),
         "[1,2,3]"
@@ -167,7 +167,7 @@ fn blocks_may_state_their_size() {
 }
 
 #[test]
-fn bytes_at_the_top_have_no_length() {
+fn top_level_bytes_have_no_length_prefix() {
     let schema = parse(r#""bytes""#);
     assert_eq!(schema.encode(r#""/wA=""#, None).unwrap(), [0xff, 0]);
     assert_eq!(schema.validate(&[0xff, 0]), Ok(()));
@@ -175,7 +175,7 @@ fn bytes_at_the_top_have_no_length() {
 }
 
 #[test]
-fn the_deepest_record_is_read_and_written() {
+fn record_at_the_depth_limit_round_trips() {
     let (schema, body) = (parse(LIST), bytes(&format!("{}00", "02".repeat(99))));
     let json = schema.decode(&body, Some(&parse(LIST))).unwrap();
     assert_eq!(schema.encode(&json, None).unwrap(), body);
@@ -183,8 +183,8 @@ fn the_deepest_record_is_read_and_written() {
 
 #[test]
 fn exponential_values_are_refused() {
-    let nulls = parse(&doubling(60, r#""null""#, ""));
+    let nulls = parse(&exponential_schema(60, r#""null""#, ""));
     assert_fails(nulls.validate(&bytes(&format!("{}02", "00".repeat(59)))), "take no bytes");
-    let defaults = doubling(60, r#"{"type":"map","values":"int"}"#, r#","default":{}"#);
+    let defaults = exponential_schema(60, r#"{"type":"map","values":"int"}"#, r#","default":{}"#);
     assert_fails(parse(&defaults).encode(r#"{"f59":{}}"#, None), "too many steps");
 }

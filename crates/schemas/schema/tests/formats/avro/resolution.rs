@@ -1,8 +1,8 @@
-//! Records that are read by another schema than their writer's.
+//! Tests of Avro schema resolution: decoding a record with a reader schema that differs from the writer's.
 
 use klamm_schema::Mismatch;
 
-use super::{assert_fails, decimal, holding, logical, parse, record};
+use super::{assert_fails, decimal, record_with_field, logical, parse, record};
 
 const ENUM: &str = r#"{"type":"enum","name":"E","symbols":["A","B"]}"#;
 
@@ -28,11 +28,11 @@ fn fields_are_found_by_name_and_alias() {
         read(&list(&writer), &format!("[{written},{written}]"), &list(&reader)),
         Ok(format!("[{expected},{expected}]"))
     );
-    assert_fails(read(&writer, written, &holding(r#""int""#)), "field f: the writer lacks the field");
+    assert_fails(read(&writer, written, &record_with_field(r#""int""#)), "field f: the writer lacks the field");
 }
 
 #[test]
-fn values_take_the_readers_type() {
+fn values_are_converted_to_the_reader_type() {
     for (writer, json, reader, expected) in [
         (r#""int""#, "3", r#""double""#, "3.0"),
         (r#""float""#, "0.1", r#""double""#, "0.10000000149011612"),
@@ -61,8 +61,8 @@ fn values_take_the_readers_type() {
 }
 
 #[test]
-fn what_the_reader_cannot_hold_is_an_error() {
-    for (writer, json, reader, part) in [
+fn rejects_values_that_the_reader_cannot_represent() {
+    for (writer, json, reader, expected_error) in [
         (r#"["null","int"]"#, "null", r#""int""#, "can't read the writer's null"),
         (r#""long""#, "1", r#"["null","int"]"#, "no branch"),
         (r#""long""#, "9007199254740993", r#""double""#, "exactly"),
@@ -73,6 +73,6 @@ fn what_the_reader_cannot_hold_is_an_error() {
         (&logical("int", "date"), "1", &logical("long", "timestamp-millis"), "logical type"),
         (&record(""), "{}", &record(r#"{"name":"f","type":"R","default":{}}"#), "default is unusable"),
     ] {
-        assert_fails(read(writer, json, reader), part);
+        assert_fails(read(writer, json, reader), expected_error);
     }
 }

@@ -1,17 +1,17 @@
-//! Which texts are schemas, how they are printed, and their shapes.
+//! Tests of parsing and printing Avro schemas, and of their shapes.
 
 use std::sync::Arc;
 
 use klamm_schema::{Field, Import, InvalidSchema, Schema, SchemaType, Shape, TimeUnit, limits::DEPTH_MAX};
 
-use super::{assert_fails, decimal, doubling, holding, logical, parse, record};
+use super::{assert_fails, decimal, exponential_schema, record_with_field, logical, parse, record};
 
-fn with(text: &str, imports: &[&Import]) -> Result<Schema, InvalidSchema> {
+fn parse_with_imports(text: &str, imports: &[&Import]) -> Result<Schema, InvalidSchema> {
     Schema::parse(SchemaType::Avro, text, imports.iter().copied().cloned().collect())
 }
 
 fn import(name: &str, text: &str, imports: &[&Import]) -> Import {
-    Import { name: name.to_owned(), schema: Arc::new(with(text, imports).unwrap()) }
+    Import { name: name.to_owned(), schema: Arc::new(parse_with_imports(text, imports).unwrap()) }
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn prints_as_java_does() {
 }
 
 #[test]
-fn a_version_is_its_content_not_its_layout() {
+fn canonical_form_ignores_formatting() {
     let canonical = |field: &str| parse(&record(field)).canonical();
     let base = canonical(r#"{"name":"f","type":"double","default":1.5,"p":1,"q":2}"#);
     assert_eq!(base, canonical(r#"{ "q":2, "p":1, "default":1.50, "type":{"type":"double"}, "name":"f" }"#));
@@ -54,7 +54,7 @@ fn a_version_is_its_content_not_its_layout() {
 }
 
 #[test]
-fn accepts_what_registries_hold() {
+fn accepts_schemas_found_in_existing_registries() {
     for text in [
         r#"{"type":"record","name":"Envelope","namespace":"my-server.public.orders","connect.version":1,"fields":[
             {"name":"before","type":["null",{"type":"record","name":"Value","fields":[
@@ -81,44 +81,44 @@ fn a_repeated_definition_is_printed_as_its_name() {
     let twice =
         |second: &str| record(&format!(r#"{{"name":"a","type":{fixed}}},{{"name":"b","type":{second}}}"#));
     assert_eq!(parse(&twice(fixed)).text(), twice(r#""F""#));
-    assert_fails(with(&twice(&fixed.replace('1', "2")), &[]), "F has two different definitions");
+    assert_fails(parse_with_imports(&twice(&fixed.replace('1', "2")), &[]), "F has two different definitions");
 }
 
 #[test]
-fn refuses_with_the_place_and_the_cause() {
-    for (text, part) in [
+fn invalid_schema_errors_give_location_and_cause() {
+    for (text, expected_error) in [
         ("{\n\"type\" 1}", "line 2, column 8"),
         ("", "expected a value"),
         (r#""int" x"#, "more text"),
         ("7", "7 is no type"),
-        (&holding(r#""Nope""#), "field f: the type 'Nope'"),
-        (&holding(r#"["int",{"type":"int","logicalType":"date"}]"#), "field f: a union has int twice"),
-        (&holding(r#"[["int"]]"#), "field f: a union has a union"),
-        (&holding(r#"{"type":"array"}"#), r#"field f: array lacks "items""#),
-        (&holding(r#"{"type":"fixed","name":"F","size":-1}"#), "field f: the size of fixed F"),
-        (&holding(r#"{"type":"enum","name":"E","symbols":["A","A"]}"#), "Duplicate enum symbol A"),
-        (&holding(r#"{"type":"enum","name":"E","symbols":["A"],"default":"B"}"#), r#"default "B""#),
-        (&holding(r#"{"type":"enum","name":"1E","symbols":[]}"#), "name 1E"),
-        (&holding(&record("")), "R has two different definitions"),
+        (&record_with_field(r#""Nope""#), "field f: the type 'Nope'"),
+        (&record_with_field(r#"["int",{"type":"int","logicalType":"date"}]"#), "field f: a union has int twice"),
+        (&record_with_field(r#"[["int"]]"#), "field f: a union has a union"),
+        (&record_with_field(r#"{"type":"array"}"#), r#"field f: array lacks "items""#),
+        (&record_with_field(r#"{"type":"fixed","name":"F","size":-1}"#), "field f: the size of fixed F"),
+        (&record_with_field(r#"{"type":"enum","name":"E","symbols":["A","A"]}"#), "Duplicate enum symbol A"),
+        (&record_with_field(r#"{"type":"enum","name":"E","symbols":["A"],"default":"B"}"#), r#"default "B""#),
+        (&record_with_field(r#"{"type":"enum","name":"1E","symbols":[]}"#), "name 1E"),
+        (&record_with_field(&record("")), "R has two different definitions"),
         (&record(r#"{"name":"a-b","type":"int"}"#), "field name a-b"),
         (&record(r#"{"name":"a","type":"int"},{"name":"a","type":"int"}"#), "Duplicate field name a"),
         (&record("").replace('R', &"R".repeat(600)), "more than 512 bytes"),
     ] {
-        assert_fails(with(text, &[]), part);
+        assert_fails(parse_with_imports(text, &[]), expected_error);
     }
 }
 
 #[test]
-fn a_wrong_default_fails_in_a_new_schema_and_where_it_is_used() {
+fn invalid_default_fails_on_registration_and_on_use() {
     let empty = parse(&record(""));
-    for (of, default, value, part) in [
+    for (field_type, default, value, expected_error) in [
         (r#"["null","int"]"#, r#""null""#, "1", "field f of record R: the default"),
         (r#""int""#, "2147483648", "1", "does not fit the type int"),
         (r#""string""#, "null", r#""a""#, "does not fit the type string"),
         (r#""boolean""#, r#""false""#, "true", "does not fit the type boolean"),
     ] {
-        let schema = parse(&record(&format!(r#"{{"name":"f","type":{of},"default":{default}}}"#)));
-        assert_fails(schema.check_as_new(), part);
+        let schema = parse(&record(&format!(r#"{{"name":"f","type":{field_type},"default":{default}}}"#)));
+        assert_fails(schema.check_as_new(), expected_error);
         let json = format!(r#"{{"f":{value}}}"#);
         assert_eq!(schema.decode(&schema.encode(&json, None).unwrap(), None).unwrap(), json);
         assert_fails(schema.encode("{}", None), "default is unusable");
@@ -134,29 +134,29 @@ fn nests_up_to_the_limit() {
     let json = format!("{}1{}", "[".repeat(DEPTH_MAX), "]".repeat(DEPTH_MAX));
     assert_eq!(schema.decode(&schema.encode(&json, None).unwrap(), None).unwrap(), json);
     assert!(matches!(schema.shape(None), Ok(Shape::List(_))));
-    assert_fails(with(&nested(DEPTH_MAX + 1), &[]), "deeper than 100");
-    assert_fails(with(&"[".repeat(500_000), &[]), "deeper than 100");
+    assert_fails(parse_with_imports(&nested(DEPTH_MAX + 1), &[]), "deeper than 100");
+    assert_fails(parse_with_imports(&"[".repeat(500_000), &[]), "deeper than 100");
 }
 
 #[test]
 fn imports_may_share_a_type() {
     let money = r#"{"type":"fixed","name":"Money","namespace":"base","size":1}"#;
-    let side = |name: &str, of: &str| holding(of).replace("\"R\"", &format!("\"{name}\""));
+    let side = |name: &str, field_type: &str| record_with_field(field_type).replace("\"R\"", &format!("\"{name}\""));
     let base = import("base.Money", money, &[]);
     let left = import("Left", &side("Left", r#""base.Money""#), &[&base]);
     let right = import("Right", &side("Right", r#""base.Money""#), &[&base]);
     let copy = import("Copy", &side("Copy", money), &[]);
     let text = r#"["Left","Right","Copy"]"#;
-    let top = with(text, &[&left, &right, &copy]).unwrap();
+    let top = parse_with_imports(text, &[&left, &right, &copy]).unwrap();
     assert_eq!(top.text(), text);
     assert_eq!(top.decode(&[2, 0], None).unwrap(), r#"{"Right":{"f":"AA=="}}"#);
-    assert_fails(with(text, &[&left, &right]), "'Copy'");
+    assert_fails(parse_with_imports(text, &[&left, &right]), "'Copy'");
 }
 
 #[test]
-fn shapes() {
+fn maps_avro_types_to_shapes() {
     let field = |name: &str, shape| Field { name: name.to_owned(), shape };
-    for (of, shape) in [
+    for (field_type, shape) in [
         (r#"["null","long"]"#, Shape::Int64),
         (r#"["null","R","int"]"#, Shape::Record(vec![field("R", Shape::Json), field("int", Shape::Int32)])),
         (r#"{"type":"map","values":"bytes"}"#, Shape::Map(Box::new(Shape::Bytes))),
@@ -168,13 +168,13 @@ fn shapes() {
         (&logical("int", "unheard-of"), Shape::Int32),
         (r#"{"type":"int","logicalType":7}"#, Shape::Int32),
     ] {
-        assert_eq!(parse(&holding(of)).shape(None).unwrap(), Shape::Record(vec![field("f", shape)]), "{of}");
+        assert_eq!(parse(&record_with_field(field_type)).shape(None).unwrap(), Shape::Record(vec![field("f", shape)]), "{field_type}");
     }
 }
 
 #[test]
 fn the_shape_of_shared_types_is_bounded() {
-    let Ok(Shape::Record(fields)) = parse(&doubling(60, r#""int""#, "")).shape(None) else {
+    let Ok(Shape::Record(fields)) = parse(&exponential_schema(60, r#""int""#, "")).shape(None) else {
         panic!("no record")
     };
     assert!(matches!(fields[3].shape, Shape::Record(_)));

@@ -1,4 +1,4 @@
-//! Which changes a reader survives, and the reasons.
+//! Tests of which changes to a JSON Schema are compatible, and of the reported reasons.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ fn reasons(reader: &Value, writer: &Value) -> Vec<String> {
     schema(reader).incompatibilities(&schema(writer))
 }
 
-/// `wide` reads `narrow`, and the reverse fails for this reason.
+/// Asserts that `wide` can read `narrow`, and that the reverse fails with `reason`.
 #[track_caller]
 fn assert_widens(narrow: Value, wide: Value, reason: &str) {
     assert_eq!(reasons(&wide, &narrow), [""; 0]);
@@ -21,7 +21,7 @@ fn assert_equivalent(a: Value, b: Value) {
     assert_eq!([reasons(&a, &b), reasons(&b, &a)].concat(), [""; 0]);
 }
 
-fn of(kind: &str) -> Value {
+fn of_type(kind: &str) -> Value {
     json!({ "type": kind })
 }
 
@@ -31,9 +31,9 @@ fn closed(properties: Value) -> Value {
 
 #[test]
 fn types_and_limits_may_widen() {
-    assert_widens(of("integer"), of("number"), "#/type: the reader wants an integer");
-    assert_widens(of("string"), json!({}), "wants a string, and the writer allows any value");
-    assert_widens(json!(false), of("null"), "wants no value");
+    assert_widens(of_type("integer"), of_type("number"), "#/type: the reader wants an integer");
+    assert_widens(of_type("string"), json!({}), "wants a string, and the writer allows any value");
+    assert_widens(json!(false), of_type("null"), "wants no value");
     assert_widens(
         json!({"maxLength": 3}),
         json!({"maxLength": 4}),
@@ -51,10 +51,10 @@ fn types_and_limits_may_widen() {
         "#/maximum",
     );
     assert_widens(json!({"multipleOf": 0.3}), json!({"multipleOf": 0.1}), "multiples of 0.3");
-    assert_widens(json!({"pattern": "^a"}), of("string"), "#/pattern");
-    assert_widens(json!({"uniqueItems": true}), of("array"), "#/uniqueItems");
+    assert_widens(json!({"pattern": "^a"}), of_type("string"), "#/pattern");
+    assert_widens(json!({"uniqueItems": true}), of_type("array"), "#/uniqueItems");
     assert_widens(json!({"const": 1.0}), json!({"enum": [1, "x"]}), "lacks the writer's value \"x\"");
-    assert_widens(json!({"not": of("number")}), json!({"not": of("integer")}), "'not' excludes");
+    assert_widens(json!({"not": of_type("number")}), json!({"not": of_type("integer")}), "'not' excludes");
     assert_widens(
         json!({"dependencies": {"a": ["b", "c"]}}),
         json!({"dependencies": {"a": ["b"]}}),
@@ -71,8 +71,8 @@ fn types_and_limits_may_widen() {
 }
 
 #[test]
-fn content_models_decide_on_properties() {
-    let (one, two) = (json!({"id": of("integer")}), json!({"id": of("integer"), "a/b": of("string")}));
+fn property_changes_depend_on_the_content_model() {
+    let (one, two) = (json!({"id": of_type("integer")}), json!({"id": of_type("integer"), "a/b": of_type("string")}));
     assert_widens(
         closed(one.clone()),
         closed(two.clone()),
@@ -85,52 +85,52 @@ fn content_models_decide_on_properties() {
     );
     assert_widens(json!({"properties": two}), json!({"properties": one}), "\"additionalProperties\": false");
     assert_widens(closed(one.clone()), json!({"properties": one}), "forbids additional properties");
-    let partial = json!({"properties": one, "additionalProperties": of("string")});
+    let partial = json!({"properties": one, "additionalProperties": of_type("string")});
     assert_widens(closed(two.clone()), partial.clone(), "forbids additional properties");
-    assert_equivalent(partial, json!({"properties": two, "additionalProperties": of("string")}));
-    let by_pattern = |kind| json!({"patternProperties": {"^i": of(kind)}, "additionalProperties": false});
+    assert_equivalent(partial, json!({"properties": two, "additionalProperties": of_type("string")}));
+    let by_pattern = |kind| json!({"patternProperties": {"^i": of_type(kind)}, "additionalProperties": false});
     assert_widens(closed(one.clone()), by_pattern("number"), "#/properties/id/type");
     assert_eq!(reasons(&by_pattern("string"), &closed(one)).len(), 1);
 }
 
 #[test]
-fn a_default_excuses_a_required_property() {
+fn newly_required_property_with_default_is_compatible() {
     let required = |id| json!({"properties": {"id": id}, "required": ["id"]});
-    let optional = json!({"properties": {"id": of("integer")}});
-    assert_widens(required(of("integer")), optional.clone(), "#/properties/id: the reader requires");
+    let optional = json!({"properties": {"id": of_type("integer")}});
+    assert_widens(required(of_type("integer")), optional.clone(), "#/properties/id: the reader requires");
     assert_equivalent(required(json!({"type": "integer", "default": 0})), optional);
 }
 
 #[test]
 fn tuples_compare_across_drafts() {
-    let old = json!({"items": [of("string")], "additionalItems": false});
+    let old = json!({"items": [of_type("string")], "additionalItems": false});
     assert_equivalent(
         old.clone(),
-        json!({"$schema": DRAFT_2020, "prefixItems": [of("string")], "items": false}),
+        json!({"$schema": DRAFT_2020, "prefixItems": [of_type("string")], "items": false}),
     );
     assert_widens(
         old,
-        json!({"items": [of("string"), of("null")], "additionalItems": false}),
+        json!({"items": [of_type("string"), of_type("null")], "additionalItems": false}),
         "forbids the item at index 1",
     );
-    assert_widens(json!({"items": of("string")}), of("array"), "restricts items");
+    assert_widens(json!({"items": of_type("string")}), of_type("array"), "restricts items");
 }
 
 #[test]
-fn sums_may_grow_and_products_shrink() {
-    assert_widens(of("string"), json!({"oneOf": [of("null"), of("string")]}), "the writer allows null");
-    assert_equivalent(json!({"type": ["string", "null"]}), json!({"oneOf": [of("null"), of("string")]}));
+fn reader_may_add_alternatives_and_drop_constraints() {
+    assert_widens(of_type("string"), json!({"oneOf": [of_type("null"), of_type("string")]}), "the writer allows null");
+    assert_equivalent(json!({"type": ["string", "null"]}), json!({"oneOf": [of_type("null"), of_type("string")]}));
     assert_widens(
         json!({"type": ["string", "null"]}),
         json!({"type": ["string", "null", "array"]}),
         "no alternative of the reader accepts an array",
     );
     assert_widens(
-        json!({"oneOf": [of("number"), of("integer")]}),
-        json!({"anyOf": [of("number"), of("integer")]}),
+        json!({"oneOf": [of_type("number"), of_type("integer")]}),
+        json!({"anyOf": [of_type("number"), of_type("integer")]}),
         "several branches",
     );
-    assert_widens(json!({"type": "string", "enum": ["a"]}), of("string"), "an enum");
+    assert_widens(json!({"type": "string", "enum": ["a"]}), of_type("string"), "an enum");
     assert_widens(
         json!({"type": "string", "enum": ["a"]}),
         json!({"type": "string", "enum": ["a", "b"]}),
@@ -139,8 +139,8 @@ fn sums_may_grow_and_products_shrink() {
 }
 
 #[test]
-fn the_reason_is_in_the_branch_that_changed() {
-    let event = |title: &str, kind| json!({"title": title, "properties": {title: of(kind)}, "additionalProperties": false});
+fn reason_points_at_the_changed_branch() {
+    let event = |title: &str, kind| json!({"title": title, "properties": {title: of_type(kind)}, "additionalProperties": false});
     let writer = json!({"oneOf": [event("paid", "number"), event("sent", "string")]});
     let reader = json!({"oneOf": [event("sent", "string"), event("paid", "boolean")]});
     assert_eq!(
@@ -150,11 +150,11 @@ fn the_reason_is_in_the_branch_that_changed() {
 }
 
 #[test]
-fn a_change_within_a_cycle_is_found_from_every_side() {
+fn change_in_recursive_schema_is_found_from_every_root() {
     let (a, b) = (json!({"$ref": "#/definitions/a"}), json!({"$ref": "#/definitions/b"}));
     let pair = |kind, root: Value| {
         let definitions =
-            json!({"a": closed(json!({"b": b, "value": of(kind)})), "b": closed(json!({"a": a}))});
+            json!({"a": closed(json!({"b": b, "value": of_type(kind)})), "b": closed(json!({"a": a}))});
         json!({"allOf": [root], "definitions": definitions})
     };
     for root in [a.clone(), b.clone(), json!({"anyOf": [a, b]})] {
@@ -169,28 +169,28 @@ fn a_change_within_a_cycle_is_found_from_every_side() {
 #[test]
 fn a_change_in_an_import_is_found() {
     let with = |kind| {
-        parse(json!({"oneOf": [{"$ref": "id.json"}]}), vec![import("id.json", of(kind), Vec::new())]).unwrap()
+        parse(json!({"oneOf": [{"$ref": "id.json"}]}), vec![import("id.json", of_type(kind), Vec::new())]).unwrap()
     };
     assert!(with("number").incompatibilities(&with("integer")).is_empty());
     assert!(with("integer").incompatibilities(&with("number"))[0].starts_with("id.json#/type: "));
 }
 
 #[test]
-fn the_lenient_policy_frees_optional_properties() {
+fn lenient_policy_allows_adding_and_removing_optional_properties() {
     let passes =
         |reader: &Value, writer: &Value| schema(reader).incompatibilities_lenient(&schema(writer)).is_empty();
-    let (one, two) = (json!({"a": of("string")}), json!({"a": of("string"), "b": of("string")}));
-    let part = |properties| json!({"allOf": [{"$ref": "#/definitions/p"}, of("object")], "definitions": {"p": {"properties": properties}}});
+    let (one, two) = (json!({"a": of_type("string")}), json!({"a": of_type("string"), "b": of_type("string")}));
+    let part = |properties| json!({"allOf": [{"$ref": "#/definitions/p"}, of_type("object")], "definitions": {"p": {"properties": properties}}});
     let versions =
         [closed(one.clone()), closed(two.clone()), json!({"properties": one}), json!({"properties": two})];
     assert!(versions.iter().all(|reader| versions.iter().all(|writer| passes(reader, writer))));
     assert!(passes(&part(&two), &part(&one)) && !reasons(&part(&two), &part(&one)).is_empty());
     assert!(!passes(&json!({"properties": two, "required": ["b"]}), &versions[2]));
-    assert!(!passes(&json!({"properties": {"a": of("null")}}), &versions[2]));
+    assert!(!passes(&json!({"properties": {"a": of_type("null")}}), &versions[2]));
 }
 
 #[test]
-fn nested_choices_survive_a_new_title() {
-    let branches = json!([of("null"), {"anyOf": [of("integer"), {"oneOf": [of("string"), of("array")]}]}]);
+fn adding_a_title_to_nested_alternatives_is_compatible() {
+    let branches = json!([of_type("null"), {"anyOf": [of_type("integer"), {"oneOf": [of_type("string"), of_type("array")]}]}]);
     assert_equivalent(json!({"oneOf": branches}), json!({"oneOf": branches, "title": "new"}));
 }

@@ -1,4 +1,4 @@
-//! Schemas and records that would cost too much. Tests run on threads with 2 MiB of stack.
+//! Tests of the limits on expensive JSON Schemas and records. The tests run on threads with 2 MiB of stack.
 
 use klamm_schema::{
     Schema, SchemaType,
@@ -6,7 +6,7 @@ use klamm_schema::{
 };
 use serde_json::{Value, json};
 
-use super::{DRAFT_2020, assert_refused, fits, ladder, schema};
+use super::{DRAFT_2020, assert_refused, is_valid, definition_chain, schema};
 
 fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
     format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
@@ -18,8 +18,8 @@ fn nesting_works_up_to_the_limit() {
         let deepest =
             nested("{\"items\":", "{\"type\":\"null\"}", "}", DEPTH_MAX - 1).replacen('{', &start, 1);
         let parsed = schema(&deepest);
-        assert!(fits(&parsed, nested("[", "null", "]", DEPTH_MAX - 1)));
-        assert!(!fits(&parsed, nested("[", "1", "]", DEPTH_MAX - 1)));
+        assert!(is_valid(&parsed, nested("[", "null", "]", DEPTH_MAX - 1)));
+        assert!(!is_valid(&parsed, nested("[", "1", "]", DEPTH_MAX - 1)));
         assert_eq!(parsed.incompatibilities(&schema(deepest.replace("null", "string"))).len(), 1);
         assert_refused(deepest.replace("null", "text"), "/items/items");
     }
@@ -31,13 +31,13 @@ fn recursion_works_to_the_depth_of_records() {
     let list = schema(
         json!({"oneOf": [{"type": "null"}, {"type": "object", "properties": {"next": {"$ref": "#"}}}]}),
     );
-    assert!(fits(&list, nested("{\"next\":", "null", "}", DEPTH_MAX)));
+    assert!(is_valid(&list, nested("{\"next\":", "null", "}", DEPTH_MAX)));
     let mismatch = list.validate(nested("{\"next\":", "1", "}", DEPTH_MAX).as_bytes()).unwrap_err();
     assert_eq!(mismatch.field, ["next"; DEPTH_MAX].join("."));
 }
 
 #[test]
-fn cycles_that_consume_nothing_are_refused() {
+fn rejects_reference_cycles_on_the_same_value() {
     for text in [
         json!({"$ref": "#"}),
         json!({"anyOf": [{"type": "null"}, {"$ref": "#"}]}),
@@ -52,54 +52,54 @@ fn cycles_that_consume_nothing_are_refused() {
 }
 
 #[test]
-fn chains_are_limited_only_at_one_value() {
-    assert!(!fits(&schema(ladder(JSON_CHAIN_MAX - 1, |next| next)), 0.5));
-    assert_refused(ladder(JSON_CHAIN_MAX, |next| next), "longer than 64");
-    assert_refused(ladder(3000, |next| next), "longer than 64");
-    let long = |count| schema(ladder(count, |next| json!({"items": next})));
+fn chain_limit_applies_only_to_references_on_the_same_value() {
+    assert!(!is_valid(&schema(definition_chain(JSON_CHAIN_MAX - 1, |next| next)), 0.5));
+    assert_refused(definition_chain(JSON_CHAIN_MAX, |next| next), "longer than 64");
+    assert_refused(definition_chain(3000, |next| next), "longer than 64");
+    let long = |count| schema(definition_chain(count, |next| json!({"items": next})));
     assert_eq!(long(2000).incompatibilities(&long(1999)).len(), 1);
 }
 
 #[test]
-fn fan_out_is_refused() {
+fn rejects_exponential_subschema_expansion() {
     for keyword in ["allOf", "anyOf", "oneOf"] {
-        assert_refused(ladder(20, |next| json!({ keyword: [next, next] })), "more than 10000 subschemas");
+        assert_refused(definition_chain(20, |next| json!({ keyword: [next, next] })), "more than 10000 subschemas");
     }
-    let mut wide = ladder(10, |next| json!({"allOf": [next, next]}));
+    let mut wide = definition_chain(10, |next| json!({"allOf": [next, next]}));
     wide["definitions"]["uses"] = json!({"items": vec![json!({"$ref": "#"}); 1000]});
     assert_refused(wide, "subschemas in all");
 }
 
 #[test]
-fn fan_out_through_a_record_ends() {
+fn validation_of_exponential_recursion_terminates() {
     let branch = |name| json!({"type": "array", "title": name, "items": {"$ref": "#"}});
     let parsed = schema(json!({"anyOf": [branch("a"), branch("b"), branch("c")]}));
-    assert!(fits(&parsed, nested("[", "", "]", 60)));
-    assert!(!fits(&parsed, nested("[", "1", "]", 60)));
+    assert!(is_valid(&parsed, nested("[", "", "]", 60)));
+    assert!(!is_valid(&parsed, nested("[", "1", "]", 60)));
 }
 
 #[test]
-fn a_record_past_its_steps_is_refused_and_not_passed() {
+fn rejects_record_that_exceeds_the_step_budget() {
     let branches: Vec<_> = (0..2000).map(|limit| json!({"not": {"const": limit}})).collect();
     let parsed = schema(json!({"items": {"allOf": branches}}));
-    assert!(fits(&parsed, json!([-1, -1])));
+    assert!(is_valid(&parsed, json!([-1, -1])));
     let mismatch = parsed.validate(json!(vec![-1; 2000]).to_string().as_bytes()).unwrap_err();
     assert!(mismatch.reason.contains("steps"), "{mismatch}");
 }
 
 #[test]
 fn chains_at_each_level_of_a_record_do_not_overflow_the_stack() {
-    let mut text = ladder(30, |next| json!({"anyOf": [{"type": "null"}, next]}));
+    let mut text = definition_chain(30, |next| json!({"anyOf": [{"type": "null"}, next]}));
     text["definitions"]["d30"] = json!({"type": "array", "items": {"$ref": "#"}});
     let parsed = schema(text);
-    assert!(fits(&parsed, "[[null]]"));
-    assert!(!fits(&parsed, nested("[", "1", "]", DEPTH_MAX)));
+    assert!(is_valid(&parsed, "[[null]]"));
+    assert!(!is_valid(&parsed, nested("[", "1", "]", DEPTH_MAX)));
 }
 
 #[test]
 fn patterns_are_bounded() {
     let record = json!(format!("{}!", "a".repeat(60))).to_string();
-    assert!(!fits(&schema(json!({"pattern": "^(a+)+$"})), &record));
+    assert!(!is_valid(&schema(json!({"pattern": "^(a+)+$"})), &record));
     let mismatch = schema(json!({"pattern": "^(a|aa)+\\1$"})).validate(record.as_bytes()).unwrap_err();
     assert!(mismatch.reason.contains("backtracks"), "{mismatch}");
     assert_refused(json!({"pattern": "((a{1000}b){1000}c){1000}"}), "too much memory");
@@ -123,12 +123,12 @@ fn new_patterns_that_are_costly_to_parse_are_refused() {
         assert!(error.contains(reason), "{error}");
     }
     assert!(parse_new(&json!({"pattern": r"^(?i:\p{L}[a-z]+)(?<id>\d{3})$"})).is_ok());
-    // A registered schema still parses.
-    assert!(fits(&schema(json!({"pattern": "(?i:[a])".repeat(101)})), json!("A".repeat(101)).to_string()));
+    // An already registered schema that exceeds these limits still parses.
+    assert!(is_valid(&schema(json!({"pattern": "(?i:[a])".repeat(101)})), json!("A".repeat(101)).to_string()));
 }
 
 #[test]
-fn long_names_above_many_subschemas_are_refused() {
+fn rejects_schema_whose_json_pointers_are_too_long() {
     let many = json!({"items": vec![json!({}); 1000]});
     assert_refused(json!({"properties": {"a".repeat(100_000): many}}), "shorter names");
 }
@@ -143,7 +143,7 @@ fn dynamic_anchors_are_limited() {
 fn comparisons_are_bounded() {
     let shared = |last: &str| {
         schema(
-            ladder(60, |next| json!({"properties": {"a": next, "b": next}}))
+            definition_chain(60, |next| json!({"properties": {"a": next, "b": next}}))
                 .to_string()
                 .replace("integer", last),
         )
@@ -159,7 +159,7 @@ fn comparisons_are_bounded() {
 }
 
 #[test]
-fn deep_definitions_in_a_row_compile_up_to_the_limit() {
+fn chained_deep_definitions_compile_up_to_the_nesting_limit() {
     for (open, close, depth_max) in [
         (r#"{"required":["a"],"additionalProperties":false,"properties":{"a":"#, "}}", 10),
         (r#"{"additionalProperties":"#, "}", 10),
@@ -167,14 +167,14 @@ fn deep_definitions_in_a_row_compile_up_to_the_limit() {
         (r#"{"unevaluatedProperties":"#, "}", 2),
     ] {
         let text = |depth| {
-            let mut text = ladder(20, |next| nested(open, &next.to_string(), close, depth).parse().unwrap());
+            let mut text = definition_chain(20, |next| nested(open, &next.to_string(), close, depth).parse().unwrap());
             text["$schema"] = DRAFT_2020.into();
             text
         };
-        assert!(fits(&schema(text(depth_max)), 1));
+        assert!(is_valid(&schema(text(depth_max)), 1));
         assert_refused(text(depth_max + 1), "nest deeper than 100, counted through");
     }
-    assert!(fits(&schema(nested("{\"items\":", r##"{"$ref":"#"}"##, "}", 40)), "[]"));
+    assert!(is_valid(&schema(nested("{\"items\":", r##"{"$ref":"#"}"##, "}", 40)), "[]"));
     let unevaluated = |depth| {
         nested("{\"unevaluatedProperties\":", "{}", "}", depth).replacen(
             '{',
@@ -182,7 +182,7 @@ fn deep_definitions_in_a_row_compile_up_to_the_limit() {
             1,
         )
     };
-    assert!(fits(&schema(unevaluated(49)), "{}"));
+    assert!(is_valid(&schema(unevaluated(49)), "{}"));
     assert_refused(unevaluated(50), "nest deeper than 100, counted through");
 }
 

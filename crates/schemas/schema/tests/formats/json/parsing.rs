@@ -1,8 +1,8 @@
-//! Texts, drafts and references.
+//! Tests of parsing JSON Schemas: the stored text, the drafts and references.
 
 use serde_json::json;
 
-use super::{DRAFT_4, DRAFT_2019, DRAFT_2020, assert_refused, fits, import, parse, schema};
+use super::{DRAFT_4, DRAFT_2019, DRAFT_2020, assert_refused, is_valid, import, parse, schema};
 
 #[test]
 fn text_keeps_order_and_digits() {
@@ -25,7 +25,7 @@ fn only_normalizing_ignores_the_order_of_keys() {
 }
 
 #[test]
-fn refusals_name_the_place() {
+fn invalid_schema_errors_give_the_location() {
     assert_refused("", "not valid JSON");
     assert_refused("{} {}", "line 1 column 4");
     assert_refused("\"string\"", "an object or a boolean");
@@ -41,7 +41,7 @@ fn refusals_name_the_place() {
 }
 
 #[test]
-fn nothing_is_fetched() {
+fn external_references_are_never_fetched() {
     let file = format!("file://{}", std::path::absolute("Cargo.toml").unwrap().display());
     for name in ["customer.json", "urn:shop:customer", &file] {
         assert_refused(json!({"items": {"$ref": name}}), &format!("{name} is neither a part of the schema"));
@@ -51,25 +51,25 @@ fn nothing_is_fetched() {
 #[test]
 fn drafts_have_their_own_keywords() {
     let flag = schema(json!({"$schema": DRAFT_4, "minimum": 1, "exclusiveMinimum": true}));
-    assert!(fits(&flag, 2) && !fits(&flag, 1));
+    assert!(is_valid(&flag, 2) && !is_valid(&flag, 1));
     let beside = |draft: Option<&str>| {
         let mut text = json!({"$ref": "#/definitions/any", "type": "string", "definitions": {"any": {}}});
         draft.into_iter().for_each(|draft| text["$schema"] = draft.into());
-        fits(&schema(text), 1)
+        is_valid(&schema(text), 1)
     };
     assert!(
         beside(None) && beside(Some("http://json-schema.org/schema#")) && beside(Some("urn:our:dialect"))
     );
     assert!(!beside(Some(DRAFT_2020)) && !beside(Some("http://json-schema.org/draft/2019-09/schema#")));
-    assert!(fits(&schema(true), 1) && !fits(&schema(false), 1));
+    assert!(is_valid(&schema(true), 1) && !is_valid(&schema(false), 1));
 }
 
 #[test]
-fn metaschemas_are_known() {
+fn references_to_metaschemas_resolve() {
     for draft in [DRAFT_4, "http://json-schema.org/draft-07/schema#", DRAFT_2019, DRAFT_2020] {
         let parsed = schema(json!({"items": {"$ref": draft}}));
-        assert!(fits(&parsed, json!([{"not": {"type": "null"}}])), "{draft}");
-        assert!(!fits(&parsed, json!([{"not": {"type": 1}}])), "{draft}");
+        assert!(is_valid(&parsed, json!([{"not": {"type": "null"}}])), "{draft}");
+        assert!(!is_valid(&parsed, json!([{"not": {"type": 1}}])), "{draft}");
     }
 }
 
@@ -90,7 +90,7 @@ fn imports_resolve_by_any_name() {
         let mut text = json!({"properties": {"default": {"$ref": reference}}});
         id.into_iter().for_each(|id| text["$id"] = id.into());
         let parsed = parse(&text, vec![import(name, money.clone(), Vec::new())]).unwrap();
-        assert!(fits(&parsed, json!({"default": 1})) && !fits(&parsed, json!({"default": "1"})), "{text}");
+        assert!(is_valid(&parsed, json!({"default": 1})) && !is_valid(&parsed, json!({"default": "1"})), "{text}");
         assert_eq!(parsed.text(), text.to_string());
     }
 }
@@ -104,8 +104,8 @@ fn each_schema_sees_its_own_version_of_an_import() {
     let old = import("old.json", json!({"$ref": "id.json"}), vec![version("integer")]);
     let text = json!({"items": [{"$ref": "id.json"}, {"$ref": "old.json"}]});
     let parsed = parse(text, vec![version("string"), old]).unwrap();
-    assert!(fits(&parsed, json!(["a", 1])));
-    assert!(!fits(&parsed, json!([1, 1])) && !fits(&parsed, json!(["a", "a"])));
+    assert!(is_valid(&parsed, json!(["a", 1])));
+    assert!(!is_valid(&parsed, json!([1, 1])) && !is_valid(&parsed, json!(["a", "a"])));
 }
 
 #[test]
@@ -115,6 +115,6 @@ fn an_import_keeps_its_draft() {
     let old = import("old", json!({"items": [{"type": "string"}]}), Vec::new());
     for text in [json!({"$ref": "pair"}), json!({"$schema": DRAFT_2020, "$ref": "old"})] {
         let parsed = parse(text, vec![pair.clone(), old.clone()]).unwrap();
-        assert!(fits(&parsed, json!(["a", 1])) && !fits(&parsed, json!([1])));
+        assert!(is_valid(&parsed, json!(["a", 1])) && !is_valid(&parsed, json!([1])));
     }
 }

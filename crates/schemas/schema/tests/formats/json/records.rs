@@ -1,11 +1,11 @@
-//! Validating, decoding and encoding.
+//! Tests of validating, decoding and encoding records with a JSON Schema.
 
 use serde_json::json;
 
-use super::{fits, schema};
+use super::{is_valid, schema};
 
 #[test]
-fn records_keep_their_digits_on_one_line() {
+fn records_are_compacted_without_losing_digits() {
     let parsed = schema(json!({"type": "object"}));
     let written = "{ \"z\": 0.10000000000000000000001,\n \"a\": [ 123456789012345678901234567890, \"x \\\" \\n é\" ] }\r\n";
     let line = r#"{"z":0.10000000000000000000001,"a":[123456789012345678901234567890,"x \" \n é"]}"#;
@@ -38,7 +38,7 @@ fn mismatches_name_the_field_and_quote_no_value() {
     let parsed = schema(
         json!({"properties": {"lines": {"oneOf": [{"type": "null"}, {"type": "array", "items": line}]}}}),
     );
-    for (lines, field, why) in [
+    for (lines, field, reason) in [
         (json!([{"price": 1}, {"price": "secret"}]), "lines[1].price", "not of type \"number\""),
         (json!([{"price": -1}]), "lines[0].price", "minimum"),
         (json!([{}]), "lines[0].price", "required"),
@@ -50,13 +50,13 @@ fn mismatches_name_the_field_and_quote_no_value() {
         let record = json!({ "lines": lines }).to_string();
         let mismatch = parsed.validate(record.as_bytes()).unwrap_err();
         assert_eq!(mismatch.field, field);
-        assert!(mismatch.reason.contains(why) && !mismatch.reason.contains("secret"), "{mismatch}");
+        assert!(mismatch.reason.contains(reason) && !mismatch.reason.contains("secret"), "{mismatch}");
         assert_eq!(parsed.encode(&record, None), Err(mismatch));
     }
 }
 
 #[test]
-fn a_mismatch_is_sought_in_the_closest_alternative() {
+fn mismatch_is_reported_from_the_closest_alternative() {
     let event = |name: &str| json!({"properties": {"kind": {"const": name}, name: {"type": "integer"}}});
     let parsed = schema(json!({"oneOf": [event("paid"), event("sent")]}));
     let mismatch = parsed.validate(br#"{"kind":"sent","sent":"no"}"#).unwrap_err();
@@ -69,14 +69,14 @@ fn keywords_that_compare_whole_values_work() {
         "uniqueItems": true,
         "items": {"anyOf": [{"enum": [1, [2], {"a": 3}]}, {"type": "object", "propertyNames": {"minLength": 2}}]},
     }));
-    assert!(fits(&parsed, json!([1.0, [2], {"a": 3}, {"ab": 1}])));
+    assert!(is_valid(&parsed, json!([1.0, [2], {"a": 3}, {"ab": 1}])));
     for record in [json!([[2], [2]]), json!([[3]]), json!([{"a": 4}])] {
-        assert!(!fits(&parsed, &record), "{record}");
+        assert!(!is_valid(&parsed, &record), "{record}");
     }
 }
 
 #[test]
-fn patterns_have_lookaround_and_classes() {
+fn patterns_support_lookaround_and_unicode_classes() {
     let parsed = schema(json!({"pattern": "^(?!admin)\\p{L}{1,20}\\d$"}));
-    assert!(fits(&parsed, json!("Jörg1")) && !fits(&parsed, json!("admin1")));
+    assert!(is_valid(&parsed, json!("Jörg1")) && !is_valid(&parsed, json!("admin1")));
 }

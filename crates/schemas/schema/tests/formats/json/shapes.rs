@@ -1,9 +1,9 @@
-//! The shapes of records.
+//! Tests of the shapes that are derived from JSON Schemas.
 
 use klamm_schema::{Field, Shape, TimeUnit};
 use serde_json::json;
 
-use super::{fits, ladder, schema};
+use super::{is_valid, definition_chain, schema};
 
 fn shape(text: impl ToString) -> Shape {
     schema(text).shape(None).unwrap()
@@ -14,7 +14,7 @@ fn record<const N: usize>(fields: [(&str, Shape); N]) -> Shape {
 }
 
 #[test]
-fn only_values_of_one_form_have_a_shape() {
+fn only_types_with_a_single_json_form_get_a_specific_shape() {
     let text = || Box::new(Shape::Text);
     for (text, expected) in [
         (json!({"type": ["null", "integer"]}), Shape::Int64),
@@ -36,14 +36,14 @@ fn only_values_of_one_form_have_a_shape() {
 }
 
 #[test]
-fn fields_are_in_the_order_of_the_text_and_of_all_parts() {
+fn merges_all_of_fields_in_text_order() {
     let text = r##"{"allOf": [{"$ref": "#/$defs/base"}, {"properties": {"next": {"$ref": "#"}, "id": {"minimum": 1}}}],
         "$defs": {"base": {"properties": {"ok": {"type": "boolean"}, "id": {"type": "integer"}}}}}"##;
     assert_eq!(shape(text), record([("ok", Shape::Boolean), ("id", Shape::Int64), ("next", Shape::Json)]));
 }
 
 #[test]
-fn kafka_connect_gives_the_order_and_the_types() {
+fn kafka_connect_annotations_set_field_order_and_types() {
     let text = json!({"type": "object", "title": "shop.Value", "connect.version": 1, "properties": {
         "age": {"connect.index": 3, "oneOf": [{"type": "null"}, {"type": "integer", "connect.type": "int16"}]},
         "blob": {"connect.index": 2, "type": "string", "connect.type": "bytes"},
@@ -53,7 +53,7 @@ fn kafka_connect_gives_the_order_and_the_types() {
     let fields =
         [("rate", Shape::Float32), ("cost", Shape::Json), ("blob", Shape::Bytes), ("age", Shape::Int32)];
     assert_eq!(shape(&text), record(fields));
-    assert!(fits(&schema(text), json!({"age": null, "blob": "AQ==", "cost": 1.25, "rate": 0.5})));
+    assert!(is_valid(&schema(text), json!({"age": null, "blob": "AQ==", "cost": 1.25, "rate": 0.5})));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn shapes_are_bounded() {
         let sizes = fields.iter().map(|field| size(&field.shape));
         sizes.fold((1, 0), |(count, depth), inner| (count + inner.0, depth.max(inner.1 + 1)))
     }
-    let (count, depth) = size(&shape(ladder(200, |next| json!({"properties": {"a": next, "b": next}}))));
+    let (count, depth) = size(&shape(definition_chain(200, |next| json!({"properties": {"a": next, "b": next}}))));
     assert!((1000..=101_000).contains(&count), "{count}");
     assert_eq!(depth, 100);
 }

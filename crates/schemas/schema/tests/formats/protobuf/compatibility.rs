@@ -1,9 +1,9 @@
-//! Which changes a reader survives.
+//! Tests of which changes to a Protobuf schema are compatible.
 
 use super::{parse, parse_with, proto3};
 
 #[test]
-fn changes_of_a_message() {
+fn classifies_message_changes_as_compatible_or_not() {
     for (writer, reader, reason) in [
         ("int32 a = 1; string gone = 2;", "uint64 renamed = 1; M added = 3;", ""),
         (
@@ -56,7 +56,7 @@ fn changes_of_a_message() {
 }
 
 #[test]
-fn required_fields_and_the_package_stay() {
+fn changing_required_fields_or_the_package_is_incompatible() {
     let (with, without) =
         (parse("package a; message M { required int32 n = 1; }"), parse("package b; message M {}"));
     assert_eq!(

@@ -1,11 +1,11 @@
-//! Records between the wire and JSON, and their shapes.
+//! Tests of converting Protobuf records to and from JSON, and of their shapes.
 
 use klamm_schema::{Field, Schema, Shape, TimeUnit};
 
 use super::{assert_refused, parse, proto3};
 
-/// A message with the one field `v`, which may have any built-in type.
-fn one(declaration: &str) -> Schema {
+/// Parses a schema whose message `M` contains `declaration`. The schema imports the well-known types that the tests use.
+fn message_with(declaration: &str) -> Schema {
     let google = ["timestamp", "duration", "wrappers", "struct", "any", "field_mask"];
     let imports = google.map(|name| format!("import 'google/protobuf/{name}.proto';")).concat();
     let meta = if declaration.contains("meta") { "import 'confluent/meta.proto';" } else { "" };
@@ -20,11 +20,11 @@ fn shape_of_first_field(schema: &Schema) -> Shape {
     fields.remove(0).shape
 }
 
-const PRICE: &str = "confluent.type.Decimal v = 1
+const DECIMAL_FIELD: &str = "confluent.type.Decimal v = 1
     [(confluent.field_meta) = { params: [{ key: 'precision', value: '5' }, { key: 'scale', value: '2' }] }]";
 
 #[test]
-fn each_type_has_its_bytes_its_json_and_its_shape() {
+fn each_type_round_trips_and_has_the_expected_shape() {
     let list = |shape| Shape::List(Box::new(shape));
     let map = |shape| Shape::Map(Box::new(shape));
     let cases: &[(&str, &str, &[u8], Shape)] = &[
@@ -74,7 +74,7 @@ fn each_type_has_its_bytes_its_json_and_its_shape() {
         ),
         ("google.protobuf.Int64Value v = 1", "0", b"\x0a\0", Shape::Int64),
         ("google.protobuf.Value v = 1", "null", b"\x0a\x02\x08\0", Shape::Json),
-        (PRICE, "-0.05", b"\x0a\x07\x0a\x01\xfb\x10\x01\x18\x02", Shape::Decimal { precision: 5, scale: 2 }),
+        (DECIMAL_FIELD, "-0.05", b"\x0a\x07\x0a\x01\xfb\x10\x01\x18\x02", Shape::Decimal { precision: 5, scale: 2 }),
         (
             "google.protobuf.Any v = 1",
             r#"{"@type":"/Other","n":1}"#,
@@ -89,7 +89,7 @@ fn each_type_has_its_bytes_its_json_and_its_shape() {
         ),
     ];
     for (declaration, value, bytes, shape) in cases {
-        let (schema, json, body) = (one(declaration), format!(r#"{{"v":{value}}}"#), [&[0], *bytes].concat());
+        let (schema, json, body) = (message_with(declaration), format!(r#"{{"v":{value}}}"#), [&[0], *bytes].concat());
         assert_eq!(schema.encode(&json, None).unwrap(), body, "{declaration}");
         assert_eq!(schema.decode(&body, None).unwrap(), json, "{declaration}");
         assert_eq!(shape_of_first_field(&schema), *shape, "{declaration}");
@@ -119,16 +119,16 @@ fn encoding_accepts_other_spellings() {
             r#"{"v":{"a":"","b":[1,0.5,null,{}]}}"#,
         ),
         ("confluent.type.Decimal v = 1", r#"{"v":"12e20"}"#, r#"{"v":1200000000000000000000}"#),
-        (PRICE, r#"{"v":3}"#, r#"{"v":3.00}"#),
+        (DECIMAL_FIELD, r#"{"v":3}"#, r#"{"v":3.00}"#),
     ] {
-        let schema = one(declaration);
+        let schema = message_with(declaration);
         assert_eq!(schema.decode(&schema.encode(given, None).unwrap(), None).unwrap(), printed);
     }
 }
 
 #[test]
-fn encoding_refuses_what_does_not_fit() {
-    for (declaration, json, part) in [
+fn encoding_rejects_values_that_do_not_fit() {
+    for (declaration, json, expected_error) in [
         ("Other v = 1", r#"{"v":{"x":1}}"#, "field v.x: Other has no such field"),
         ("repeated int32 v = 1", r#"{"v":[1,2147483648]}"#, "field v[1]: 2147483648 does not fit"),
         ("repeated string v = 1", r#"{"v":[null]}"#, "field v[0]: expected a string"),
@@ -140,16 +140,16 @@ fn encoding_refuses_what_does_not_fit() {
         ("oneof o { int32 a = 1; int32 b = 2; }", r#"{"a":1,"b":2}"#, "one oneof"),
         ("E v = 1", r#"{"v":"TWO"}"#, "a value of the enum E"),
         ("google.protobuf.Timestamp v = 1", r#"{"v":"2026-01-01T00:00:00.0000000001Z"}"#, "a string such as"),
-        (PRICE, r#"{"v":0.001}"#, "2 of them behind the point"),
-        (PRICE, r#"{"v":1000}"#, "at most 5 digits"),
+        (DECIMAL_FIELD, r#"{"v":0.001}"#, "2 of them behind the point"),
+        (DECIMAL_FIELD, r#"{"v":1000}"#, "at most 5 digits"),
         ("int32 v = 1", "{} {}", "not JSON"),
     ] {
-        assert_refused(one(declaration).encode(json, None), part);
+        assert_refused(message_with(declaration).encode(json, None), expected_error);
     }
 }
 
 #[test]
-fn validating_and_decoding_refuse_the_same() {
+fn validation_and_decoding_reject_the_same_records() {
     let schema = parse(
         "message M { optional string s = 1; repeated In list = 2; repeated E e = 3; optional group G = 4 { optional uint32 n = 1; } }
          message In { required bool id = 1; } enum E { A = 1; }",
@@ -169,15 +169,15 @@ fn validating_and_decoding_refuse_the_same() {
         (b"\0\x23\x08\x80\x80\x80\x80\x10\x24", "field g.n: 4294967296 does not fit"),
         (b"\0\x18\xff\xff\xff\xff\xff\xff\xff\xff\xff\x7f", "more than 64 bits"),
     ];
-    for (body, part) in cases {
-        assert_refused(schema.validate(body), part);
-        assert_refused(schema.decode(body, None), part);
+    for (body, expected_error) in cases {
+        assert_refused(schema.validate(body), expected_error);
+        assert_refused(schema.decode(body, None), expected_error);
     }
     assert_refused(schema.encode("{}", Some("In")), "field id: it is required");
 }
 
 #[test]
-fn later_occurrences_replace_or_merge() {
+fn repeated_occurrences_replace_scalars_and_merge_messages() {
     let schema = proto3(
         "message M { int32 n = 1; P p = 2; map<string, P> m = 3; oneof o { P x = 4; int32 y = 5; } } message P { int32 a = 1; int32 b = 2; }",
     );
@@ -189,7 +189,7 @@ fn later_occurrences_replace_or_merge() {
 }
 
 #[test]
-fn groups_and_extensions_are_fields() {
+fn groups_and_extensions_round_trip_as_fields() {
     let schema = parse(
         "package p; message M { repeated group G = 1 { optional int32 n = 1; } extensions 2; } extend M { optional bool x = 2; }",
     );
@@ -199,12 +199,12 @@ fn groups_and_extensions_are_fields() {
 }
 
 #[test]
-fn indexes_name_the_message() {
+fn message_indexes_select_the_message() {
     let schema =
         proto3("package p; message A {} message B { map<int32, int32> m = 1; message C { bool c = 1; } }");
     let name = |body: &[u8]| schema.record_name(body);
     assert_eq!([name(&[0]), name(&[2, 0]), name(&[2, 2])].map(Option::unwrap), ["p.A", "p.A", "p.B"]);
-    // With and without counting the map's entry.
+    // The nested message is found whether or not its index counts the map entry.
     assert_eq!([name(&[4, 2, 2]), name(&[4, 2, 0])].map(Option::unwrap), ["p.B.C", "p.B.C"]);
     assert_eq!(name(&[4, 0, 0]), None);
     let field = Field { name: "c".to_owned(), shape: Shape::Boolean };
@@ -213,7 +213,7 @@ fn indexes_name_the_message() {
 }
 
 #[test]
-fn a_reader_gives_its_names_and_types() {
+fn decoding_uses_the_reader_names_and_types() {
     let writer = proto3(
         "message M { int64 old = 1; string dropped = 2; string one = 3; repeated string many = 4; E e = 5; } message N {} enum E { A = 0; B = 1; }",
     );
@@ -238,7 +238,7 @@ fn a_reader_gives_its_names_and_types() {
 #[test]
 fn records_nest_up_to_the_limit() {
     let nested = |open: &str, depth| format!("{}{{}}{}", open.repeat(depth), "}".repeat(depth));
-    let schema = one("M v = 1; google.protobuf.Any any = 2");
+    let schema = message_with("M v = 1; google.protobuf.Any any = 2");
     let deepest = schema.encode(&nested(r#"{"v":"#, 99), None).unwrap();
     assert_eq!(schema.decode(&deepest, None).unwrap(), nested(r#"{"v":"#, 99));
     let mut deeper = vec![0];
@@ -248,7 +248,7 @@ fn records_nest_up_to_the_limit() {
     let packed = format!(r#"{{"any":{}}}"#, nested(r#"{"@type":"/M","any":"#, 1000));
     assert_refused(schema.encode(&packed, None), "deeper than 100");
 
-    let schema = one("repeated M v = 1; google.protobuf.Any any = 2; google.protobuf.Value value = 3");
+    let schema = message_with("repeated M v = 1; google.protobuf.Any any = 2; google.protobuf.Value value = 3");
     for json in [
         r#"{"v":["#.repeat(99) + r#"{"v":[]}"# + &"]}".repeat(99),
         r#"{"v":[],"any":"#.to_owned()

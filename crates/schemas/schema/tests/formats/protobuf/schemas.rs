@@ -1,4 +1,4 @@
-//! Texts, descriptors, imports and limits.
+//! Tests of parsing and printing Protobuf schemas: texts, descriptors, imports and limits.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use prost_reflect::prost_types::{FieldDescriptorProto, FileDescriptorProto};
 
 use super::{assert_refused, parse, parse_with, proto3};
 
-/// Each kind of declaration, as it is printed.
+/// A .proto file with every kind of declaration, exactly as the printer formats it.
 const PRINTED: &str = r#"syntax = "proto2";
 package shop.v1;
 
@@ -89,7 +89,7 @@ fn descriptor(schema: &Schema) -> FileDescriptorProto {
 }
 
 #[test]
-fn a_descriptor_is_printed_with_all_that_it_declares() {
+fn printing_a_descriptor_preserves_all_declarations() {
     let schema = parse(PRINTED);
     assert_eq!(schema.canonical(), PRINTED);
     let again = parse(&schema.serialized().unwrap());
@@ -99,7 +99,7 @@ fn a_descriptor_is_printed_with_all_that_it_declares() {
 }
 
 #[test]
-fn a_text_and_its_descriptor_from_protoc_are_one_schema() {
+fn text_and_its_protoc_descriptor_are_the_same_schema() {
     let text = r#"syntax = "proto3"; // Kept.
         package shop; import "google/protobuf/struct.proto"; import "confluent/meta.proto";
         message Cart { map<string, int64> item_counts = 1; optional string note = 2 [(confluent.field_meta).tags = "PII"];
@@ -117,12 +117,12 @@ fn a_text_and_its_descriptor_from_protoc_are_one_schema() {
     assert_eq!(uploaded.normalized(), text_schema.normalized());
     assert_eq!(parse(uploaded.text()).text(), uploaded.text());
     assert!(uploaded.normalized().contains("map<string, int64> item_counts = 1;"));
-    // Java's client counts the messages that the text spells out.
+    // The stored text declares the map entry explicitly, because Java's client counts only explicit messages in its indexes.
     assert!(uploaded.text().contains("message ItemCountsEntry {\n    option map_entry = true;"));
 }
 
 #[test]
-fn normalizing_sorts_what_has_no_order_and_keeps_the_indexes() {
+fn normalizing_sorts_declarations_and_preserves_message_indexes() {
     let one = proto3(
         "package p; import 'google/type/money.proto'; import 'google/type/date.proto'; option go_package = 'g'; option java_package = 'j';
          message Z { map<int32, E> b = 2; message In {} map<string, In> a = 1; reserved 9, 7; } message A {} enum E { X = 0; V = 2; U = 1; }",
@@ -167,11 +167,11 @@ fn confluents_options_need_no_import() {
 }
 
 #[test]
-fn a_text_that_would_cost_too_much_is_refused() {
+fn rejects_text_that_exceeds_a_limit() {
     let each = |count, item: fn(usize) -> String| (1..=count).map(item).collect::<String>();
     let (values, extensions) =
         (each(10_001, |n| format!("V{n} = {n};")), each(1001, |n| format!("optional A f{n} = {n};")));
-    for (text, part) in [
+    for (text, expected_error) in [
         (format!("enum E {{ {values} }}"), "more than 10000 values"),
         (
             format!("message A {{ extensions 1 to max; extend A {{ {extensions} }} }}"),
@@ -192,7 +192,7 @@ fn a_text_that_would_cost_too_much_is_refused() {
             "with full names",
         ),
     ] {
-        assert_refused(parse_with(&text, &[]), part);
+        assert_refused(parse_with(&text, &[]), expected_error);
     }
 }
 
@@ -218,7 +218,7 @@ fn imports_are_references_or_built_in() {
 }
 
 #[test]
-fn public_imports_are_passed_on() {
+fn public_imports_are_transitive() {
     let chain = [
         ("c", "package c; message C {}"),
         ("b", "import public 'c';"),
@@ -232,7 +232,7 @@ fn public_imports_are_passed_on() {
 }
 
 #[test]
-fn of_two_versions_of_a_file_the_direct_reference_counts() {
+fn direct_reference_wins_over_an_indirect_version_of_the_file() {
     let import = |name: &str, schema| Import { name: name.to_owned(), schema: Arc::new(schema) };
     let new = import("id", parse("message Id { optional int32 new = 1; }"));
     let user = import("user", parse_with("import 'id';", &[("id", "message Id {}")]).unwrap());
@@ -247,10 +247,10 @@ fn of_two_versions_of_a_file_the_direct_reference_counts() {
 }
 
 #[test]
-fn a_bad_text_is_refused_with_its_place() {
+fn invalid_text_errors_give_location_and_cause() {
     let rule = "import 'google/protobuf/descriptor.proto'; message R { optional R r = 1; }
                 extend google.protobuf.FileOptions { optional R r = 5000; }";
-    for (text, part) in [
+    for (text, expected_error) in [
         ("message A {\n  optional Missing m = 1;\n}".to_owned(), "line 2:12: name 'Missing'"),
         ("message A {\n  optional int32 = 1;\n}".to_owned(), "line 2:18: expected"),
         ("// New.\nedition = \"2023\";".to_owned(), "editions are not supported"),
@@ -274,7 +274,7 @@ fn a_bad_text_is_refused_with_its_place() {
         (format!("message {} {{}}", "A".repeat(513)), "more than 512 bytes"),
         (format!("message A {{ {} }}", "reserved 1;".repeat(1001)), "more than 1000 ranges"),
     ] {
-        assert_refused(parse_with(&text, &[]), part);
+        assert_refused(parse_with(&text, &[]), expected_error);
     }
     let deepest = parse(&("message A {".repeat(31) + &"}".repeat(31)));
     assert_eq!(parse(&deepest.serialized().unwrap()).canonical(), deepest.canonical());
@@ -283,10 +283,10 @@ fn a_bad_text_is_refused_with_its_place() {
 #[test]
 fn a_bad_descriptor_is_refused() {
     let good = descriptor(&parse("message A { optional bytes b = 1; }"));
-    let refused = |change: &dyn Fn(&mut FileDescriptorProto), part| {
+    let refused = |change: &dyn Fn(&mut FileDescriptorProto), expected_error| {
         let mut file = good.clone();
         change(&mut file);
-        assert_refused(parse_with(&BASE64_STANDARD.encode(file.encode_to_vec()), &[]), part);
+        assert_refused(parse_with(&BASE64_STANDARD.encode(file.encode_to_vec()), &[]), expected_error);
     };
     refused(&|file| file.syntax = Some("editions".into()), "editions are not supported");
     refused(
@@ -302,7 +302,7 @@ fn a_bad_descriptor_is_refused() {
         ..FieldDescriptorProto::default()
     };
     refused(&|file| file.message_type[0].field.push(own_group.clone()), "is not declared");
-    // The file's options have the field 5000.
+    // Append file options that contain the undeclared field 5000.
     let unknown = [good.encode_to_vec(), vec![0x42, 4, 0xc0, 0xb8, 0x02, 1]].concat();
     assert_refused(
         parse_with(&BASE64_STANDARD.encode(unknown), &[]),
