@@ -18,8 +18,8 @@ pub struct Mismatch {
 
 impl Mismatch {
     /// Creates a mismatch with an empty field path.
-    pub fn new(why: impl Into<String>) -> Self {
-        Self { field: String::new(), reason: why.into() }
+    pub fn new(reason: impl Into<String>) -> Self {
+        Self { field: String::new(), reason: reason.into() }
     }
 
     /// Prepends the record field or map key `name` to the path.

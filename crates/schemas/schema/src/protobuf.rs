@@ -57,7 +57,7 @@ impl ProtobufSchema {
             )));
         }
         let printed = compile::from_text(&text, imports)
-            .map_err(|error| InvalidSchema(format!("the descriptor is no valid .proto file: {error}")))?;
+            .map_err(|error| InvalidSchema(format!("the descriptor is not a valid .proto file: {error}")))?;
         if print::file(&printed, Style::Stored)? != text {
             return Err(InvalidSchema("no .proto file has this descriptor".to_owned()));
         }

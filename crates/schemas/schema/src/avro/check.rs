@@ -136,7 +136,7 @@ impl Checker<'_> {
                 }
             }
             if block.remaining_bytes.is_some_and(|rest_bytes| rest_bytes != input.0.len()) {
-                return Err(Mismatch::new("a block has another size than it states"));
+                return Err(Mismatch::new("a block's size differs from its declared size"));
             }
         }
         Ok(())

@@ -242,7 +242,7 @@ impl Decoder<'_> {
             (Kind::Fixed(_, size), Kind::Fixed(_, reader_size)) if size == reader_size => {
                 self.decode_bytes(input.take(*size)?, from, to)
             }
-            _ => Err(Mismatch::new(format!("the reader's {to} has another size than the writer's"))),
+            _ => Err(Mismatch::new(format!("the reader's {to} has a different size from the writer's"))),
         }
     }
 

@@ -118,7 +118,7 @@ pub(super) fn check_bytes(bytes: &[u8], base: &Kind, logical: LogicalType) -> Re
     match (logical, base) {
         (LogicalType::Decimal { precision, .. }, _) => decimal::check(bytes, precision),
         (LogicalType::BigDecimal, _) => decimal::check(split_big_decimal(bytes)?.0, u32::MAX),
-        (LogicalType::Uuid, Kind::String) if !is_uuid(bytes) => Err(Mismatch::new("the string is no UUID")),
+        (LogicalType::Uuid, Kind::String) if !is_uuid(bytes) => Err(Mismatch::new("the string is not a UUID")),
         _ => Ok(()),
     }
 }

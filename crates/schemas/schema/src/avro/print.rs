@@ -19,7 +19,7 @@ pub(super) enum Style {
 /// The keys that come first in an object of the normalized form, in this order.
 const LEADING_KEYS: [&str; 8] = ["name", "type", "namespace", "fields", "symbols", "items", "values", "size"];
 
-/// Prints `print_schema` in the given style. `imported` holds the names of the types that its imports define.
+/// Prints `schema` in the given style. `imported` holds the names of the types that its imports define.
 pub(super) fn print(schema: &Json, imported: &HashSet<String>, style: Style) -> String {
     Printer { imported, printed: HashSet::new(), style }.print_schema(schema, "").to_string()
 }

@@ -43,7 +43,7 @@ impl Tidier {
             Json::String(name) => self.resolve_reference(name, namespace),
             Json::Array(branches) => self.tidy_union(branches, namespace),
             Json::Object(_) => self.tidy_object(json, namespace),
-            other => Err(Mismatch::new(format!("{} is no type", other.brief()))),
+            other => Err(Mismatch::new(format!("{} is not a type", other.brief()))),
         }
     }
 
@@ -204,7 +204,7 @@ fn aliases(json: &Json, namespace: Option<&str>) -> Result<Option<(String, Json)
     }
     let (mut tidy, mut seen) = (Vec::new(), HashSet::new());
     for alias in required_list(json, "aliases", required_text(json, "name", "it")?)? {
-        let alias = alias.as_str().ok_or_else(|| Mismatch::new(format!("{} is no alias", alias.brief())))?;
+        let alias = alias.as_str().ok_or_else(|| Mismatch::new(format!("{} is not a valid alias", alias.brief())))?;
         let (alias_namespace, simple) = split(alias);
         let alias = if namespace == Some(alias_namespace) { simple } else { alias };
         if seen.insert(alias) {

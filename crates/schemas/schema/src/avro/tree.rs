@@ -44,7 +44,7 @@ enum SyntaxError {
     TooDeep,
     #[error("expected ':'")]
     ExpectedColon,
-    #[error("the key '{key:.50}' is there twice")]
+    #[error("the key '{key:.50}' appears twice")]
     DuplicateKey { key: String },
     #[error("expected a string")]
     ExpectedString,

@@ -35,7 +35,7 @@ impl<'a> Cursor<'a> {
         match self.array()? {
             [0] => Ok(false),
             [1] => Ok(true),
-            [other] => Err(Mismatch::new(format!("the byte {other} is no boolean"))),
+            [other] => Err(Mismatch::new(format!("the byte {other} is not a boolean"))),
         }
     }
 

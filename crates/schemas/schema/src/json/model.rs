@@ -10,7 +10,7 @@ use serde_json::Number;
 use super::patterns;
 use crate::Shape;
 
-/// An index into [`Model::term_shapes`].
+/// An index into [`Model::terms`].
 pub(super) type TermId = usize;
 
 /// The term of the whole schema.

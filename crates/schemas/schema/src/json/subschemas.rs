@@ -173,7 +173,7 @@ impl<'a> Subschemas<'a> {
                 resolved.map_err(|error| invalid_reference(&format!("does not resolve: {}", unresolved_message(&error))))?;
             let (value, resolver, draft) = resolved.into_inner();
             if !is_schema(value) {
-                return Err(invalid_reference("points at something that is no schema"));
+                return Err(invalid_reference("points at something that is not a schema"));
             }
             let target = self.add(value, draft, resolver.base_uri());
             self.all[index].targets.push(target);

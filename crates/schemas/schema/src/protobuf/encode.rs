@@ -137,7 +137,7 @@ impl Encoder<'_> {
                 let (unscaled, precision, scale) = logical::parse_decimal(&unquoted(json)?, decimal_params)
                     .ok_or_else(|| {
                         let limits = decimal_params.map(|(all, scale)| {
-                            format!(" of at most {all} digits, {scale} of them behind the point")
+                            format!(" of at most {all} digits, {scale} of them after the decimal point")
                         });
                         expected(&format!("a decimal number{}", limits.unwrap_or_default()), json)
                     })?;

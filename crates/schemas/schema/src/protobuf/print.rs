@@ -263,7 +263,7 @@ impl Printer<'_> {
         self.print_remaining(&mut scope, message.child_enums().collect())
     }
 
-    /// If `print_field` implicitly declares a message, prints the messages that precede that one and consumes its slot.
+    /// If `field` implicitly declares a message, prints the messages that precede that one and consumes its slot.
     fn take_slot(&mut self, scope: &mut Scope, field: &FieldDescriptor) -> PrintResult {
         if !field.is_group() && !scope.maps.contains(&field.number()) {
             return Ok(());

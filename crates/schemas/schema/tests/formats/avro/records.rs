@@ -107,7 +107,7 @@ fn encoding_rejects_lossy_or_invalid_input() {
         (UNION, "1", "fits both int and long"),
         (UNION, "true", "fits no branch"),
         (UNION, r#"{"a.P":{"x":"1"}}"#, "field f.x: expected int"),
-        (&decimal(4, 2), "1.005", "more than 2 digits behind"),
+        (&decimal(4, 2), "1.005", "more than 2 digits after"),
         (&decimal(4, 2), "100", "precision of 4"),
         (&logical("string", "uuid"), r#""x""#, "a UUID"),
         (&logical("int", "date"), r#""2026-02-29""#, "a date"),
@@ -127,13 +127,13 @@ fn invalid_record_errors_name_the_field() {
         (r#""int""#, "0000", "1 bytes follow"),
         (r#""int""#, "8080808010", "field f: 2147483648 is out of range"),
         (r#""long""#, "ffffffffffffffffff7f", "more than 64 bits"),
-        (r#""boolean""#, "02", "no boolean"),
+        (r#""boolean""#, "02", "not a boolean"),
         (r#""string""#, "feffffffffffffff7f", "has 0 left"),
-        (r#""string""#, "01", "-1 is no length"),
+        (r#""string""#, "01", "-1 is not a valid length"),
         (r#"{"type":"array","items":"string"}"#, "040002ff00", "field f[1]: a string is not UTF-8"),
         (r#"{"type":"array","items":"null"}"#, "feffffffffffffff7f00", "take no bytes"),
         (r#"{"type":"array","items":"int"}"#, "feffffffffffffff7f00", "field f[1]: the record ends"),
-        (r#"{"type":"array","items":"int"}"#, "01040000", "another size"),
+        (r#"{"type":"array","items":"int"}"#, "01040000", "declared size"),
         (r#"{"type":"map","values":["null"]}"#, "02026b0200", "field f.k: there is no branch"),
         (r#""R""#, "", "deeper than 100"),
         (LIST, &"02".repeat(100_000), "deeper than 100"),
@@ -149,7 +149,7 @@ fn invalid_record_errors_name_the_field() {
 #[test]
 fn invalid_logical_values_fail_validation_but_still_decode() {
     for (field_type, hex, expected_error, json) in [
-        (logical("string", "uuid"), "0278", "no UUID", r#"{"f":"x"}"#),
+        (logical("string", "uuid"), "0278", "not a UUID", r#"{"f":"x"}"#),
         (decimal(2, 0), "0264", "precision", r#"{"f":100}"#),
     ] {
         let schema = parse(&record_with_field(&field_type));

@@ -68,7 +68,7 @@ fn rejects_values_that_the_reader_cannot_represent() {
         (r#""long""#, "9007199254740993", r#""double""#, "exactly"),
         (r#""bytes""#, r#""/w==""#, r#""string""#, "UTF-8"),
         (ENUM, r#""B""#, r#"{"type":"enum","name":"E","symbols":["A"]}"#, "symbol B"),
-        (&decimal(4, 2), "1.55", &decimal(4, 1), "behind the point"),
+        (&decimal(4, 2), "1.55", &decimal(4, 1), "after the decimal point"),
         (&logical("long", "timestamp-micros"), "1", &logical("long", "timestamp-millis"), "more precise"),
         (&logical("int", "date"), "1", &logical("long", "timestamp-millis"), "logical type"),
         (&record(""), "{}", &record(r#"{"name":"f","type":"R","default":{}}"#), "default is unusable"),

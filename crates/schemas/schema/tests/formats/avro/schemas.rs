@@ -90,7 +90,7 @@ fn invalid_schema_errors_give_location_and_cause() {
         ("{\n\"type\" 1}", "line 2, column 8"),
         ("", "expected a value"),
         (r#""int" x"#, "more text"),
-        ("7", "7 is no type"),
+        ("7", "7 is not a type"),
         (&record_with_field(r#""Nope""#), "field f: the type 'Nope'"),
         (&record_with_field(r#"["int",{"type":"int","logicalType":"date"}]"#), "field f: a union has int twice"),
         (&record_with_field(r#"[["int"]]"#), "field f: a union has a union"),

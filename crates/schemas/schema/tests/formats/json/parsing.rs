@@ -36,7 +36,7 @@ fn invalid_schema_errors_give_the_location() {
         json!({"items": {"$ref": "#/definitions/gone"}}),
         "at #/items: the $ref '#/definitions/gone'",
     );
-    assert_refused(json!({"title": "t", "items": {"$ref": "#/title"}}), "no schema");
+    assert_refused(json!({"title": "t", "items": {"$ref": "#/title"}}), "not a schema");
     assert_refused(json!({"$ref": "#/$defs/a", "$defs": {"a": {"minimum": "one"}}}), "number");
 }
 

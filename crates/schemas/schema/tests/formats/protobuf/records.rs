@@ -140,7 +140,7 @@ fn encoding_rejects_values_that_do_not_fit() {
         ("oneof o { int32 a = 1; int32 b = 2; }", r#"{"a":1,"b":2}"#, "one oneof"),
         ("E v = 1", r#"{"v":"TWO"}"#, "a value of the enum E"),
         ("google.protobuf.Timestamp v = 1", r#"{"v":"2026-01-01T00:00:00.0000000001Z"}"#, "a string such as"),
-        (DECIMAL_FIELD, r#"{"v":0.001}"#, "2 of them behind the point"),
+        (DECIMAL_FIELD, r#"{"v":0.001}"#, "2 of them after the decimal point"),
         (DECIMAL_FIELD, r#"{"v":1000}"#, "at most 5 digits"),
         ("int32 v = 1", "{} {}", "not JSON"),
     ] {
