@@ -1,4 +1,5 @@
-//! How an owner takes a shard over (rules 5, 8 and 9 of `docs/adr/0002`). Safety is the slot, never a lease.
+//! Shard takeover (rules 5, 8 and 9 of `docs/adr/0002`). Safety comes from the put-if-absent on the journal's next slot, never from a
+//! lease.
 
 use klamm_model::{BrokerId, Epoch, ShardId, Slot};
 
@@ -7,70 +8,72 @@ use crate::{
     entry::crc32c,
 };
 
-/// How often a candidate that was overtaken scans again before it lets the other be.
+/// The number of takeover attempts before a candidate that keeps losing the race gives up.
 const TRIES_MAX: u32 = 8;
 
-/// Who wants the shard.
+/// A broker's request to become the owner of a shard.
 #[derive(Debug, Clone, Copy)]
 pub struct Claim {
-    /// The shard.
+    /// The shard to take over.
     pub shard: ShardId,
-    /// The candidate.
+    /// The id of the candidate broker.
     pub writer: BrokerId,
-    /// Random, and used for one claim only.
+    /// A random value that identifies this claim. It must not be reused.
     pub nonce: Nonce,
     /// The candidate's wall clock, in milliseconds.
     pub time_ms: i64,
-    /// The new epoch is above this one too (a carrier that forgets its entries must not repeat epochs).
+    /// The new epoch is greater than this one, and greater than the journal's. This keeps epochs from repeating on a carrier that loses its
+    /// entries.
     pub epoch_above: Epoch,
-    /// The shard is left to others if they have written to this slot by now: what the candidate knew of them is old.
+    /// If set, the takeover fails with `Overtaken` when this slot already holds an entry, because the candidate's knowledge of the
+    /// journal's other writers is then stale.
     pub only_at: Option<Slot>,
 }
 
-/// A shard owned.
+/// The result of a successful takeover: everything that the new owner needs to recover the shard and append to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ownership {
     /// The owner's epoch.
     pub epoch: Epoch,
-    /// The owner's nonce.
+    /// The nonce of the Takeover entry, which the owner repeats in all its entries.
     pub nonce: Nonce,
-    /// The slot of the Takeover.
+    /// The slot of the Takeover entry.
     pub takeover: Slot,
-    /// Where the owner's first entry goes.
+    /// The key for the owner's first entry after the Takeover.
     pub next: Key,
-    /// The hash of the Takeover.
+    /// The hash of the Takeover entry.
     pub hash: EntryHash,
     /// The head marker to recover from.
     pub head: Option<Head>,
 }
 
-/// Why a shard was not taken over.
+/// The reason why a takeover failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AcquireError {
     /// The journal can't be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The takeover could not be put.
+    /// The Takeover entry could not be written.
     #[error("the takeover was not written: {0}")]
     Append(AppendError),
-    /// Others were faster.
+    /// Another broker wrote to the journal first.
     #[error("others took the shard over; is another broker running on the same store?")]
     Overtaken,
 }
 
-/// Takes the shard over. On success nobody else's later entry is ever part of the chain.
+/// Takes the shard over. After success, no later entry of an earlier owner can become part of the chain.
 pub async fn acquire(journal: &dyn Journal, claim: Claim) -> Result<Ownership, AcquireError> {
     acquire_when(journal, claim, || std::future::ready(())).await
 }
 
-/// Like [`acquire`], but waits for `permitted` between each read of the journal's tail and the Takeover behind it. So a candidate
-/// deposes no owner that took the shard over after the permission.
+/// Like [`acquire`], but awaits `permitted` after each read of the journal's tail, before it writes the Takeover at that tail. So a
+/// candidate never fences an owner that took the shard over after the permission was given.
 pub async fn acquire_when<F: Future<Output = ()>>(
     journal: &dyn Journal,
     claim: Claim,
     permitted: impl Fn() -> F,
 ) -> Result<Ownership, AcquireError> {
-    for try_number in 0..TRIES_MAX {
+    for attempt in 0..TRIES_MAX {
         let tail = journal.tail().await?;
         if claim.only_at.is_some_and(|at| tail.next.slot > at) {
             return Err(AcquireError::Overtaken);
@@ -78,7 +81,7 @@ pub async fn acquire_when<F: Future<Output = ()>>(
         permitted().await;
         let epoch = tail.next.epoch.max(claim.epoch_above).next();
         let mut nonce = claim.nonce;
-        nonce.0[0] ^= u8::try_from(try_number).expect("few tries"); // a fresh nonce for every Takeover [5]
+        nonce.0[0] ^= u8::try_from(attempt).expect("few tries"); // a fresh nonce for every Takeover (rule 5)
         let header = Header {
             kind: EntryKind::Takeover,
             shard: claim.shard,
@@ -97,12 +100,12 @@ pub async fn acquire_when<F: Future<Output = ()>>(
             Err(AppendError::Occupied(_)) => continue,
             Err(error) => return Err(AcquireError::Append(error)),
         }
-        // [9]: a trim that finished meanwhile may have freed the slot under us.
+        // Rule 9: a concurrent trim may have freed the slot that the Takeover was written to, so check that it is part of the chain.
         let (next, hash) = (Key { epoch, slot: tail.next.slot.next() }, header.hash());
         let head = journal.head().await?;
         if head != tail.head {
-            let now = journal.tail().await?;
-            if now.next != next || now.hash != hash {
+            let current_tail = journal.tail().await?;
+            if current_tail.next != next || current_tail.hash != hash {
                 continue;
             }
         }

@@ -1,13 +1,13 @@
-//! Reads values ahead of the one that the caller waits for. This helps with stores that are far away.
+//! Read-ahead of journal entries, which hides the latency of remote stores.
 //!
 //! Invariants:
 //!
-//! - A value always belongs to the key that the caller asked for. Values that were read ahead under another
-//!   key are dropped.
-//! - Memory is bounded. The value whose turn it is may have any size. Each of the other reads in progress
-//!   keeps at most [`SMALL_BYTES`].
-//! - A read happens at some time after [`Ahead::new`], not necessarily after the previous read was answered.
-//!   The journal's rules allow this (`docs/adr/0002`, rule 7).
+//! - A returned value always belongs to the key that the caller requested. Values that were read ahead under a wrongly predicted key are
+//!   dropped.
+//! - Memory is bounded. The value that the caller is waiting for may have any size. Each of the other reads in flight retains at most
+//!   [`READ_AHEAD_BYTES_MAX`].
+//! - A read happens at some time after [`ReadAhead::new`], not necessarily after the previous read has completed. The journal's rules allow
+//!   this (`docs/adr/0002`, rule 7).
 
 use std::collections::VecDeque;
 
@@ -15,40 +15,41 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 
 use crate::{Driver, DriverError, Key, Name, Small, Value, value_bytes};
 
-/// The largest value that is got ahead. A larger one is got when its turn comes, and after it gets are made one at a time
-/// until a small one comes.
-const SMALL_BYTES: usize = 4 << 20;
+/// The size of the largest value that is read ahead. A larger value is read when the caller requests it, and read-ahead then stops until a
+/// small value arrives.
+const READ_AHEAD_BYTES_MAX: usize = 4 << 20;
 
-/// Gets under way, in the order in which their values will be wanted.
-pub(crate) struct Ahead<'a, D> {
+/// A queue of reads in flight, in the order in which the caller is expected to request their values.
+pub(crate) struct ReadAhead<'a, D> {
     driver: &'a D,
     keys: VecDeque<Key>,
     gets: FuturesOrdered<BoxFuture<'a, Result<Small, DriverError>>>,
-    /// How many may be under way. It doubles with each value, so that a short read asks for little in vain.
+    /// The maximum number of reads in flight. It doubles with each value, so that a short scan wastes few requests.
     window: usize,
 }
 
-impl<'a, D: Driver> Ahead<'a, D> {
+impl<'a, D: Driver> ReadAhead<'a, D> {
     pub(crate) fn new(driver: &'a D) -> Self {
         Self { driver, keys: VecDeque::new(), gets: FuturesOrdered::new(), window: 1 }
     }
 
-    /// What is under the key `guess(0)`. `guess(n)` is the key that will be asked for `n` gets later, as far as can be known.
+    /// Returns the value under the key `predict_key(0)`. `predict_key(n)` is the key that the caller expects to request `n` calls later, or
+    /// `None` if that key should not be read ahead.
     pub(crate) async fn get(
         &mut self,
-        guess: impl Fn(usize) -> Option<Key> + Send,
+        predict_key: impl Fn(usize) -> Option<Key> + Send,
     ) -> Result<Option<Value>, DriverError> {
-        if self.keys.front().copied() != guess(0) {
+        if self.keys.front().copied() != predict_key(0) {
             self.keys.clear();
             self.gets = FuturesOrdered::new();
         }
         while self.keys.len() < self.window
-            && let Some(key) = guess(self.keys.len())
+            && let Some(key) = predict_key(self.keys.len())
         {
             self.gets.push_back(if self.keys.is_empty() {
-                self.whole(key)
+                self.get_unbounded(key)
             } else {
-                self.driver.get_small(Name::Entry(key), SMALL_BYTES)
+                self.driver.get_small(Name::Entry(key), READ_AHEAD_BYTES_MAX)
             });
             self.keys.push_back(key);
         }
@@ -56,16 +57,16 @@ impl<'a, D: Driver> Ahead<'a, D> {
         let value = loop {
             match self.gets.next().await.expect("a get for each key")? {
                 Small::Value(value) => break value,
-                // Its turn is now: it is got whole, before what is under way behind it.
-                Small::Larger => self.gets.push_front(self.whole(key)),
+                // The caller needs this value now, so read it without a size limit, ahead of the other reads in flight.
+                Small::Larger => self.gets.push_front(self.get_unbounded(key)),
             }
         };
-        let large = value.as_ref().is_some_and(|value| value_bytes(value) > SMALL_BYTES);
+        let large = value.as_ref().is_some_and(|value| value_bytes(value) > READ_AHEAD_BYTES_MAX);
         self.window = if large { 1 } else { (2 * self.window).min(self.driver.gets_ahead()) };
         Ok(value)
     }
 
-    fn whole(&self, key: Key) -> BoxFuture<'a, Result<Small, DriverError>> {
+    fn get_unbounded(&self, key: Key) -> BoxFuture<'a, Result<Small, DriverError>> {
         self.driver.get(Name::Entry(key)).map(|value| value.map(Small::Value)).boxed()
     }
 }

@@ -1,4 +1,4 @@
-//! A store that one URL names, such as `s3://bucket/prefix`: one client for all shards.
+//! A storage backend that is configured by one URL, such as `s3://bucket/prefix`. All shards share its client.
 
 use std::sync::Arc;
 
@@ -7,43 +7,43 @@ use klamm_model::ShardId;
 
 use crate::{Blobs, Driver, Pace, Replication, Usage};
 
-/// Why a store can't be used. The text is one line for the person who chose the store; it holds no secrets.
+/// The reason why a store can't be used. The message is one line for the operator, and contains no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
-    /// The store does not answer now. Trying again can help.
+    /// The store is not responding. A retry may succeed.
     #[error("{0}")]
     Unreachable(String),
-    /// The store refuses, or is not safe for this use: a wrong password, a bucket that is not there, a server that may lose
-    /// what it acknowledged. Somebody has to change the configuration.
+    /// The store rejects requests or is unsafe for Klamm: for example, the password is wrong, the bucket does not exist, or the server may
+    /// lose acknowledged writes. The operator must change the configuration.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A store of journals and of named values.
+/// A store of journals and blobs.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
-    /// Whether the store can be reached, accepts the credentials, and keeps what it acknowledges. Creates what the store needs
-    /// before its first use (tables, for example). May be repeated.
+    /// Checks that the store is reachable, accepts the credentials, and does not lose acknowledged writes. Also creates anything that the
+    /// store needs before its first use, such as tables. Idempotent.
     async fn check(&self) -> Result<(), ConnectError>;
-    /// The journal of a shard. Every call gives another client of the same journal.
+    /// Returns a driver for a shard's journal. Each call returns a separate client of the same journal.
     fn driver(&self, shard: ShardId) -> Arc<dyn Driver>;
-    /// How often a journal here wants to be written to.
+    /// Returns the write pacing that suits journals in this store.
     fn pace(&self) -> Pace {
         Pace::DATABASE
     }
-    /// The named values.
+    /// Returns the blob store, which holds segments, indexes and snapshots.
     fn blobs(&self) -> Arc<dyn Blobs>;
 
-    /// The copies of a shard, if the store keeps them on the disks of brokers.
+    /// Returns the handle to a shard's replicas, if the store replicates shards over the brokers' disks.
     fn replication(&self, _: ShardId) -> Option<Arc<dyn Replication>> {
         None
     }
 
-    /// The requests that were sent to the store. None where they cost nothing.
+    /// Returns the counters of requests sent to the store, or `None` if the store does not charge for requests.
     fn usage(&self) -> Option<Arc<Usage>> {
         None
     }
 
-    /// Ends what the store does by itself. What it acknowledged is durable without that.
+    /// Stops the store's background work. Acknowledged writes are durable even if this is never called.
     async fn close(&self) {}
 }

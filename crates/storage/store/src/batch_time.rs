@@ -1,27 +1,27 @@
-//! The time of a batch, and its persisted form: one number, so that a batch without timestamps takes no more of an index.
+//! The time of a record batch. It is persisted as a single number, so a batch without timestamps needs no extra space in an index.
 
-/// The time that a batch is found by, and that its age counts from: in milliseconds since 1970, never negative.
+/// The time of a batch for timestamp lookups and retention, in milliseconds since the Unix epoch. Never negative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchTime {
-    /// The largest timestamp of its records.
+    /// The largest timestamp of the batch's records.
     Timestamp(i64),
-    /// When it was appended, by the broker's clock: its records have no timestamps.
+    /// The broker's time at the append. Used if the batch's records have no timestamps.
     Appended(i64),
-    /// Its records have no timestamps, and its segment is of an older format, which did not say when it was appended.
+    /// The batch's records have no timestamps, and its segment has an older format that does not record the append time.
     Unknown,
 }
 
 impl BatchTime {
-    /// The time of a batch with this largest timestamp in its head. As in Kafka, a negative one counts as none.
+    /// Returns the time of a batch with `max_timestamp` in its header. As in Kafka, a negative timestamp means that there is none.
     pub fn of(max_timestamp: i64, appended_ms: i64) -> Self {
         match max_timestamp {
             0.. => Self::Timestamp(max_timestamp),
-            // The persisted form has no room for the last millisecond.
+            // The persisted form can't represent an append time of `i64::MAX`.
             _ => Self::Appended(appended_ms.clamp(0, i64::MAX - 1)),
         }
     }
 
-    /// The largest timestamp, by which records are found; -1 if there is none.
+    /// Returns the largest record timestamp, for lookups by timestamp, or -1 if there is none.
     pub fn max_timestamp(self) -> i64 {
         match self {
             Self::Timestamp(timestamp) => timestamp,
@@ -29,7 +29,7 @@ impl BatchTime {
         }
     }
 
-    /// What the age of the batch counts from.
+    /// Returns the time from which retention measures the batch's age, if it is known.
     pub fn age_from_ms(self) -> Option<i64> {
         match self {
             Self::Timestamp(time) | Self::Appended(time) => Some(time),
@@ -37,7 +37,7 @@ impl BatchTime {
         }
     }
 
-    /// The persisted form. Earlier formats have the largest timestamp here, and -1 where there is none.
+    /// Returns the persisted form. Earlier formats store the largest timestamp in the same field, or -1 if there is none.
     pub fn to_i64(self) -> i64 {
         match self {
             Self::Timestamp(timestamp) => timestamp,
@@ -46,7 +46,7 @@ impl BatchTime {
         }
     }
 
-    /// Reads the persisted form: every number is one.
+    /// Decodes the persisted form. Every number is valid.
     pub fn from_i64(number: i64) -> Self {
         match number {
             0.. => Self::Timestamp(number),

@@ -1,8 +1,9 @@
-//! Named values that never change: segments, their indexes, snapshots. Contract: a `put` that answered Ok is durable, and
-//! every later `get` and `list` sees it. What was deleted is gone for a client at its next `list`. Whoever chooses a name makes sure that it never stands for other bytes, so a `put`
-//! may be repeated, by its caller and by the store's client.
+//! Immutable blobs: segments, their indexes, and snapshots.
 //!
-//! Names are words of `[A-Za-z0-9._-]` with `/` between them. All calls may be made by many processes at once.
+//! Contract: after `put` returns `Ok`, the blob is durable, and every later `get` and `list` sees it. A client sees a deletion at its next
+//! `list`. The caller must never reuse a name for different bytes, so both the caller and the store's client may retry a `put`.
+//!
+//! A name consists of components of `[A-Za-z0-9._-]`, separated by `/`. Many processes may make any of the calls concurrently.
 
 use std::ops::Range;
 
@@ -11,54 +12,54 @@ use bytes::Bytes;
 
 use crate::Value;
 
-/// A value in a listing.
+/// A blob's entry in a listing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlobInfo {
-    /// Its whole name.
+    /// The blob's full name, including its folder.
     pub name: String,
-    /// Its size.
+    /// The blob's size.
     pub bytes: u64,
 }
 
-/// Why the store did not do it. The call had its tries.
+/// The failure of a blob operation, after all retries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BlobError(pub String);
 
 impl BlobError {
-    /// From any error, with what was tried.
-    pub fn new(what: &str, error: impl std::fmt::Display) -> Self {
-        Self(format!("{what}: {error}"))
+    /// Wraps an error, prefixed with the operation that failed.
+    pub fn new(operation: &str, error: impl std::fmt::Display) -> Self {
+        Self(format!("{operation}: {error}"))
     }
 }
 
-/// A store of named values.
+/// A store of immutable blobs.
 #[async_trait]
 pub trait Blobs: Send + Sync + 'static {
-    /// Stores a value.
+    /// Stores a blob durably.
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError>;
-    /// A value; None if there is none of this name.
+    /// Returns a blob, or `None` if it does not exist.
     async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError>;
-    /// These bytes of a value, fewer if it ends before; None if there is none of this name.
+    /// Returns a byte range of a blob, truncated at the blob's end, or `None` if the blob does not exist.
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError>;
-    /// Whether ranges of a value are read from this machine's disk. [`Blobs::read_local`] then serves them.
+    /// Returns true if the blob is on this machine's disk, so that [`Blobs::read_local`] can serve its ranges.
     fn is_local(&self, name: &str) -> bool {
         let _ = name;
         false
     }
-    /// Ranges of a value, each of them whole, straight from this process's disk. The store may skip its own checksums: the caller
-    /// verifies the bytes. None if they can't be had so, for whatever reason; [`Blobs::get_range`] then gets them, or reports why not.
+    /// Reads byte ranges of a blob directly from the local disk, each in full. The store may skip its own checksums, because the caller
+    /// verifies the bytes. Returns `None` on any failure; [`Blobs::get_range`] then reads the bytes or reports the error.
     async fn read_local(&self, name: &str, ranges: &[Range<u64>]) -> Option<Vec<Value>> {
         let _ = (name, ranges);
         None
     }
-    /// A value was found damaged: has another copy take its place, if the store keeps several. Whether it did.
+    /// Replaces a damaged blob with another replica of it, if the store has several. Returns true if the blob was replaced.
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
         let _ = name;
         Ok(false)
     }
-    /// All values whose names begin with `folder` and `/`, sorted by name.
+    /// Lists all blobs whose names start with `folder` and `/`, sorted by name.
     async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError>;
-    /// Removes values. Names that are not there are fine.
+    /// Deletes blobs. Names that do not exist are ignored.
     async fn delete(&self, names: &[String]) -> Result<(), BlobError>;
 }

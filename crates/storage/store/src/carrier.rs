@@ -1,6 +1,9 @@
-//! The journal over any driver, by the rules of `docs/adr/0002` (numbers in brackets below).
-//! Invariant: a scan's result counts only if the chain that it read contains the highest head marker [7].
-//! Invariant: nothing is acknowledged, returned or deleted because of a value that is visible but may not be durable [11].
+//! The journal protocol of `docs/adr/0002`, implemented over any driver. Rule numbers refer to that ADR.
+//!
+//! Invariants:
+//!
+//! - A scan's result is valid only if the chain that it read contains the entry of the highest head marker (rule 7).
+//! - Nothing is acknowledged, returned or deleted because of a value that is visible but may not be durable (rule 11).
 
 use std::sync::Arc;
 
@@ -12,23 +15,23 @@ use tokio::time::timeout;
 use crate::{
     AppendError, Driver, DriverError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Listing, Name,
     NewerSet, PutError, ReadError, Tail, TrimError, Value, Written,
-    ahead::Ahead,
+    ahead::ReadAhead,
     chain::Chain,
     entry::{self, EntryError},
     flatten,
     unconfirmed::{Unconfirmed, confirm},
 };
 
-/// How often a put with a lost answer is tried again before the owner gives up and drops its state.
+/// The number of attempts at a put whose outcome is unknown, before the owner gives up and drops its state.
 const PUT_TRIES_MAX: u32 = 8;
-/// How often a scan that a trim overtook begins again before it is reported.
+/// The number of attempts at a scan that races with trims, before an error is returned.
 const SCAN_TRIES_MAX: u32 = 64;
-/// No entry has so high an epoch: each takeover raises it by one, and leader epochs are positive 32-bit numbers.
+/// The exclusive upper bound of valid epochs. Each takeover raises the epoch by one, and leader epochs are positive 32-bit numbers.
 const EPOCH_END: Epoch = Epoch(i32::MAX as u32);
-/// No entry has so high a slot: slots rise by one.
+/// The exclusive upper bound of valid slots. Slots increase by one, so no real journal reaches it.
 const SLOT_END: Slot = Slot(u64::MAX);
 
-/// A journal of one shard over a driver.
+/// The journal of one shard, implemented over a driver.
 pub struct Carrier<D> {
     driver: Arc<D>,
     shard: ShardId,
@@ -36,13 +39,13 @@ pub struct Carrier<D> {
     newer: NewerSet<Slot>,
 }
 
-/// What a scan met at the end of the chain.
-enum End {
+/// The state of the key at which a scan of the chain stopped.
+enum ChainEnd {
     Absent,
     Bad(BadEntry),
 }
 
-/// Why the value under a key is not the next entry of the chain.
+/// The reason why the value under a key is not the next entry of the chain.
 #[derive(Debug, thiserror::Error)]
 enum BadEntry {
     #[error(transparent)]
@@ -56,75 +59,76 @@ enum BadEntry {
 }
 
 impl<D: Driver> Carrier<D> {
-    /// A journal over `driver`, which holds this shard only.
+    /// Creates a journal over `driver`, which must hold only this shard.
     pub fn new(driver: Arc<D>, shard: ShardId) -> Self {
         let chain = Mutex::new(Chain::from(Key { epoch: Epoch(0), slot: Slot(0) }));
         Self { driver, shard, chain, newer: NewerSet::default() }
     }
 
     /// Converts a bad entry to the released error, and records its cause for [`Journal::is_newer`].
-    fn unreadable(&self, slot: Slot, bad: &BadEntry) -> ReadError {
+    fn bad_entry_error(&self, slot: Slot, bad: &BadEntry) -> ReadError {
         if matches!(bad, BadEntry::Undecodable(error) if error.is_newer()) {
             self.newer.insert(slot);
         }
         ReadError::Damaged { slot, what: bad.to_string() }
     }
 
-    async fn entry(&self, key: Key) -> Result<Option<Result<Entry, BadEntry>>, ReadError> {
-        let value = self.driver.get(Name::Entry(key)).await.map_err(io)?;
+    async fn get_entry(&self, key: Key) -> Result<Option<Result<Entry, BadEntry>>, ReadError> {
+        let value = self.driver.get(Name::Entry(key)).await.map_err(io_error)?;
         Ok(value.map(|value| self.decode(key, &value)))
     }
 
-    /// The entry under a key, if its value is one that belongs there.
+    /// Decodes the value under `key`, and checks that its header matches the key and the shard.
     fn decode(&self, key: Key, value: &Value) -> Result<Entry, BadEntry> {
         let entry = Entry::decode(value)?;
         if entry.header.key != key || entry.header.shard != self.shard || key.slot >= SLOT_END {
             return Err(BadEntry::WrongKey { key, claimed: entry.header.key });
         }
         let takeover = entry.header.kind == EntryKind::Takeover;
-        let fits = if takeover { entry.header.epoch > key.epoch } else { entry.header.epoch == key.epoch };
-        if !fits || entry.header.epoch >= EPOCH_END {
+        let is_epoch_valid = if takeover { entry.header.epoch > key.epoch } else { entry.header.epoch == key.epoch };
+        if !is_epoch_valid || entry.header.epoch >= EPOCH_END {
             return Err(BadEntry::WrongEpoch { key, epoch: entry.header.epoch });
         }
         Ok(entry)
     }
 
-    /// One walk from a head marker to the end of the chain.
+    /// Walks the chain from a head marker to its end. Returns the chain, the next key, the last entry's hash, and the state of the next
+    /// key.
     async fn walk(
         &self,
         head: Option<&Head>,
         unconfirmed: &mut Unconfirmed,
-    ) -> Result<(Chain, Key, EntryHash, End), ReadError> {
+    ) -> Result<(Chain, Key, EntryHash, ChainEnd), ReadError> {
         let mut next = match head {
             Some(head) => Key { epoch: head.key_epoch, slot: head.slot },
             None => Key { epoch: Epoch(0), slot: Slot(0) },
         };
         let (mut chain, mut hash) = (Chain::from(next), EntryHash::default());
-        let mut ahead = Ahead::new(&*self.driver);
+        let mut ahead = ReadAhead::new(&*self.driver);
         loop {
-            // As if no takeover came, which it seldom does.
-            let guess = |n| Some(Key { slot: later(next.slot, n)?, ..next });
-            let entry = match ahead.get(guess).await.map_err(io)?.map(|value| self.decode(next, &value)) {
-                None => return Ok((chain, next, hash, End::Absent)),
-                Some(Err(bad)) => return Ok((chain, next, hash, End::Bad(bad))),
+            // Predict that the next keys have the same epoch, because takeovers are rare.
+            let predict_key = |n| Some(Key { slot: slot_plus(next.slot, n)?, ..next });
+            let entry = match ahead.get(predict_key).await.map_err(io_error)?.map(|value| self.decode(next, &value)) {
+                None => return Ok((chain, next, hash, ChainEnd::Absent)),
+                Some(Err(bad)) => return Ok((chain, next, hash, ChainEnd::Bad(bad))),
                 Some(Ok(entry)) => entry,
             };
-            let own = entry.header.hash();
-            let chains = match head {
-                Some(head) if head.slot == next.slot => own == head.hash,
+            let entry_hash = entry.header.hash();
+            let is_chained = match head {
+                Some(head) if head.slot == next.slot => entry_hash == head.hash,
                 _ => entry.header.previous == hash,
             };
-            if !chains && !planted(Bug::IgnoreHashChain) {
+            if !is_chained && !planted(Bug::IgnoreHashChain) {
                 unconfirmed.push_unchained(entry.header);
-                return Ok((chain, next, hash, End::Bad(BadEntry::WrongHash)));
+                return Ok((chain, next, hash, ChainEnd::Bad(BadEntry::WrongHash)));
             }
-            hash = own;
+            hash = entry_hash;
             unconfirmed.push(entry.header);
             next = chain.step(&entry.header);
         }
     }
 
-    /// Entries from a slot on, durable or not. Those beyond the known chain are added to `unconfirmed`.
+    /// Reads entries starting at `from`, whether they are durable or not. Entries beyond the known chain are added to `unconfirmed`.
     async fn read_visible(
         &self,
         from: Slot,
@@ -136,18 +140,18 @@ impl<D: Driver> Carrier<D> {
             (chain.key(from).ok_or(ReadError::Trimmed { asked: from, head: chain.start() })?, chain.end())
         };
         let (mut key, mut hash, mut bytes, mut entries) = (first, None, 0, Vec::<Entry>::new());
-        let mut ahead = Ahead::new(&*self.driver);
+        let mut ahead = ReadAhead::new(&*self.driver);
         while bytes < bytes_max || entries.is_empty() {
-            let guess = |n| {
+            let predict_key = |n| {
                 if n == 0 {
                     return Some(key);
                 }
-                // What is not known to be there, or is probably too much, is not got ahead.
-                let (slot, chain) = (later(key.slot, n)?, self.chain.lock());
-                let wanted = bytes + n * bytes / entries.len().max(1) < bytes_max;
-                if wanted && slot < chain.end() { chain.key(slot) } else { None }
+                // Read ahead only entries that are known to exist and will probably fit in `bytes_max`.
+                let (slot, chain) = (slot_plus(key.slot, n)?, self.chain.lock());
+                let fits = bytes + n * bytes / entries.len().max(1) < bytes_max;
+                if fits && slot < chain.end() { chain.key(slot) } else { None }
             };
-            let entry = match ahead.get(guess).await.map_err(io)?.map(|value| self.decode(key, &value)) {
+            let entry = match ahead.get(predict_key).await.map_err(io_error)?.map(|value| self.decode(key, &value)) {
                 None if entries.is_empty() && from < end => {
                     return Err(match self.head().await? {
                         Some(head) if head.slot > from => ReadError::Trimmed { asked: from, head: head.slot },
@@ -155,7 +159,7 @@ impl<D: Driver> Carrier<D> {
                     });
                 }
                 None => break,
-                Some(Err(bad)) => return Err(self.unreadable(key.slot, &bad)),
+                Some(Err(bad)) => return Err(self.bad_entry_error(key.slot, &bad)),
                 Some(Ok(entry)) => entry,
             };
             if hash.is_some_and(|hash| hash != entry.header.previous) {
@@ -173,24 +177,25 @@ impl<D: Driver> Carrier<D> {
         Ok(entries)
     }
 
-    /// Whether the walked chain, which ends before `next`, contains the head marker's entry [7].
-    async fn contains(&self, chain: &Chain, next: Key, head: &Head) -> Result<bool, ReadError> {
+    /// Returns true if the walked chain, which ends before `next`, contains the head marker's entry (rule 7).
+    async fn contains_head(&self, chain: &Chain, next: Key, head: &Head) -> Result<bool, ReadError> {
         let Some(key) = chain.key(head.slot).filter(|key| key.slot < next.slot) else { return Ok(false) };
-        Ok(matches!(self.entry(key).await?, Some(Ok(entry)) if entry.header.hash() == head.hash))
+        Ok(matches!(self.get_entry(key).await?, Some(Ok(entry)) if entry.header.hash() == head.hash))
     }
 
-    /// An entry beyond the tail, under this key-epoch or a later one, whose writer knew that the tail's slot was
-    /// durable: proof of a loss [10]. Entries under earlier key-epochs are fenced owners' leftovers.
-    async fn lost(&self, next: Key) -> Result<Option<Slot>, ReadError> {
-        let names = self.driver.list(Listing::EntriesFrom(next)).await.map_err(io)?;
+    /// Looks for proof that the entry at `next` was lost (rule 10), and returns the proof's slot. The proof is a later entry, under the
+    /// same key-epoch or a later one, whose writer knew that the slot of `next` was durable. Entries under earlier key-epochs are leftovers
+    /// of fenced owners.
+    async fn find_loss_proof(&self, next: Key) -> Result<Option<Slot>, ReadError> {
+        let names = self.driver.list(Listing::EntriesFrom(next)).await.map_err(io_error)?;
         let beyond = |name: &Name| match *name {
             Name::Entry(key) if key.slot > next.slot => Some(key),
             _ => None,
         };
         let keys: Vec<Key> = names.iter().rev().filter_map(beyond).collect();
-        let mut ahead = Ahead::new(&*self.driver);
+        let mut ahead = ReadAhead::new(&*self.driver);
         for (at, key) in keys.iter().enumerate() {
-            let value = ahead.get(|n| keys.get(at + n).copied()).await.map_err(io)?;
+            let value = ahead.get(|n| keys.get(at + n).copied()).await.map_err(io_error)?;
             if let Some(Ok(entry)) = value.map(|value| self.decode(*key, &value))
                 && entry.header.durable > next.slot
             {
@@ -200,18 +205,19 @@ impl<D: Driver> Carrier<D> {
         Ok(None)
     }
 
-    /// Puts an entry until it is known what became of it. `last` is what went wrong last.
+    /// Puts an entry, and retries until the outcome is known. `last_error` receives the most recent failure, which the caller reports on a
+    /// timeout.
     async fn put_until_known(
         &self,
         entry: &Entry,
         mut written: Written,
-        last: &mut String,
+        last_error: &mut String,
     ) -> Result<(), AppendError> {
         let (key, name) = (entry.header.key, Name::Entry(entry.header.key));
         let mut exists = false;
-        for failed in 0..PUT_TRIES_MAX {
-            if failed > 0 {
-                self.driver.rest(failed).await;
+        for failures in 0..PUT_TRIES_MAX {
+            if failures > 0 {
+                self.driver.rest(failures).await;
             }
             match self
                 .driver
@@ -224,27 +230,28 @@ impl<D: Driver> Carrier<D> {
                 }
                 Err(PutError::Exists) if planted(Bug::AcceptOccupied) => return Ok(()),
                 Err(PutError::Unknown(_)) if planted(Bug::UnknownIsDone) => return Ok(()),
-                Err(PutError::Refused(why)) => return Err(AppendError::Io(key.slot, why)),
+                Err(PutError::Refused(reason)) => return Err(AppendError::Io(key.slot, reason)),
                 Err(PutError::Exists) => {
-                    "the name is taken".clone_into(last);
+                    "the name is taken".clone_into(last_error);
                     exists = true;
                 }
-                Err(PutError::Unknown(why)) => *last = why,
+                Err(PutError::Unknown(reason)) => *last_error = reason,
             }
-            // [4]: own bytes are confirmed, absent is tried again, anything else fences.
-            match self.entry(key).await {
+            // Rule 4: read the key back. Confirm it if it holds this entry, and retry if it is absent. Any other value fences the owner.
+            match self.get_entry(key).await {
                 Ok(Some(Ok(found))) if found.header == entry.header => {
                     match confirm(&*self.driver, &entry.header).await {
                         Ok(true) => {
                             self.chain.lock().step(&entry.header);
                             return Ok(());
                         }
-                        Ok(false) => "the store lost the entry before it was durable".clone_into(last),
-                        Err(error) => *last = error.to_string(),
+                        Ok(false) => "the store lost the entry before it was durable".clone_into(last_error),
+                        Err(error) => *last_error = error.to_string(),
                     }
                 }
                 Ok(Some(_)) => return Err(AppendError::Occupied(key.slot)),
-                // Taken, yet nothing is there: it was trimmed, so others own what follows.
+                // The put found the key taken, but now it is absent and below the head. So it was trimmed, and another broker owns the
+                // shard.
                 Ok(None)
                     if exists
                         && self.head().await.is_ok_and(|head| head.is_some_and(|h| h.slot > key.slot)) =>
@@ -252,13 +259,13 @@ impl<D: Driver> Carrier<D> {
                     return Err(AppendError::Occupied(key.slot));
                 }
                 Ok(None) => {}
-                Err(error) => *last = error.to_string(),
+                Err(error) => *last_error = error.to_string(),
             }
         }
-        Err(AppendError::Unknown(key.slot, last.clone()))
+        Err(AppendError::Unknown(key.slot, last_error.clone()))
     }
 
-    /// Makes a head marker durable that was read. False if the store no longer has it.
+    /// Makes sure that a head marker that was read is durable. Returns false if the store no longer has it.
     async fn confirm_head(&self, head: &Head) -> Result<bool, DriverError> {
         self.driver.confirm(Name::Head(head.slot), &head.encode()).await
     }
@@ -275,7 +282,7 @@ impl<D: Driver> Carrier<D> {
                 None => unknown.push(key),
             }
         }
-        let mut ahead = Ahead::new(&*self.driver);
+        let mut ahead = ReadAhead::new(&*self.driver);
         for (at, key) in unknown.iter().enumerate() {
             let Some(value) = ahead.get(|n| unknown.get(at + n).copied()).await? else { continue };
             if Header::decode(&flatten(value)).is_ok_and(|header| header.kind != EntryKind::Takeover) {
@@ -286,12 +293,12 @@ impl<D: Driver> Carrier<D> {
     }
 }
 
-/// The slot `n` later.
-fn later(slot: Slot, n: usize) -> Option<Slot> {
+/// Returns `slot + n`, or `None` on overflow.
+fn slot_plus(slot: Slot, n: usize) -> Option<Slot> {
     slot.0.checked_add(n as u64).map(Slot)
 }
 
-fn io(error: DriverError) -> ReadError {
+fn io_error(error: DriverError) -> ReadError {
     ReadError::Io(error.0)
 }
 
@@ -300,14 +307,14 @@ impl<D: Driver> Journal for Carrier<D> {
     async fn append(&self, entry: Entry, written: Written) -> Result<(), AppendError> {
         let (slot, bytes) =
             (entry.header.key.slot, entry::HEADER_BYTES + entry.header.payload_bytes as usize);
-        let mut last = String::new();
-        let tried = self.put_until_known(&entry, written, &mut last);
-        let Some(time_max) = self.driver.append_max(bytes) else { return tried.await };
-        match timeout(time_max, tried).await {
-            Ok(known) => known,
-            // The put that is given up may still take effect: its owner acknowledges nothing and drops its state.
+        let mut last_error = String::new();
+        let put = self.put_until_known(&entry, written, &mut last_error);
+        let Some(time_max) = self.driver.append_max(bytes) else { return put.await };
+        match timeout(time_max, put).await {
+            Ok(result) => result,
+            // The abandoned put may still take effect, so the owner must acknowledge nothing and drop its state.
             Err(_) => {
-                let what = format!("not in {} s; the last try: {last}", time_max.as_secs());
+                let what = format!("timed out after {} s; the last error: {last_error}", time_max.as_secs());
                 Err(AppendError::Unknown(slot, what))
             }
         }
@@ -320,7 +327,7 @@ impl<D: Driver> Journal for Carrier<D> {
             if matches!(read, Err(ReadError::Io(_))) {
                 return read;
             }
-            if unconfirmed.confirm(&*self.driver).await.map_err(io)? {
+            if unconfirmed.confirm(&*self.driver).await.map_err(io_error)? {
                 let (entries, mut chain) = (read?, self.chain.lock());
                 for entry in &entries {
                     chain.step(&entry.header);
@@ -328,66 +335,66 @@ impl<D: Driver> Journal for Carrier<D> {
                 return Ok(entries);
             }
         }
-        Err(ReadError::Io("trims overtook every read; try again".to_owned()))
+        Err(ReadError::Io("concurrent trims invalidated every read; try again".to_owned()))
     }
 
     async fn tail(&self) -> Result<Tail, ReadError> {
-        let before = self.chain.lock().epoch();
+        let epoch_before = self.chain.lock().epoch();
         for _ in 0..SCAN_TRIES_MAX {
             let head = self.head().await?;
             if let Some(head) = &head
-                && !self.confirm_head(head).await.map_err(io)?
+                && !self.confirm_head(head).await.map_err(io_error)?
             {
                 continue;
             }
             let mut unconfirmed = Unconfirmed::default();
             let (chain, next, hash, end) = self.walk(head.as_ref(), &mut unconfirmed).await?;
-            if !unconfirmed.confirm(&*self.driver).await.map_err(io)? {
+            if !unconfirmed.confirm(&*self.driver).await.map_err(io_error)? {
                 continue;
             }
-            let now = self.head().await?;
-            let counts = match &now {
+            let current_head = self.head().await?;
+            let is_valid = match &current_head {
                 None => true,
-                // Not looked up again: a trim that begins now may delete the entry that was walked.
-                Some(marker) if now == head => marker.slot < next.slot,
-                Some(marker) => self.contains(&chain, next, marker).await?,
+                // Do not read the marker's entry again: a trim that starts now may delete it.
+                Some(marker) if current_head == head => marker.slot < next.slot,
+                Some(marker) => self.contains_head(&chain, next, marker).await?,
             };
-            if !counts && now != head {
+            if !is_valid && current_head != head {
                 continue;
             }
-            if let End::Bad(bad) = end {
-                return Err(self.unreadable(next.slot, &bad));
+            if let ChainEnd::Bad(bad) = end {
+                return Err(self.bad_entry_error(next.slot, &bad));
             }
-            if !counts {
+            if !is_valid {
                 let what = "the entry that the head marker names is gone".to_owned();
                 return Err(ReadError::Damaged { slot: next.slot, what });
             }
-            if let Some(beyond) = self.lost(next).await? {
-                // No proof if the slot was filled meanwhile, or filled and trimmed.
-                if self.entry(next).await?.is_none() {
-                    if self.head().await? != now {
+            if let Some(beyond) = self.find_loss_proof(next).await? {
+                // The later entry proves no loss if the slot has since been written, or written and trimmed.
+                if self.get_entry(next).await?.is_none() {
+                    if self.head().await? != current_head {
                         continue;
                     }
                     let what = format!("it is gone, yet slot {beyond} was written when it was durable");
                     return Err(ReadError::Damaged { slot: next.slot, what });
                 }
             }
-            let mut known = self.chain.lock();
-            // A takeover through this carrier that landed meanwhile is newer than what was walked.
-            if known.epoch() == before {
-                *known = chain;
+            let mut cached_chain = self.chain.lock();
+            // If a concurrent takeover through this carrier has changed the cached chain, that chain is newer than the walked one.
+            if cached_chain.epoch() == epoch_before {
+                *cached_chain = chain;
             }
             return Ok(Tail { next, hash, head });
         }
-        Err(ReadError::Io("trims overtook every scan; try again".to_owned()))
+        Err(ReadError::Io("concurrent trims invalidated every scan; try again".to_owned()))
     }
 
     async fn head(&self) -> Result<Option<Head>, ReadError> {
         for _ in 0..SCAN_TRIES_MAX {
-            let heads = self.driver.list(Listing::Heads).await.map_err(io)?;
+            let heads = self.driver.list(Listing::Heads).await.map_err(io_error)?;
             let Some(name @ Name::Head(slot)) = heads.last().copied() else { return Ok(None) };
-            // A marker that a higher one replaced may be gone by now: list again.
-            if let Some(value) = self.driver.get(name).await.map_err(io)? {
+            // A marker that was superseded may have been deleted since the listing. In that case, list again.
+            if let Some(value) = self.driver.get(name).await.map_err(io_error)? {
                 let value = flatten(value);
                 return Head::decode(&value).map(Some).ok_or_else(|| {
                     let what = match Head::is_newer(&value) {
@@ -401,7 +408,7 @@ impl<D: Driver> Journal for Carrier<D> {
                 });
             }
         }
-        Err(ReadError::Io("trims overtook every look at the head; try again".to_owned()))
+        Err(ReadError::Io("concurrent trims invalidated every read of the head marker; try again".to_owned()))
     }
 
     fn is_newer(&self, slot: Slot) -> bool {
@@ -409,25 +416,25 @@ impl<D: Driver> Journal for Carrier<D> {
     }
 
     async fn trim(&self, head: Head) -> Result<(), TrimError> {
-        let failed = |error: &dyn std::fmt::Display| TrimError(error.to_string());
+        let trim_error = |error: &dyn std::fmt::Display| TrimError(error.to_string());
         if planted(Bug::DeleteBeforeHead) {
-            self.delete_below(head.slot).await.map_err(|e| failed(&e))?;
+            self.delete_below(head.slot).await.map_err(|e| trim_error(&e))?;
         }
         let name = Name::Head(head.slot);
-        for failed_times in 0..PUT_TRIES_MAX {
-            if failed_times > 0 {
-                self.driver.rest(failed_times).await;
+        for failures in 0..PUT_TRIES_MAX {
+            if failures > 0 {
+                self.driver.rest(failures).await;
             }
             match self.driver.put(name, vec![head.encode()], Written::ignore()).await {
                 Ok(()) | Err(PutError::Exists) => {}
-                Err(error @ PutError::Refused(_)) => return Err(failed(&error)),
+                Err(error @ PutError::Refused(_)) => return Err(trim_error(&error)),
                 Err(PutError::Unknown(_)) => {
-                    if self.driver.get(name).await.map_err(|e| failed(&e))?.is_none() {
+                    if self.driver.get(name).await.map_err(|e| trim_error(&e))?.is_none() {
                         continue;
                     }
                 }
             }
-            let highest = self.head().await.map_err(|e| failed(&e))?;
+            let highest = self.head().await.map_err(|e| trim_error(&e))?;
             if let Some(other) =
                 highest.as_ref().filter(|highest| highest.slot == head.slot && **highest != head)
             {
@@ -436,14 +443,14 @@ impl<D: Driver> Journal for Carrier<D> {
                     other.slot
                 )));
             }
-            // A store may report a name as taken although nothing was written: only a marker that was read, and is durable,
-            // allows deletes.
+            // A store may report a name as taken although nothing was written. So delete entries only after reading a marker and confirming
+            // that it is durable.
             if let Some(highest) = highest.filter(|highest| highest.slot >= head.slot)
-                && self.confirm_head(&highest).await.map_err(|e| failed(&e))?
+                && self.confirm_head(&highest).await.map_err(|e| trim_error(&e))?
             {
-                return self.delete_below(head.slot).await.map_err(|e| failed(&e));
+                return self.delete_below(head.slot).await.map_err(|e| trim_error(&e));
             }
         }
-        Err(TrimError("the store did not take the head marker".to_owned()))
+        Err(TrimError("the store did not persist the head marker".to_owned()))
     }
 }

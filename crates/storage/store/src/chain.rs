@@ -1,13 +1,12 @@
-//! Which key holds which slot: the walked part of the chain, as spans of key-epochs. Pure.
+//! The mapping from slots to keys for the part of the chain that has been walked, stored as spans of key-epochs. It does no I/O.
 
 use klamm_model::{Epoch, Slot};
 
 use crate::{EntryKind, Header, Key};
 
-/// Spans of the chain, each as `(key-epoch, first slot)`. The last span is open. The Takeover that ends a
-/// span is its last entry.
+/// Spans of the chain, each as `(key-epoch, first slot)`. The last span is open. The Takeover that ends a span is its last entry.
 ///
-/// Invariant: this chain is known to hold all slots below `end`. Above `end`, the spans are a guess.
+/// Invariant: all slots below `end` are known to be in the chain. From `end` on, the spans are only a prediction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Chain {
     spans: Vec<(Epoch, Slot)>,
@@ -15,34 +14,35 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    /// A chain that begins at a key.
+    /// Creates an empty chain that starts at `key`.
     pub(crate) fn from(key: Key) -> Self {
         Self { spans: vec![(key.epoch, key.slot)], end: key.slot }
     }
 
-    /// The first slot.
+    /// Returns the chain's first slot.
     pub(crate) fn start(&self) -> Slot {
         self.spans[0].1
     }
 
-    /// Where the slot's entry lives; None below the start.
+    /// Returns the key of a slot's entry, or `None` if the slot is below the chain's start.
     pub(crate) fn key(&self, slot: Slot) -> Option<Key> {
         let after = self.spans.partition_point(|(_, first)| *first <= slot);
         let (epoch, _) = self.spans[after.checked_sub(1)?];
         Some(Key { epoch, slot })
     }
 
-    /// All slots below are known.
+    /// Returns the first slot that is not yet known to be in the chain.
     pub(crate) fn end(&self) -> Slot {
         self.end
     }
 
-    /// The newest epoch.
+    /// Returns the newest key-epoch.
     pub(crate) fn epoch(&self) -> Epoch {
         self.spans.last().expect("never empty").0
     }
 
-    /// Walks over an entry of the chain, or one that its owner put ahead of others: returns where the next one lives.
+    /// Records an entry and returns the key of the next one. The entry is either part of the chain, or a pipelined put of the owner that
+    /// completed before earlier ones.
     pub(crate) fn step(&mut self, header: &Header) -> Key {
         let next = Key { epoch: header.epoch, slot: header.key.slot.next() };
         if self.key(header.key.slot) == Some(header.key) {
@@ -59,8 +59,8 @@ impl Chain {
         next
     }
 
-    /// Whether this key holds an entry of the chain that is not a Takeover and may be trimmed once its slot may;
-    /// None if the chain does not know (an older part, or a fenced owner's leftovers).
+    /// Returns whether a trim may delete this key once its slot is below the head: true for an entry of the chain, unless it is a Takeover.
+    /// Returns `None` if the key is not in the known chain, such as an older entry or a fenced owner's leftover.
     pub(crate) fn trimmable(&self, key: Key) -> Option<bool> {
         if key.slot >= self.end || self.key(key.slot)? != key {
             return None;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_what_was_walked_or_durable() {
+    fn end_advances_over_walked_and_durable_slots() {
         let key = |slot| Key { epoch: Epoch(1), slot: Slot(slot) };
         let mut chain = Chain::from(key(0));
         let known = |chain: &Chain| (0..9).filter(|slot| chain.trimmable(key(*slot)).is_some()).count();

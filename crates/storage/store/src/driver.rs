@@ -1,5 +1,7 @@
-//! What a carrier must offer. Contract: `put` is if-absent and atomic; a `put` that answered Ok is durable;
-//! `get` after it sees it; what `delete` removed reads as absent. A driver knows no rules: those are [`crate::Carrier`]'s.
+//! The primitives that a storage backend must provide for a journal.
+//!
+//! Contract: `put` is an atomic put-if-absent. After it returns `Ok`, the value is durable and `get` sees it. A deleted name reads as
+//! absent. A driver knows nothing about the journal protocol, which [`crate::Carrier`] implements.
 
 use std::time::Duration;
 
@@ -10,15 +12,15 @@ use tokio::sync::oneshot;
 
 use crate::Key;
 
-/// A value in pieces that are not copied together.
+/// A byte string that is held as a list of buffers, to avoid copying them into one.
 pub type Value = Vec<Bytes>;
 
-/// The bytes of a value.
+/// Returns the total size of a value in bytes.
 pub fn value_bytes(value: &Value) -> usize {
     value.iter().map(Bytes::len).sum()
 }
 
-/// A value as one piece; copies only if there are several.
+/// Returns a value as one buffer. Copies only if the value has several buffers.
 pub fn flatten(mut value: Value) -> Bytes {
     if value.len() == 1 {
         return value.remove(0);
@@ -28,63 +30,64 @@ pub fn flatten(mut value: Value) -> Bytes {
     out.freeze()
 }
 
-/// These bytes of a value, shared; None if the value ends before.
+/// Returns `bytes` bytes of a value from position `at`, without copying. Returns `None` if the value is too short.
 pub fn slice(value: &[Bytes], at: usize, bytes: usize) -> Option<Value> {
-    let (mut skip, mut want, mut out) = (at, bytes, Vec::new());
+    let (mut skip, mut remaining, mut out) = (at, bytes, Vec::new());
     for piece in value {
         let from = skip.min(piece.len());
-        let take = want.min(piece.len() - from);
+        let take = remaining.min(piece.len() - from);
         if take > 0 {
             out.push(piece.slice(from..from + take));
         }
         skip -= from;
-        want -= take;
+        remaining -= take;
     }
-    (want == 0).then_some(out)
+    (remaining == 0).then_some(out)
 }
 
-/// What a driver keeps.
+/// The name under which a driver stores a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Name {
     /// A journal entry.
     Entry(Key),
-    /// A head marker, by the slot that it names.
+    /// A head marker, identified by the slot that it points to.
     Head(Slot),
 }
 
-/// What to list.
+/// Selects the names that `Driver::list` returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listing {
     /// All head markers.
     Heads,
     /// Entries with slots below this one, under any key-epoch.
     EntriesBelow(Slot),
-    /// Entries from this key on: of its epoch from its slot on, and all of later epochs.
+    /// Entries at or after this key: those of its key-epoch from its slot on, and all entries of later key-epochs.
     EntriesFrom(Key),
 }
 
-/// Tells, before durability, that an entry was handed to the device (Kafka's `acks=1`). Dropped where the two coincide.
+/// A notification that an entry has been written to the device but is not durable yet (Kafka's `acks=1`). A store in which the two coincide
+/// just drops it.
 #[derive(Debug)]
 pub struct Written(Option<oneshot::Sender<()>>);
 
 impl Written {
-    /// Nobody wants to know.
+    /// Returns a notification that has no receiver.
     pub fn ignore() -> Self {
         Self(None)
     }
 
-    /// A token and what it wakes.
+    /// Returns a notification and the receiver that it wakes.
     pub fn channel() -> (Self, oneshot::Receiver<()>) {
         let (sender, receiver) = oneshot::channel();
         (Self(Some(sender)), receiver)
     }
 
-    /// Whether somebody wants to know.
+    /// Returns true if a receiver is still waiting for the notification.
     pub fn is_wanted(&self) -> bool {
         self.0.as_ref().is_some_and(|sender| !sender.is_closed())
     }
 
-    /// The entry was written.
+    /// Notifies the receiver that the entry has been written.
     pub fn tell(self) {
         if let Some(sender) = self.0 {
             let _ = sender.send(());
@@ -92,69 +95,69 @@ impl Written {
     }
 }
 
-/// Why a put did not certainly take effect.
+/// The reason why a put failed or has an unknown outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum PutError {
-    /// The name is taken (perhaps by an earlier try of the same put).
+    /// The name already exists, possibly from an earlier attempt at the same put.
     #[error("the name is taken")]
     Exists,
-    /// The answer was lost: the put took effect, or will, or will not.
+    /// The response was lost. The put may have taken effect, may take effect later, or may never do so.
     #[error("the response was lost: {0}")]
     Unknown(String),
-    /// The store refuses for good.
+    /// The store rejected the put permanently.
     #[error("the store refuses: {0}")]
     Refused(String),
 }
 
-/// Why a store did not answer.
+/// The failure of a call to a driver's store.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct DriverError(pub String);
 
 impl DriverError {
-    /// From any error, with what was tried.
-    pub fn new(what: &str, error: impl std::fmt::Display) -> Self {
-        Self(format!("{what}: {error}"))
+    /// Wraps an error, prefixed with the operation that failed.
+    pub fn new(operation: &str, error: impl std::fmt::Display) -> Self {
+        Self(format!("{operation}: {error}"))
     }
 }
 
-/// What a get found that wanted a small value only.
+/// The result of `Driver::get_small`, which limits the size of the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Small {
-    /// The value, or None.
+    /// The value, or `None` if the name is absent.
     Value(Option<Value>),
-    /// There is a value, and it has too many bytes.
+    /// The value exists, but exceeds the size limit.
     Larger,
 }
 
-/// A store of named values.
+/// A key-value store for one shard's journal entries and head markers.
 #[async_trait]
 pub trait Driver: Send + Sync + 'static {
-    /// Puts a value if the name is free. Durable when it answers Ok. Puts that are started in an order are written
-    /// in that order where the store has one; any number may be under way.
+    /// Puts a value if the name is absent. The value is durable when this returns `Ok`. Any number of puts may be in flight. A store that
+    /// orders its writes performs them in the order in which they were started.
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError>;
-    /// The value, or None.
+    /// Returns the value, or `None` if the name is absent.
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError>;
-    /// Names, sorted.
+    /// Returns the selected names in sorted order.
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError>;
-    /// Removes names; those that are not there are fine.
+    /// Deletes values. Names that do not exist are ignored.
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError>;
 
-    /// Makes a value durable that a `get` returned. True if the name holds a durable value that begins with `prefix`; false if
-    /// it is absent or holds another one, as after a failover.
+    /// Makes sure that a value that `get` returned is durable. Returns true if the name holds a durable value that starts with `prefix`.
+    /// Returns false if the name is absent or holds another value, as can happen after a failover.
     ///
-    /// The default suits stores in which all that can be read is durable. Any other store must compare and write in one atomic
-    /// step, and wait for that write as it does for a `put`. A driver that wraps another one must forward this call.
+    /// The default suits stores in which every readable value is durable. Any other store must compare and write in one atomic step, and
+    /// wait for that write as it does for a `put`. A driver that wraps another one must forward this call.
     async fn confirm(&self, _name: Name, _prefix: &[u8]) -> Result<bool, DriverError> {
         Ok(true)
     }
 
-    /// Some while the store's disks are short of space.
+    /// Returns `Some` while the store's disks are short of space.
     fn pressure(&self) -> Option<crate::SpacePressure> {
         None
     }
 
-    /// The value if it has no more than so many bytes; what is larger is not kept. For values that must wait for their turn.
+    /// Like `get`, but discards a value that is larger than `bytes_max`. This bounds the memory that read-ahead uses.
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
         Ok(match self.get(name).await? {
             Some(value) if value_bytes(&value) > bytes_max => Small::Larger,
@@ -162,20 +165,20 @@ pub trait Driver: Send + Sync + 'static {
         })
     }
 
-    /// How many gets of entries that follow each other may be under way. More than one where each takes long.
+    /// Returns the maximum number of concurrent gets of consecutive entries. A store with high latency returns more than one.
     fn gets_ahead(&self) -> usize {
         1
     }
 
-    /// How long an append of a value of so many bytes may take, all its tries and looks included, before its owner is
-    /// told that no answer came. None where every call comes to an end.
+    /// Returns the timeout for appending a value of this size, including all retries and read-backs. After it, the append fails with an
+    /// unknown outcome. Returns `None` if the store's calls can't hang.
     fn append_max(&self, _bytes: usize) -> Option<Duration> {
         None
     }
 
-    /// Waits before a put is tried again that failed so many times. Where answers get lost, what is in the way of them
-    /// needs time to pass.
-    async fn rest(&self, _failed: u32) {}
+    /// Waits out the backoff before the retry of a put that has failed the given number of times. The cause of a lost response usually
+    /// needs time to clear.
+    async fn rest(&self, _failures: u32) {}
 }
 
 #[async_trait]
@@ -208,8 +211,8 @@ impl<D: Driver + ?Sized> Driver for std::sync::Arc<D> {
     fn append_max(&self, bytes: usize) -> Option<Duration> {
         (**self).append_max(bytes)
     }
-    async fn rest(&self, failed: u32) {
-        (**self).rest(failed).await;
+    async fn rest(&self, failures: u32) {
+        (**self).rest(failures).await;
     }
 }
 

@@ -14,10 +14,10 @@ pub const PAYLOAD_BYTES_MAX: usize = 256 << 20;
 const MAGIC: u32 = 0x4b4c_4a45; // "KLJE"
 const VERSION: u8 = 1;
 
-/// Where an entry lives: the epoch that its owner writes under, and its slot.
+/// The storage key of an entry: its key-epoch and its slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
-    /// The epoch in whose key space the entry is put (the old owner's for a takeover).
+    /// The key-epoch: the epoch whose key space holds the entry. For a Takeover, this is the previous owner's epoch.
     pub epoch: Epoch,
     /// The entry's slot.
     pub slot: Slot,
@@ -27,41 +27,41 @@ pub struct Key {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct EntryHash(pub u128);
 
-/// Makes every acquisition unlike any other, also of two processes with one broker id.
+/// A random value that makes every takeover unique, even among processes with the same broker id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Nonce(pub [u8; 16]);
 
-/// What an entry is.
+/// The type of a journal entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntryKind {
     /// The first entry of an owner.
     Takeover,
-    /// Records of machines.
+    /// Records of the shard's state machine.
     Records,
-    /// Names a snapshot that covers all slots below one.
+    /// A reference to a snapshot that covers all slots below a given slot.
     Checkpoint,
 }
 
 /// An entry's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// What the payload is.
+    /// The entry's type, which determines the meaning of the payload.
     pub kind: EntryKind,
     /// The journal's shard.
     pub shard: ShardId,
-    /// Where the entry lives.
+    /// The key under which the entry is stored.
     pub key: Key,
-    /// The writer's epoch; above `key.epoch` in a takeover, equal to it elsewhere.
+    /// The writer's epoch. It is greater than `key.epoch` in a Takeover, and equal to it in all other entries.
     pub epoch: Epoch,
-    /// The writer.
+    /// The id of the broker that wrote the entry.
     pub writer: BrokerId,
-    /// The writer's acquisition.
+    /// The nonce of the writer's Takeover.
     pub nonce: Nonce,
-    /// The hash of the entry in the slot before; zero for slot 0.
+    /// The hash of the entry in the previous slot; zero for slot 0.
     pub previous: EntryHash,
-    /// The writer knew that all slots below this one were durable. An entry that is missing below it was lost.
+    /// The writer knew that all slots below this one were durable. So a missing entry below this slot has been lost.
     pub durable: Slot,
-    /// The writer's wall clock in milliseconds: the time that machines see on replay.
+    /// The writer's wall clock in milliseconds. State machines use it as the current time during replay.
     pub time_ms: i64,
     /// The payload's length.
     pub payload_bytes: u32,
@@ -69,7 +69,7 @@ pub struct Header {
     pub payload_crc: u32,
 }
 
-/// An entry: its header and its payload in pieces that are not copied together.
+/// A journal entry. Its payload is a list of buffers, to avoid copying them into one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     /// The header.
@@ -78,22 +78,22 @@ pub struct Entry {
     pub payload: Vec<Bytes>,
 }
 
-/// Why bytes are not an entry.
+/// The reason why bytes can't be decoded as an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// Fewer bytes than the header or its payload need.
+    /// The input is shorter than a header, or the payload's length differs from the length in the header.
     #[error("the entry is cut short")]
     Short,
-    /// Not an entry at all.
+    /// The input does not start with an entry's magic number.
     #[error("no entry's magic number")]
     Magic,
-    /// Written by a later release.
+    /// The version is unknown, so a later release wrote the entry.
     #[error("{newer}: an entry has version {0}, and this release reads up to 1; use a newer release", newer = NEWER)]
     Version(u8),
     /// A checksum does not match.
     #[error("the entry's checksum does not match its bytes")]
     Checksum,
-    /// An unknown kind behind a good checksum: written by a later release.
+    /// The kind is unknown although the checksum is valid, so a later release wrote the entry.
     #[error("{newer}: an entry has the unknown kind {0}; use a newer release", newer = NEWER)]
     Kind(u8),
 }
@@ -105,7 +105,7 @@ impl EntryError {
     }
 }
 
-/// CRC32C of bytes in pieces.
+/// Returns the CRC32C of the concatenated buffers.
 pub fn crc32c<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
     pieces.into_iter().for_each(|piece| digest.update(piece));
@@ -113,7 +113,7 @@ pub fn crc32c<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
 }
 
 impl Header {
-    /// The persisted form.
+    /// Returns the header's persisted form.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = BytesMut::with_capacity(HEADER_BYTES);
         out.put_u32(MAGIC);
@@ -141,7 +141,7 @@ impl Header {
         out[..].try_into().expect("the fields add up to the header's size")
     }
 
-    /// Reads a header; its own checksum is verified, the payload's is not.
+    /// Decodes a header. Verifies the header's checksum, but not the payload's.
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
         let mut input = bytes.get(..HEADER_BYTES).ok_or(EntryError::Short)?;
         if input.get_u32() != MAGIC {
@@ -182,14 +182,14 @@ impl Header {
         })
     }
 
-    /// The hash by which the next entry names this one.
+    /// Returns the hash that the next entry stores in `previous`.
     pub fn hash(&self) -> EntryHash {
         EntryHash(twox_hash::XxHash3_128::oneshot(&self.encode()))
     }
 }
 
 impl Entry {
-    /// The whole entry in pieces: the header, then the payload's.
+    /// Returns the entry's persisted form as a list of buffers: the header, then the payload's buffers.
     pub fn encode(&self) -> Vec<Bytes> {
         let mut pieces = Vec::with_capacity(1 + self.payload.len());
         pieces.push(Bytes::copy_from_slice(&self.header.encode()));
@@ -197,7 +197,7 @@ impl Entry {
         pieces
     }
 
-    /// Reads an entry and verifies both checksums. Trailing bytes are an error of the caller and refused.
+    /// Decodes an entry and verifies both checksums. Trailing bytes are rejected.
     pub fn decode(pieces: &[Bytes]) -> Result<Self, EntryError> {
         let first = pieces.first().ok_or(EntryError::Short)?;
         let header = Header::decode(first)?;
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn round_trip_and_every_flipped_bit() {
+    fn round_trips_and_detects_every_flipped_bit() {
         let whole = Bytes::from(entry().encode().concat());
         let back = Entry::decode(std::slice::from_ref(&whole)).unwrap();
         assert_eq!(back.header, entry().header);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn crc_of_the_check_string() {
+    fn crc32c_matches_the_standard_check_value() {
         assert_eq!(crc32c([&b"1234"[..], b"56789"]), 0xe306_9283);
     }
 }

@@ -1,5 +1,5 @@
-//! A compressed list of extents in memory (`docs/adr/0033`). Extents lie in delta-encoded pages, and each page has a summary. A
-//! look-up searches the summaries, and decodes a page or two.
+//! A compressed list of extents in memory (`docs/adr/0033`). Extents are stored in delta-encoded pages, and each page has a summary. A
+//! lookup searches the summaries, and decodes a page or two.
 //!
 //! Invariants: No page is empty. The extents of `tail` follow those of all pages. `bytes` is the sum of all extents' bytes.
 
@@ -24,7 +24,7 @@ const PAGE_EXTENTS_MAX: usize = 64;
 #[derive(Debug, Clone)]
 struct Page {
     encoded: Arc<[u8]>,
-    /// The first slot of its last extent's segment.
+    /// The first slot of the segment that holds the page's last extent.
     last_slot: Slot,
     last_offset: Offset,
     max_timestamp: i64,
@@ -52,20 +52,20 @@ fn bytes_of(entries: &[Entry]) -> u64 {
     entries.iter().map(|(_, extent)| extent.bytes).sum()
 }
 
-/// Extents with their segments: those of one partition, or those of one segment. Methods that take an offset or a slot need the
-/// former, which are sorted by both.
+/// A list of extents with their segment ids. It holds either the extents of one partition, or those of one segment. Methods that take an
+/// offset or a slot require a partition's list, which is sorted by both.
 ///
 /// A clone shares the pages, so it is a snapshot whose cost does not depend on the length.
 #[derive(Debug, Clone, Default)]
 pub struct ExtentList {
     pages: Arc<VecDeque<Page>>,
-    /// The newest extents, until they fill a page.
+    /// The newest extents. They stay unencoded until they fill a page.
     tail: Vec<Entry>,
     bytes: u64,
 }
 
 impl ExtentList {
-    /// The directory of a segment. Nothing will be appended, so all of it is encoded.
+    /// Builds the list for a segment's directory. Nothing will be appended to it, so all extents are encoded.
     pub fn of_segment(id: SegmentId, extents: &[Extent]) -> Self {
         let entries: Vec<Entry> = extents.iter().map(|extent| (id, *extent)).collect();
         let pages: VecDeque<Page> = entries.chunks(PAGE_EXTENTS_MAX).map(Page::new).collect();
@@ -82,50 +82,50 @@ impl ExtentList {
         }
     }
 
-    /// The bytes of all extents' batches.
+    /// Returns the total size of the batches in all extents.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The heap memory that the list takes, in bytes, without the allocator's overhead.
+    /// Returns the list's heap usage in bytes, without the allocator's overhead.
     pub fn memory_bytes(&self) -> usize {
         let encoded: usize = self.pages.iter().map(|page| page.encoded.len() + size_of::<[usize; 2]>()).sum();
         encoded + self.pages.capacity() * size_of::<Page>() + self.tail.capacity() * size_of::<Entry>()
     }
 
-    /// The first extent.
+    /// Returns the first extent.
     pub fn first(&self) -> Option<(SegmentId, Extent)> {
         self.iter().next()
     }
 
-    /// All extents.
+    /// Iterates over all extents.
     pub fn iter(&self) -> ExtentIter<'_> {
         self.iter_pages(0)
     }
 
-    /// The extents that end at or after an offset.
+    /// Iterates over the extents that end at or after `offset`.
     pub fn iter_from_offset(&self, offset: Offset) -> ExtentIter<'_> {
         let mut iter = self.iter_pages(self.page_of(offset));
         iter.peeked = iter.find(|(_, extent)| extent.last_offset >= offset);
         iter
     }
 
-    /// The extents in segments that begin at or after a slot.
+    /// Iterates over the extents in segments that start at or after `slot`.
     pub fn iter_from_slot(&self, slot: Slot) -> ExtentIter<'_> {
         let mut iter = self.iter_pages(self.pages.partition_point(|page| page.last_slot < slot));
         iter.peeked = iter.find(|(id, _)| id.first >= slot);
         iter
     }
 
-    /// The bytes of the extents that end before an offset.
+    /// Returns the total size of the extents that end before `offset`.
     pub fn bytes_before(&self, offset: Offset) -> u64 {
-        let at = self.page_of(offset);
-        let rest = self.iter_pages(at).take_while(|(_, extent)| extent.last_offset < offset);
-        let whole: u64 = self.pages.range(..at).map(|page| page.bytes).sum();
-        whole + rest.map(|(_, extent)| extent.bytes).sum::<u64>()
+        let page_index = self.page_of(offset);
+        let last_page = self.iter_pages(page_index).take_while(|(_, extent)| extent.last_offset < offset);
+        let full_pages_bytes: u64 = self.pages.range(..page_index).map(|page| page.bytes).sum();
+        full_pages_bytes + last_page.map(|(_, extent)| extent.bytes).sum::<u64>()
     }
 
-    /// The largest timestamp of the extents that end within these offsets; None if there are none.
+    /// Returns the largest timestamp of the extents that end within `offsets`, or `None` if there are no such extents.
     pub fn max_timestamp(&self, offsets: Range<Offset>) -> Option<i64> {
         let (first, last) = (self.page_of(offsets.start), self.page_of(offsets.end));
         let at_edge = |at: usize| -> Option<i64> {
@@ -137,14 +137,15 @@ impl ExtentList {
         at_edge(first).max(between).max(at_edge(last))
     }
 
-    /// The first extent that ends at or after `offset`, and whose largest timestamp is at least `timestamp`.
+    /// Returns the first extent that ends at or after `offset`, and whose largest timestamp is at least `timestamp`.
     pub fn find_timestamp(&self, offset: Offset, timestamp: i64) -> Option<(SegmentId, Extent)> {
         let pages = self.pages.range(self.page_of(offset)..).filter(|page| page.max_timestamp >= timestamp);
         let mut entries = pages.flat_map(Page::entries).chain(self.tail.iter().copied());
         entries.find(|(_, extent)| extent.last_offset >= offset && extent.max_timestamp >= timestamp)
     }
 
-    /// If the extents' batches lie one after the other: the bytes of the extent that has this position.
+    /// Returns the byte range of the extent that contains `position`. Assumes that the extents' batches are stored contiguously from
+    /// position 0.
     pub fn span_at(&self, position: u64) -> Option<Range<u64>> {
         let (mut at, mut start) = (0, 0);
         while let Some(page) = self.pages.get(at).filter(|page| start + page.bytes <= position) {
@@ -165,9 +166,9 @@ impl ExtentList {
             return;
         }
         self.bytes -= self.bytes_before(offset);
-        let (gone, is_kept) = (self.page_of(offset), |entry: &Entry| entry.1.last_offset >= offset);
+        let (removed_pages, is_kept) = (self.page_of(offset), |entry: &Entry| entry.1.last_offset >= offset);
         let pages = Arc::make_mut(&mut self.pages);
-        pages.drain(..gone);
+        pages.drain(..removed_pages);
         match pages.front_mut() {
             Some(page) => {
                 let kept: Vec<Entry> = page.entries().filter(is_kept).collect();
@@ -177,15 +178,15 @@ impl ExtentList {
         }
     }
 
-    /// Lets `change` edit the extents in segments that begin within these slots. It gets them with some neighbours, and must keep
-    /// their order.
+    /// Calls `change` to edit the extents in segments that start within `slots`. `change` also receives some neighboring extents, and must
+    /// preserve the order.
     pub fn edit<R>(
         &mut self,
         slots: RangeInclusive<Slot>,
         change: impl FnOnce(&mut Vec<(SegmentId, Extent)>) -> R,
     ) -> R {
         let pages = Arc::make_mut(&mut self.pages);
-        // With the page before them, so that pages which shrink are joined.
+        // Include the preceding page, so that pages that shrink are merged.
         let start = pages.partition_point(|page| page.last_slot < *slots.start()).saturating_sub(1);
         let last = pages.partition_point(|page| page.last_slot <= *slots.end());
         let (has_tail, end) = (last == pages.len(), pages.len().min(last + 1));
@@ -209,7 +210,7 @@ impl ExtentList {
         result
     }
 
-    /// The first page that reaches to an offset; the number of pages if none does.
+    /// Returns the index of the first page that ends at or after `offset`, or the number of pages if there is none.
     fn page_of(&self, offset: Offset) -> usize {
         self.pages.partition_point(|page| page.last_offset < offset)
     }
@@ -230,7 +231,7 @@ impl FromIterator<(SegmentId, Extent)> for ExtentList {
     }
 }
 
-/// Extents of an [`ExtentList`], in order. A page is decoded when its turn comes.
+/// An iterator over the extents of an [`ExtentList`], in order. It decodes pages lazily.
 #[derive(Debug)]
 pub struct ExtentIter<'a> {
     peeked: Option<Entry>,

@@ -1,4 +1,5 @@
-//! The head marker and its persisted form: version, slot, key-epoch, hash, checkpoint, CRC-32C of all before it; big-endian.
+//! The head marker and its persisted form: version, slot, key-epoch, hash, checkpoint, and a CRC-32C of all preceding bytes. Numbers are
+//! big-endian.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use klamm_model::{Epoch, Slot};
@@ -6,16 +7,16 @@ use klamm_model::{Epoch, Slot};
 use crate::{EntryHash, entry::crc32c};
 
 const VERSION: u8 = 1;
-/// What is before the checkpoint.
+/// The size of the fields that precede the checkpoint's bytes.
 const FIXED_BYTES: usize = 1 + 8 + 4 + 16 + 4;
 const CRC_BYTES: usize = 4;
 
-/// The first entry that a scan reads: all below it is covered by a checkpoint.
+/// A head marker. It points to the entry at which a scan starts; a checkpoint covers all earlier entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
     /// The entry's slot.
     pub slot: Slot,
-    /// The key-epoch that the entry lives under.
+    /// The key-epoch under which the entry is stored.
     pub key_epoch: Epoch,
     /// The entry's hash.
     pub hash: EntryHash,
@@ -24,7 +25,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// The persisted form.
+    /// Returns the marker's persisted form.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(FIXED_BYTES + self.checkpoint.len() + CRC_BYTES);
         out.put_u8(VERSION);
@@ -38,13 +39,13 @@ impl Head {
         out.freeze()
     }
 
-    /// Whether these bytes are whole, and a marker of a later release.
+    /// Returns true if the bytes are an intact marker that a later release wrote.
     pub(crate) fn is_newer(bytes: &[u8]) -> bool {
         let Some((body, crc)) = bytes.split_last_chunk::<CRC_BYTES>() else { return false };
         *crc == crc32c([body]).to_be_bytes() && body.first().is_some_and(|version| *version > VERSION)
     }
 
-    /// None if it is damaged, or of a later release.
+    /// Decodes a marker. Returns `None` if it is damaged, or if a later release wrote it.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let body = bytes.len().checked_sub(CRC_BYTES)?;
         let mut input = bytes.clone();
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_whole_is_refused() {
+    fn rejects_truncated_and_corrupt_markers() {
         for checkpoint in ["", "as of slot 5"] {
             let (slot, key_epoch) = (Slot(u64::MAX - 5), Epoch(7));
             let head = Head { slot, key_epoch, hash: EntryHash(1 << 100), checkpoint: checkpoint.into() };

@@ -1,8 +1,8 @@
-//! The persisted index of a segment, version 2: one block for each partition, which says where its batches are, and a
-//! directory of all blocks. Blocks and directory have a CRC32C each. All carriers that write segments share it.
+//! The persisted index of a segment, version 2. It has one block for each partition, with the positions of the partition's batches, and a
+//! directory of all blocks. Each block and the directory have a CRC32C. All carriers that write segments use this format.
 //!
-//! Version 1 does not say when batches without timestamps were appended: its blocks have -1 there, and its directory, which has
-//! a magic number of its own, lacks the time that the age of an extent counts from.
+//! Version 1 does not record the append time of batches without timestamps. Its blocks have -1 in that field. Its directory has a different
+//! magic number, and lacks the extents' `age_from_ms`.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use klamm_model::{Offset, PartitionId, Slot};
@@ -12,17 +12,17 @@ use crate::{BatchAt, BatchTime, Extent, Place, SegmentId, entry::crc32c, extents
 const BLOCK_MAGIC: u32 = 0x4b4c_4258; // "KLBX"
 const DIRECTORY_MAGIC: u32 = 0x4b4c_4432; // "KLD2"
 const DIRECTORY_1_MAGIC: u32 = 0x4b4c_4449; // "KLDI"
-/// Magic, partition, count and CRC.
+/// The size of a block without its batches: magic number, partition, count and CRC.
 const BLOCK_FRAME_BYTES: u64 = 4 + PartitionId::BYTES as u64 + 4 + 4;
 const BATCH_BYTES: usize = 36;
 const EXTENT_BYTES: usize = PartitionId::BYTES + 52;
 
-/// Why bytes are not an index.
+/// The reason why bytes can't be decoded as an index.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct IndexError(pub &'static str);
 
-/// The last byte of a magic number tells versions apart.
+/// The error for an index of an unknown version. The last byte of a magic number identifies the version.
 const NEWER_INDEX: IndexError =
     IndexError("written by a newer Klamm: the index has an unknown version; use a newer release");
 
@@ -33,13 +33,13 @@ impl IndexError {
     }
 }
 
-/// The size of the block of an extent.
+/// Returns the size of an extent's index block.
 pub fn block_bytes(extent: &Extent) -> u64 {
     BLOCK_FRAME_BYTES + u64::from(extent.batches) * BATCH_BYTES as u64
 }
 
-/// All blocks, to be written at `at`, and the extents that name them. Batches are sorted by (partition, offset) and
-/// at their positions in the file.
+/// Encodes the index blocks for the file position `at`, and returns them with the extents that point to them. The batches must be sorted by
+/// partition and offset, and must have their final positions in the file.
 pub fn encode_blocks(at: u64, batches: &[(PartitionId, BatchAt)]) -> (Vec<u8>, Vec<Extent>) {
     assert!(batches.is_sorted_by_key(|(partition, batch)| (*partition, batch.base_offset)));
     let mut extents = extents(batches);
@@ -67,7 +67,7 @@ pub fn encode_blocks(at: u64, batches: &[(PartitionId, BatchAt)]) -> (Vec<u8>, V
     (out, extents)
 }
 
-/// Checks a block: it must be the extent's and whole. Its file has bytes of batches up to `directory_at`.
+/// Checks that an index block is intact and belongs to `extent`, and that all its batches end at or before `directory_at`.
 pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(), IndexError> {
     if block.len() as u64 != block_bytes(extent) {
         return Err(IndexError("it is cut short"));
@@ -88,23 +88,23 @@ pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(
     {
         return Err(IndexError("it is another partition's"));
     }
-    let mut after = None;
+    let mut previous_last_offset = None;
     for mut batch in count[4..].chunks_exact(BATCH_BYTES) {
         let (base_offset, last_offset) = (batch.get_i64(), batch.get_i64());
-        if after >= Some(base_offset) || base_offset > last_offset || last_offset == i64::MAX {
+        if previous_last_offset >= Some(base_offset) || base_offset > last_offset || last_offset == i64::MAX {
             return Err(IndexError("its batches are not in order"));
         }
-        after = Some(last_offset);
+        previous_last_offset = Some(last_offset);
         batch.advance(8); // the time
         let end = batch.get_u64().checked_add(u64::from(batch.get_u32()));
         if end.is_none_or(|end| end > directory_at) {
-            return Err(IndexError("it names a position that its file has not"));
+            return Err(IndexError("it refers to a position outside its file"));
         }
     }
     Ok(())
 }
 
-/// Splits bytes into blocks; None unless all are whole and match their checksums.
+/// Splits bytes into index blocks. Returns `None` if a block is truncated or fails its checksum.
 fn split_blocks(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
     let mut blocks = Vec::new();
     while !rest.is_empty() {
@@ -121,12 +121,12 @@ fn split_blocks(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
     Some(blocks)
 }
 
-/// Whether these bytes are whole blocks that match their checksums.
+/// Returns true if the bytes consist of complete index blocks that match their checksums.
 pub fn are_blocks_intact(blocks: &[u8]) -> bool {
     split_blocks(blocks).is_some()
 }
 
-/// The position and the base offset of each batch in these blocks; None if they are damaged.
+/// Returns the position and base offset of each batch in these index blocks, or `None` if the blocks are damaged.
 pub fn base_offsets(blocks: &Bytes) -> Option<Vec<(u64, Offset)>> {
     let any_segment = SegmentId::sealed(Slot(0));
     let batches = split_blocks(blocks)?
@@ -139,7 +139,7 @@ pub fn base_offsets(blocks: &Bytes) -> Option<Vec<(u64, Offset)>> {
     Some(placed.collect())
 }
 
-/// The batches of a checked block.
+/// Decodes the batches of a block that has passed `check_block`.
 pub fn decode_block(id: SegmentId, block: &Bytes) -> Vec<BatchAt> {
     let mut body = &block[8 + PartitionId::BYTES..block.len() - 4];
     let mut batches = Vec::with_capacity(body.len() / BATCH_BYTES);
@@ -155,12 +155,12 @@ pub fn decode_block(id: SegmentId, block: &Bytes) -> Vec<BatchAt> {
     batches
 }
 
-/// The size of a directory of so many extents.
+/// Returns the encoded size of a directory with this number of extents.
 pub fn directory_bytes(extents: usize) -> usize {
     12 + extents * EXTENT_BYTES
 }
 
-/// The directory's bytes.
+/// Encodes a segment's directory.
 pub fn encode_directory(extents: &[Extent]) -> Vec<u8> {
     let mut out = Vec::with_capacity(directory_bytes(extents.len()));
     out.put_u32(DIRECTORY_MAGIC);
@@ -175,17 +175,17 @@ pub fn encode_directory(extents: &[Extent]) -> Vec<u8> {
         out.put_u32(extent.batches);
         out.put_u64(extent.index_at);
     }
-    close(&mut out);
+    append_checksum(&mut out);
     out
 }
 
-/// Ends a directory with its checksum.
-fn close(out: &mut Vec<u8>) {
+/// Appends the CRC32C of the buffer's contents.
+fn append_checksum(out: &mut Vec<u8>) {
     let crc = crc32c([&out[..]]);
     out.put_u32(crc);
 }
 
-/// Reads the directory that lies at `directory_at`, behind all batches and blocks.
+/// Decodes a directory that is stored at `directory_at`, after all batches and blocks.
 pub fn decode_directory(bytes: &[u8], directory_at: u64) -> Result<Vec<Extent>, IndexError> {
     let Some(body) = bytes.len().checked_sub(4).filter(|body| *body >= 8) else {
         return Err(IndexError("it is cut short"));
@@ -225,7 +225,7 @@ pub fn decode_directory(bytes: &[u8], directory_at: u64) -> Result<Vec<Extent>, 
     Ok(extents)
 }
 
-/// What is computed with extents, and reserved for them, counts on this.
+/// Validates decoded extents. Offset arithmetic and buffer allocations elsewhere rely on these checks.
 fn check_extents(extents: &[Extent], directory_at: u64) -> Result<(), IndexError> {
     if !extents.is_sorted_by(|one, other| one.partition < other.partition) {
         return Err(IndexError("its partitions are not in order"));
@@ -238,7 +238,7 @@ fn check_extents(extents: &[Extent], directory_at: u64) -> Result<(), IndexError
         bytes = bytes.saturating_add(extent.bytes);
         let block_end = extent.index_at.checked_add(block_bytes(extent));
         if bytes > directory_at || block_end.is_none_or(|end| end > directory_at) {
-            return Err(IndexError("it names more than its file has"));
+            return Err(IndexError("it refers to more bytes than its file has"));
         }
     }
     Ok(())
@@ -252,18 +252,18 @@ mod tests {
 
     fn batch(topic: u8, base_offset: i64, position: u64) -> (PartitionId, BatchAt) {
         let place = Place::Segment { id: SegmentId::sealed(Slot(7)), position };
-        // Those of topic 1 have no timestamps.
+        // The batches of topic 1 have no timestamps.
         let time = BatchTime::of(if topic == 1 { -1 } else { base_offset }, 70);
         let batch = BatchAt { base_offset, last_offset: base_offset + 4, time, place, bytes: 99 };
         (PartitionId { topic: TopicId([topic; 16]), index: 2 }, batch)
     }
 
     #[test]
-    fn round_trip_and_flipped_bits() {
+    fn round_trips_and_detects_flipped_bits() {
         let batches = [batch(1, 0, 500), batch(1, 5, 700), batch(2, 9, 600)];
         let (blocks, extents) = encode_blocks(1000, &batches);
         assert_eq!(extents.iter().map(|e| e.index_at).collect::<Vec<_>>(), [1000, 1000 + 32 + 72]);
-        let mut back = Vec::new();
+        let mut decoded = Vec::new();
         for extent in &extents {
             let from = (extent.index_at - 1000) as usize;
             let block = Bytes::copy_from_slice(&blocks[from..from + block_bytes(extent) as usize]);
@@ -273,16 +273,16 @@ mod tests {
                 bad[bit / 8] ^= 1 << (bit % 8);
                 assert!(check_block(extent, &bad, 1000).is_err(), "bit {bit}");
             }
-            back.extend(decode_block(SegmentId::sealed(Slot(7)), &block));
+            decoded.extend(decode_block(SegmentId::sealed(Slot(7)), &block));
         }
-        assert_eq!(back, batches.map(|(_, batch)| batch));
+        assert_eq!(decoded, batches.map(|(_, batch)| batch));
 
         let refused = |what| Err(IndexError(what));
-        let far = refused("it names a position that its file has not");
+        let out_of_range = refused("it refers to a position outside its file");
         for (batch, directory_at, expected) in [
             (batch(1, 0, 500), 599, Ok(())),
-            (batch(1, 0, 500), 598, far.clone()),
-            (batch(1, 0, u64::MAX - 50), 1000, far),
+            (batch(1, 0, 500), 598, out_of_range.clone()),
+            (batch(1, 0, u64::MAX - 50), 1000, out_of_range),
             (batch(1, i64::MAX - 4, 500), 1000, refused("its batches are not in order")),
         ] {
             let (block, extents) = encode_blocks(1000, &[batch]);
@@ -309,7 +309,7 @@ mod tests {
             let age_at = PartitionId::BYTES + 24;
             older.extend([&extent[..age_at], &extent[age_at + 8..]].concat());
         }
-        close(&mut older);
+        append_checksum(&mut older);
         assert_eq!(extents.iter().map(|extent| extent.age_from_ms).collect::<Vec<_>>(), [Some(70), Some(9)]);
         extents[0].age_from_ms = None;
         assert_eq!(decode_directory(&older, 2000), Ok(extents));
@@ -320,7 +320,7 @@ mod tests {
         let next_version = |mut bytes: Vec<u8>| {
             bytes[3] += 1;
             bytes.truncate(bytes.len() - 4);
-            close(&mut bytes);
+            append_checksum(&mut bytes);
             bytes
         };
         let (block, extents) = encode_blocks(1000, &[batch(1, 0, 500)]);
@@ -328,13 +328,13 @@ mod tests {
         assert_eq!(decode_directory(&next_version(encode_directory(&extents)), 2000), Err(NEWER_INDEX));
         assert!(NEWER_INDEX.is_newer() && !IndexError("it is cut short").is_newer());
         let id = SegmentId::sealed(Slot(7));
-        let said = crate::SegmentError::Damaged { id, what: NEWER_INDEX.to_string() }.to_string();
-        assert!(said.contains(klamm_model::NEWER) && !said.contains("damaged"), "{said}");
+        let message = crate::SegmentError::Damaged { id, what: NEWER_INDEX.to_string() }.to_string();
+        assert!(message.contains(klamm_model::NEWER) && !message.contains("damaged"), "{message}");
     }
 
-    /// The checksum is right: it was written so.
+    /// These directories have valid checksums, but impossible contents.
     #[test]
-    fn directories_that_cannot_be() {
+    fn rejects_directories_with_impossible_extents() {
         let (_, extents) = encode_blocks(1000, &[batch(1, 0, 500), batch(2, 9, 600)]);
         let decoded = |change: &dyn Fn(&mut Extent)| {
             let mut extents = extents.clone();
@@ -343,7 +343,7 @@ mod tests {
         };
         assert_eq!(decoded(&|_| {}), Ok(extents.clone()));
         let (offsets, too_much) =
-            ("it names offsets that no batches have", "it names more than its file has");
+            ("it names offsets that no batches have", "it refers to more bytes than its file has");
         for (what, change) in [
             (offsets, (|extent| extent.batches = 0) as fn(&mut Extent)),
             (offsets, |extent| extent.base_offset = 14),

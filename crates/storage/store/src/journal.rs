@@ -1,15 +1,15 @@
-//! The journal's contract: an ordered, durable sequence of slots. One suite ([`crate::suite`]) states it for every
-//! carrier; the rules are in `docs/adr/0002` and model-checked in `testing/journal-model/`.
+//! The journal's contract: an ordered, durable sequence of slots. One test suite ([`crate::suite`]) checks it for every carrier. The rules
+//! are in `docs/adr/0002`, and are model-checked in `testing/journal-model/`.
 
 use async_trait::async_trait;
 use klamm_model::Slot;
 
 use crate::{Entry, EntryHash, Head, Key, Written, newer::verdict};
 
-/// The end of the chain, as a scan that counts found it.
+/// The end of the chain, as found by a valid scan (rule 7 of `docs/adr/0002`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tail {
-    /// Where the next entry goes.
+    /// The key for the next entry.
     pub next: Key,
     /// The hash of the last entry; zero in an empty journal.
     pub hash: EntryHash,
@@ -17,40 +17,41 @@ pub struct Tail {
     pub head: Option<Head>,
 }
 
-/// Why an append did not take effect, or may not have.
+/// The reason why an append failed or has an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// Somebody else's entry is there: the writer is fenced and drops its state.
+    /// The key holds another owner's entry. The writer is fenced and must drop its state.
     #[error("slot {0} holds another owner's entry: this owner is fenced")]
     Occupied(Slot),
-    /// The store would not say in time; nothing may be acknowledged.
+    /// The outcome could not be determined in time, so the entry must not be acknowledged.
     #[error("slot {0}: the store did not respond: {1}")]
     Unknown(Slot, String),
-    /// The store refused.
+    /// The store rejected the entry.
     #[error("slot {0}: the store refuses the entry: {1}")]
     Io(Slot, String),
 }
 
-/// Why a journal can't be read.
+/// The reason why a journal can't be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Below the head: trimmed.
+    /// The slot is below the head, and has been trimmed.
     #[error("slot {asked} was trimmed; the journal begins at {head}")]
     Trimmed {
-        /// What was asked for.
+        /// The requested slot.
         asked: Slot,
-        /// Where the journal begins.
+        /// The journal's first slot.
         head: Slot,
     },
-    /// What is there does not chain, something acknowledged is gone, or a later release wrote it ([`Journal::is_newer`]). The shard halts.
+    /// An entry breaks the hash chain, an acknowledged entry is missing, or a later release wrote the data ([`Journal::is_newer`]). The
+    /// shard halts.
     #[error("the journal {} at slot {slot}: {what}", verdict(.what))]
     Damaged {
-        /// The first slot that can't be had.
+        /// The first unreadable slot.
         slot: Slot,
-        /// What was found.
+        /// A description of the problem.
         what: String,
     },
-    /// The store did not answer.
+    /// The store did not respond.
     #[error("the store did not respond: {0}")]
     Io(String),
 }
@@ -62,7 +63,7 @@ impl ReadError {
     }
 }
 
-/// Why a trim failed. The journal is whole; a later trim does the rest.
+/// The reason why a trim failed. The journal is intact, and a later trim finishes the work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the journal was not trimmed: {0}")]
 pub struct TrimError(pub String);
@@ -70,17 +71,17 @@ pub struct TrimError(pub String);
 /// An ordered, durable sequence of entries.
 #[async_trait]
 pub trait Journal: Send + Sync + 'static {
-    /// Appends the entry at its key. Durable when it returns. Lost answers are resolved inside; nothing takes effect
-    /// twice. Any number of appends may be in flight; they are written in the order in which they were first polled.
+    /// Appends the entry at its key, and returns when it is durable. Lost responses are handled internally, and no entry is written twice.
+    /// Any number of appends may be in flight; they are written in the order in which they were first polled.
     async fn append(&self, entry: Entry, written: Written) -> Result<(), AppendError>;
-    /// Entries of the chain from a slot on, in order, until `bytes_max` is passed (at least one, if there is one).
-    /// Reads up to the tail that the last [`Journal::tail`] found or the appends since then made.
+    /// Reads entries of the chain in order, starting at `from`, until their size reaches `bytes_max`. Returns at least one entry if there
+    /// is one. Reads up to the tail that the last [`Journal::tail`] found, plus any appends since then.
     async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError>;
-    /// Linearizable: scans from the head marker to the first slot that is not validly chained.
+    /// Finds the end of the journal, by scanning from the head marker to the first slot without a validly chained entry. Linearizable.
     async fn tail(&self) -> Result<Tail, ReadError>;
-    /// The highest head marker.
+    /// Returns the head marker with the highest slot.
     async fn head(&self) -> Result<Option<Head>, ReadError>;
-    /// Makes `head` (whose Checkpoint entry is acknowledged) the head, then deletes what is below.
+    /// Writes `head` as the new head marker, then deletes the entries below it. Its Checkpoint entry must already be acknowledged.
     async fn trim(&self, head: Head) -> Result<(), TrimError>;
     /// True if a [`ReadError::Damaged`] at this slot was caused by an entry or head marker of a later release.
     fn is_newer(&self, slot: Slot) -> bool {

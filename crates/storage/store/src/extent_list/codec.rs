@@ -7,12 +7,12 @@ use klamm_model::{PartitionId, Slot, TopicId};
 
 use crate::{Extent, SegmentId};
 
-/// An extent, and the segment that has it.
+/// An extent, and the segment that contains it.
 pub(super) type Entry = (SegmentId, Extent);
 
 const COLUMNS: usize = 13;
 const BASE_OFFSET: usize = 5;
-/// The last offset less the base offset.
+/// The column that holds the last offset minus the base offset.
 const SPAN: usize = 6;
 
 type Row = [u64; COLUMNS];
@@ -52,7 +52,7 @@ fn entry(row: Row) -> Entry {
     (SegmentId { first: Slot(first), generation: generation as u32 }, extent)
 }
 
-/// The next row is expected to be like this one, and to continue its offsets.
+/// Predicts the next row: it equals this one, except that its base offset follows this row's last offset.
 fn predict(mut row: Row) -> Row {
     row[BASE_OFFSET] = row[BASE_OFFSET].wrapping_add(row[SPAN]).wrapping_add(1);
     row
@@ -81,7 +81,7 @@ pub(super) fn encode(entries: &[Entry]) -> Vec<u8> {
     out
 }
 
-/// The entries of what [`encode`] wrote.
+/// An iterator over the entries of a page that [`encode`] produced.
 #[derive(Debug)]
 pub(super) struct Decoder<'a> {
     rest: &'a [u8],

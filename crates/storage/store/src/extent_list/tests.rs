@@ -1,10 +1,10 @@
-//! The list against a plain vector.
+//! Tests that compare `ExtentList` with a plain vector.
 
 use klamm_model::{PartitionId, TopicId};
 
 use super::*;
 
-/// Extents of one partition with ten offsets each, gaps, and timestamps that are out of order.
+/// Returns extents of one partition, with ten offsets each, occasional offset gaps, and timestamps that are out of order.
 fn entries(count: u64) -> Vec<Entry> {
     let entry = |number: u64| {
         let noise = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 52;
@@ -47,7 +47,7 @@ fn check(list: &ExtentList, model: &[Entry]) {
 }
 
 #[test]
-fn look_ups_match_a_vector() {
+fn lookups_match_a_vector() {
     for count in [0, 1, 63, 64, 65, 128, 300] {
         let model = entries(count);
         check(&model.iter().copied().collect::<ExtentList>(), &model);
@@ -60,7 +60,7 @@ fn changes_match_a_vector_and_leave_snapshots_alone() {
     let mut model = all[..300].to_vec();
     let mut list: ExtentList = model.iter().copied().collect();
     let snapshot = list.clone();
-    // Within a page, over several, at a page's end, into the tail, and behind everything.
+    // Remove extents within a page, across pages, at a page's end, into the tail, and past the end of the list.
     for (first, last) in [(3, 5), (60, 200), (255, 255), (250, 290), (500, 600), (0, 0)] {
         let slots = Slot(first * 100)..=Slot(last * 100);
         let remove = |entries: &mut Vec<Entry>| entries.retain(|(id, _)| !slots.contains(&id.first));
