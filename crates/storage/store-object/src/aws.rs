@@ -21,7 +21,7 @@ use self::{
 use crate::{
     environment::{Options, flag, variable},
     error::{ConfigError, ProfileError},
-    failure::line,
+    failure::error_summary,
 };
 
 /// A source of credentials.
@@ -176,7 +176,7 @@ impl Providers<'_> {
         let given = settings.iter().filter_map(|(key, value)| Some((*key, (*value)?)));
         let builder =
             given.fold(self.builder.clone(), |builder, (key, value)| builder.with_config(key, value));
-        let store = builder.build().map_err(|error| ConfigError::S3Library(line(&error)))?;
+        let store = builder.build().map_err(|error| ConfigError::S3Library(error_summary(&error)))?;
         Ok(Arc::clone(store.credentials()))
     }
 }

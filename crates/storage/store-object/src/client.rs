@@ -1,6 +1,6 @@
-//! Calls to an object store that come to an end: each has a deadline, those that may be repeated are, with growing pauses, and
-//! one that takes much longer than usual is sent a second time.
-//! Invariant: Ok only after the store's own Ok; "taken" only when the store said so.
+//! A client of an object store. Every call has a deadline, idempotent calls are retried with exponential backoff, and a call that takes
+//! much longer than usual is hedged (sent a second time).
+//! Invariant: a call reports success, or that a name already exists, only if the store itself responded so.
 
 use std::{future::Future, ops::Range, sync::Arc, time::Duration};
 
@@ -15,43 +15,43 @@ use object_store::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    failure::{Failure, absent, reclassify_conflict, refused},
+    failure::{Failure, is_object_missing, reclassify_conflict, refused},
     hedge::Hedge,
-    parts::{PART_BYTES, WHOLE_BYTES_MAX, parts},
+    parts::{PART_BYTES, SINGLE_PUT_BYTES_MAX, parts},
 };
 
-/// How long a call may take, apart from the time that its bytes need.
+/// The base timeout of one call to an object store. The transfer time for the call's bytes is added to it.
 pub const DEADLINE: Duration = Duration::from_secs(10);
-/// A body up to this size is copied.
-const COPIED_BYTES_MAX: usize = 64 << 10;
-/// The slowest transfer that is waited for: 4 MiB/s.
+/// A response body up to this size is copied, so that it does not pin the connection's read buffer.
+const COPIED_BODY_BYTES_MAX: usize = 64 << 10;
+/// The lowest transfer rate that timeouts allow for: 4 MiB/s.
 const BYTES_PER_MS_MIN: u64 = 4 << 10;
-/// How often a call that may be repeated is made before its failure counts: a scan makes thousands of them, and one that fails
-/// is the end of it.
-const TRIES: u32 = 5;
-/// GCS and R2 take one write of a name in this time, and respond to others with 429. GCS counts deletes, too.
+/// The most attempts of an idempotent call before its failure is reported. A journal scan makes thousands of calls, and a single reported
+/// failure aborts the scan.
+const ATTEMPTS_MAX: u32 = 5;
+/// GCS and R2 accept one write to an object name per interval, and respond to further writes with 429. GCS counts deletes, too.
 pub(crate) const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-/// How many parts of a value are sent at a time.
-const PARTS_AT_A_TIME: usize = 4;
+/// The number of parts of one multipart upload that are sent concurrently.
+const CONCURRENT_PARTS_MAX: usize = 4;
 
-/// A client of one object store. Clones share what is known of its times.
+/// A client of one object store. Clones share the latency estimates that decide when to hedge.
 #[derive(Clone)]
 pub(crate) struct Client {
     store: Arc<dyn ObjectStore>,
-    /// The same store, if it takes large values in parts.
-    in_parts: Option<Arc<dyn MultipartStore>>,
+    /// The same store, if it supports multipart uploads.
+    multipart: Option<Arc<dyn MultipartStore>>,
     deadline: Duration,
     hedges: Option<Arc<Hedges>>,
 }
 
 struct Hedges {
     puts: Hedge,
-    /// Until an answer begins: how many bytes come is not known before.
+    /// Hedges gets by their time to the first response, because the size of the body is not known in advance.
     gets: Hedge,
 }
 
-/// The time that so many bytes need at most.
-pub(crate) fn transfer(bytes: u64) -> Duration {
+/// Returns the time that a timeout allows for transferring `bytes` bytes.
+pub(crate) fn transfer_time_max(bytes: u64) -> Duration {
     Duration::from_millis(bytes / BYTES_PER_MS_MIN)
 }
 
@@ -65,35 +65,35 @@ pub(crate) async fn retry<T, F>(call: impl Fn() -> F + Send) -> Result<T, Failur
 where
     F: Future<Output = Result<T, Failure>> + Send,
 {
-    let mut tried = 0;
+    let mut attempts = 0;
     loop {
-        tried += 1;
+        attempts += 1;
         match call().await {
-            Err(failure) if !failure.refused() && tried < TRIES => sleep(backoff(&failure, tried)).await,
-            answer => return answer,
+            Err(failure) if !failure.refused() && attempts < ATTEMPTS_MAX => sleep(backoff(&failure, attempts)).await,
+            result => return result,
         }
     }
 }
 
 impl Client {
-    /// A client that sends nothing twice while it waits.
+    /// Creates a client without hedging or multipart uploads.
     pub(crate) fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self { store, in_parts: None, deadline: DEADLINE, hedges: None }
+        Self { store, multipart: None, deadline: DEADLINE, hedges: None }
     }
 
     pub(crate) fn with_deadline(self, deadline: Duration) -> Self {
         Self { deadline, ..self }
     }
 
-    /// Sends a put or get again that takes much longer than usual, by this clock.
+    /// Enables hedging: a put or get that takes much longer than usual is sent a second time. `clock` measures the latencies.
     pub(crate) fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
         let hedges = Hedges { puts: Hedge::new(Arc::clone(&clock)), gets: Hedge::new(clock) };
         Self { hedges: Some(Arc::new(hedges)), ..self }
     }
 
-    /// Sends large values in parts.
-    pub(crate) fn with_parts(self, store: Arc<dyn MultipartStore>) -> Self {
-        Self { in_parts: Some(store), ..self }
+    /// Enables multipart uploads for large values.
+    pub(crate) fn with_multipart(self, store: Arc<dyn MultipartStore>) -> Self {
+        Self { multipart: Some(store), ..self }
     }
 
     pub(crate) fn store(&self) -> Arc<dyn ObjectStore> {
@@ -101,26 +101,26 @@ impl Client {
     }
 
     pub(crate) fn multipart(&self) -> Option<Arc<dyn MultipartStore>> {
-        self.in_parts.clone()
+        self.multipart.clone()
     }
 
-    /// Makes an idempotent call that moves so many bytes, with a deadline and retries.
+    /// Makes an idempotent call with retries. `bytes` is the size of the transfer, and extends the deadline of each attempt.
     pub(crate) async fn retry<T: Send, F: Future<Output = StoreResult<T>> + Send>(
         &self,
-        what: &'static str,
+        operation: &'static str,
         bytes: u64,
         call: impl Fn() -> F + Send + Sync,
     ) -> Result<T, Failure> {
-        retry(|| async { self.within(what, bytes, call()).await?.map_err(failed(what)) }).await
+        retry(|| async { self.call_with_deadline(operation, bytes, call()).await?.map_err(to_failure(operation)) }).await
     }
 
-    pub(crate) async fn within<T>(
+    pub(crate) async fn call_with_deadline<T>(
         &self,
-        what: &'static str,
+        operation: &'static str,
         bytes: u64,
         call: impl Future<Output = StoreResult<T>> + Send,
     ) -> Result<StoreResult<T>, Failure> {
-        timeout(self.deadline + transfer(bytes), call).await.map_err(|_| Failure::late(what))
+        timeout(self.deadline + transfer_time_max(bytes), call).await.map_err(|_| Failure::timed_out(operation))
     }
 
     async fn put_once(
@@ -137,14 +137,15 @@ impl Client {
         };
         let put = async {
             match &self.hedges {
-                Some(hedges) => hedges.puts.first(bytes, put).await,
+                Some(hedges) => hedges.puts.run(bytes, put).await,
                 None => put().await,
             }
         };
-        Ok(self.within("put", bytes, put).await?.map(drop))
+        Ok(self.call_with_deadline("put", bytes, put).await?.map(drop))
     }
 
-    /// Puts a value if the name is free, and says whether it was. Made once: whoever asks looks what became of a failed one.
+    /// Puts a value only if no object has that name, and returns whether it was created. The put is not retried: after a failure, the
+    /// caller must check whether it took effect.
     pub(crate) async fn create(&self, path: &Path, value: Value) -> Result<bool, Failure> {
         match self.put_once(path, &PutPayload::from_iter(value), PutMode::Create).await? {
             Ok(()) => Ok(true),
@@ -153,67 +154,67 @@ impl Client {
         }
     }
 
-    /// Puts a value whose name never stands for another one.
+    /// Puts a value unconditionally, with retries. The caller must never use the same name for a different value.
     pub(crate) async fn put(&self, path: &Path, value: Value) -> Result<(), Failure> {
-        match &self.in_parts {
-            Some(store) if value_bytes(&value) > WHOLE_BYTES_MAX => {
-                self.put_parts(&**store, path, value).await
+        match &self.multipart {
+            Some(store) if value_bytes(&value) > SINGLE_PUT_BYTES_MAX => {
+                self.put_multipart(&**store, path, value).await
             }
             _ => {
                 let payload = PutPayload::from_iter(value);
                 let put =
-                    async || self.put_once(path, &payload, PutMode::Overwrite).await?.map_err(failed("put"));
+                    async || self.put_once(path, &payload, PutMode::Overwrite).await?.map_err(to_failure("put"));
                 retry(put).await
             }
         }
     }
 
-    /// Puts a value that is worth more than one request.
-    async fn put_parts(&self, store: &dyn MultipartStore, path: &Path, value: Value) -> Result<(), Failure> {
+    /// Puts a large value with a multipart upload.
+    async fn put_multipart(&self, store: &dyn MultipartStore, path: &Path, value: Value) -> Result<(), Failure> {
         let bytes = value_bytes(&value) as u64;
-        let begin =
-            async || self.within("put", 0, store.create_multipart(path)).await?.map_err(failed("put"));
-        let id = retry(begin).await?;
-        let sent = stream::iter(parts(value).into_iter().enumerate()).map(|(number, part)| {
+        let create =
+            async || self.call_with_deadline("put", 0, store.create_multipart(path)).await?.map_err(to_failure("put"));
+        let id = retry(create).await?;
+        let uploads = stream::iter(parts(value).into_iter().enumerate()).map(|(number, part)| {
             let id = &id;
             async move {
                 let send = async || {
                     let put = store.put_part(path, id, number, part.clone());
-                    self.within("put", PART_BYTES as u64, put).await?.map_err(failed("put a part"))
+                    self.call_with_deadline("put", PART_BYTES as u64, put).await?.map_err(to_failure("put a part"))
                 };
                 retry(send).await
             }
         });
-        let ended = async {
-            let ids: Vec<_> = sent.buffered(PARTS_AT_A_TIME).try_collect().await?;
-            let end = async || {
-                let end = self.within("put", 0, store.complete_multipart(path, &id, ids.clone())).await;
-                match end.and_then(|end| end.map(drop).map_err(failed("put together"))) {
-                    // Only the answer was lost, and an upload ends once.
+        let result = async {
+            let ids: Vec<_> = uploads.buffered(CONCURRENT_PARTS_MAX).try_collect().await?;
+            let complete = async || {
+                let complete = self.call_with_deadline("put", 0, store.complete_multipart(path, &id, ids.clone())).await;
+                match complete.and_then(|complete| complete.map(drop).map_err(to_failure("put together"))) {
+                    // The object exists, so only the response was lost. An upload can't be completed twice.
                     Err(_) if self.size(path).await.is_ok_and(|size| size == Some(bytes)) => Ok(()),
-                    ended => ended,
+                    result => result,
                 }
             };
-            retry(end).await
+            retry(complete).await
         };
-        let ended = ended.await;
-        if ended.is_err() {
-            // Parts without an end cost money until a lifecycle rule removes them.
-            let _ = self.within("put", 0, store.abort_multipart(path, &id)).await;
+        let result = result.await;
+        if result.is_err() {
+            // The parts of an incomplete upload cost money until a lifecycle rule removes them.
+            let _ = self.call_with_deadline("put", 0, store.abort_multipart(path, &id)).await;
         }
-        ended
+        result
     }
 
-    /// The bytes of an object; None if there is none.
+    /// Returns the size of an object in bytes, or None if it does not exist.
     pub(crate) async fn size(&self, path: &Path) -> Result<Option<u64>, Failure> {
-        match self.within("get", 0, self.store.head(path)).await? {
+        match self.call_with_deadline("get", 0, self.store.head(path)).await? {
             Ok(object) => Ok(Some(object.size)),
-            Err(error) if absent(&error) => Ok(None),
-            Err(error) => Err(failed("get")(error)),
+            Err(error) if is_object_missing(&error) => Ok(None),
+            Err(error) => Err(to_failure("get")(error)),
         }
     }
 
-    /// A value, or a range of it, if that has no more than so many bytes.
+    /// Gets an object or a range of it, with retries. Returns `Small::Larger` if the result would exceed `bytes_max` bytes.
     pub(crate) async fn get(
         &self,
         path: &Path,
@@ -223,7 +224,7 @@ impl Client {
         retry(|| self.get_once(path, range.clone(), bytes_max)).await
     }
 
-    /// The answer says how large the object is before its bytes come: those of a larger one are not asked for.
+    /// Makes one attempt at `get`. The response headers give the size, so a body larger than `bytes_max` is not read.
     async fn get_once(
         &self,
         path: &Path,
@@ -238,23 +239,23 @@ impl Client {
         let get = || self.store.get_opts(path, GetOptions { range: range.clone(), ..GetOptions::default() });
         let get = async {
             match &self.hedges {
-                Some(hedges) => hedges.gets.first(0, get).await,
+                Some(hedges) => hedges.gets.run(0, get).await,
                 None => get().await,
             }
         };
-        let object = match self.within("get", 0, get).await? {
+        let object = match self.call_with_deadline("get", 0, get).await? {
             Ok(object) => object,
-            Err(error) if absent(&error) => return Ok(Small::Value(None)),
+            Err(error) if is_object_missing(&error) => return Ok(Small::Value(None)),
             Err(error) => {
-                // Stores refuse a range that begins beyond the end.
-                let beyond = async |start| {
+                // Stores reject a range that starts at or after the end of the object. Such a range is returned as empty.
+                let is_past_end = async |start| {
                     self.size(path).await.is_ok_and(|size| size.is_some_and(|size| size <= start))
                 };
                 return match start {
-                    Some(start) if !refused(&error) && beyond(start).await => {
+                    Some(start) if !refused(&error) && is_past_end(start).await => {
                         Ok(Small::Value(Some(Vec::new())))
                     }
-                    _ => Err(failed("get")(error)),
+                    _ => Err(to_failure("get")(error)),
                 };
             }
         };
@@ -262,23 +263,23 @@ impl Client {
         if bytes > bytes_max {
             return Ok(Small::Larger);
         }
-        match self.within("get", bytes, object.bytes()).await? {
+        match self.call_with_deadline("get", bytes, object.bytes()).await? {
             // A short body is a slice of the connection's buffer, and would pin all of that.
-            Ok(bytes) if bytes.len() <= COPIED_BYTES_MAX => {
+            Ok(bytes) if bytes.len() <= COPIED_BODY_BYTES_MAX => {
                 Ok(Small::Value(Some(vec![Bytes::copy_from_slice(&bytes)])))
             }
             Ok(bytes) => Ok(Small::Value(Some(vec![bytes]))),
-            Err(error) if absent(&error) => Ok(Small::Value(None)),
-            Err(error) => Err(failed("get")(error)),
+            Err(error) if is_object_missing(&error) => Ok(Small::Value(None)),
+            Err(error) => Err(to_failure("get")(error)),
         }
     }
 
-    /// What is wanted of the objects in a folder, from the one after `after` on.
+    /// Lists the objects in `folder` whose names sort after `after`, and returns the values that `select` maps them to.
     pub(crate) async fn list<T: Send>(
         &self,
         folder: &Path,
         after: Option<&Path>,
-        wanted: impl Fn(ObjectMeta) -> Option<T> + Send + Sync,
+        select: impl Fn(ObjectMeta) -> Option<T> + Send + Sync,
     ) -> Result<Vec<T>, Failure> {
         retry(async || {
             let mut objects: BoxStream<'_, _> = match after {
@@ -287,16 +288,16 @@ impl Client {
             };
             let mut found = Vec::new();
             while let Some(object) =
-                self.within("list", 0, objects.try_next()).await?.map_err(failed("list"))?
+                self.call_with_deadline("list", 0, objects.try_next()).await?.map_err(to_failure("list"))?
             {
-                found.extend(wanted(object));
+                found.extend(select(object));
             }
             Ok(found)
         })
         .await
     }
 
-    /// Removes objects; those that are not there are fine.
+    /// Deletes objects, with retries. An object that does not exist is not an error.
     pub(crate) async fn delete(&self, paths: &[Path]) -> Result<(), Failure> {
         retry(|| self.delete_once(paths)).await
     }
@@ -305,24 +306,24 @@ impl Client {
         let paths: Vec<_> = paths.iter().cloned().map(Ok).collect();
         let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
         let mut result = Ok(());
-        // One that fails stops none of the others.
-        while let Some(one) = self.within("delete", 0, async { Ok(deleted.next().await) }).await?.transpose()
+        // A failed deletion does not stop the remaining ones.
+        while let Some(deletion) = self.call_with_deadline("delete", 0, async { Ok(deleted.next().await) }).await?.transpose()
         {
-            match one.and_then(|one| one) {
+            match deletion.and_then(|deletion| deletion) {
                 Ok(_) => {}
-                Err(error) if absent(&error) => {}
-                Err(error) => result = Err(failed("delete")(error)),
+                Err(error) if is_object_missing(&error) => {}
+                Err(error) => result = Err(to_failure("delete")(error)),
             }
         }
         result
     }
 }
 
-pub(crate) fn failed(what: &'static str) -> impl Fn(Error) -> Failure {
-    move |error| Failure::new(what, error)
+pub(crate) fn to_failure(operation: &'static str) -> impl Fn(Error) -> Failure {
+    move |error| Failure::new(operation, error)
 }
 
-/// Names the store only: the library's own text may hold its keys.
+/// Prints only the store's name, because the library's `Debug` output may contain access keys.
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Client({})", self.store)

@@ -1,4 +1,4 @@
-//! Opens S3, GCS and Azure with the credentials that their own tools take from the environment.
+//! Opens S3, GCS and Azure, with credentials from the same environment variables that the vendors' own tools read.
 
 use std::sync::Arc;
 
@@ -18,23 +18,23 @@ use crate::{
     aws::{self, Providers, Source},
     environment::{Options, flag, settings, variable},
     error::ConfigError,
-    failure::line,
+    failure::error_summary,
     http::Connections,
     refresh::with_fallback,
 };
 
-/// An open store, which takes large values in parts.
+/// An open cloud store, with its interface for multipart uploads.
 pub(crate) struct Cloud {
     pub(crate) store: Arc<dyn ObjectStore>,
-    pub(crate) in_parts: Arc<dyn MultipartStore>,
-    /// Whether credentials were given. Otherwise they are asked for where the machine may have some.
-    pub(crate) credentials: bool,
+    pub(crate) multipart: Arc<dyn MultipartStore>,
+    /// Whether credentials were configured explicitly. If not, they are requested from the machine's metadata service.
+    pub(crate) has_credentials: bool,
 }
 
 impl Cloud {
-    fn new(store: impl ObjectStore + MultipartStore, credentials: bool) -> Self {
+    fn new(store: impl ObjectStore + MultipartStore, has_credentials: bool) -> Self {
         let store = Arc::new(store);
-        Self { store: Arc::clone(&store) as _, in_parts: store, credentials }
+        Self { store: Arc::clone(&store) as _, multipart: store, has_credentials }
     }
 }
 
@@ -44,7 +44,7 @@ const GCS_CREDENTIALS: [(&str, Gcs); 3] = [
     ("GOOGLE_SERVICE_ACCOUNT_KEY", Gcs::ServiceAccountKey),
 ];
 
-/// Two names each for the account and its key: those of the libraries, and those of the `az` command.
+/// The variables with Azure credentials. The account and its key each have two names: one from the libraries and one from the `az` command.
 const AZURE_CREDENTIALS: [(&str, Azure); 10] = [
     ("AZURE_STORAGE_ACCOUNT_KEY", Azure::AccessKey),
     ("AZURE_STORAGE_KEY", Azure::AccessKey),
@@ -58,8 +58,8 @@ const AZURE_CREDENTIALS: [(&str, Azure); 10] = [
     ("AZURE_STORAGE_TOKEN", Azure::Token),
 ];
 
-/// Calls are repeated by [`Client`](crate::client::Client), which knows which ones may be.
-fn once() -> RetryConfig {
+/// Disables the library's retries. [`Client`](crate::client::Client) retries instead, because it knows which calls are idempotent.
+fn no_retries() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
     let endpoint = address.endpoint(endpoint, flag(options, "AWS_ALLOW_HTTP")?)?;
     let bundle = variable(options, &["AWS_CA_BUNDLE"]).or(profile.get("ca_bundle"));
     let connections = Connections::new(bundle, &address.bucket, options, Arc::clone(usage))?;
-    // AWS wants the bucket in the host's name; others seldom have a name for each bucket.
+    // AWS expects the bucket in the host name. Other S3-compatible stores seldom have a DNS name for each bucket.
     let path_style =
         address.flag("path_style")?.unwrap_or(endpoint.is_some() || address.bucket.contains('.'));
     let regional = || format!("https://s3.{region}.{}", aws::domain(region)).parse::<Url>();
@@ -82,8 +82,8 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
         let host = format!("{}.{}", address.bucket, endpoint.host_str().unwrap_or_default());
         endpoint.set_host(Some(&host)).map_err(|_| ConfigError::BucketNotInHost)?;
     }
-    // TLS guards the bytes on their way, and within this machine there is none. A signature of them takes 0.7 s a GB, as much as
-    // all else that a broker does for them.
+    // Payloads are not signed if TLS protects them, or if the endpoint is on this machine. Signing takes 0.7 s per GB, as much as all the
+    // broker's other work on those bytes.
     let is_secure = endpoint.scheme() == "https" || is_here(&endpoint);
     let builder = AmazonS3Builder::new()
         .with_bucket_name(&address.bucket)
@@ -91,14 +91,14 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
         .with_endpoint(endpoint.as_str().trim_end_matches('/'))
         .with_virtual_hosted_style_request(!path_style)
         .with_unsigned_payload(is_secure)
-        .with_retry(once())
+        .with_retry(no_retries())
         .with_http_connector(connections.clone());
     let builder = aws::uploads::configure(builder, address, options)?;
-    let is_given = !matches!(source, Source::Instance);
+    let has_credentials = !matches!(source, Source::Instance);
     let providers = Providers { options, region, http: HttpClient::new(connections), builder: &builder };
     let provider = with_fallback(&providers.of(source)?);
     let store = builder.with_credentials(provider).build();
-    Ok(Cloud::new(store.map_err(|error| ConfigError::S3Library(line(&error)))?, is_given))
+    Ok(Cloud::new(store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?, has_credentials))
 }
 
 /// Opens `gs://bucket/prefix`.
@@ -110,7 +110,7 @@ pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> R
     });
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&address.bucket)
-        .with_retry(once())
+        .with_retry(no_retries())
         .with_http_connector(Connections::new(None, &address.bucket, options, Arc::clone(usage))?);
     if let Some(endpoint) = address.endpoint(emulator.as_deref(), emulator.is_some())? {
         builder = builder.with_base_url(endpoint.as_str().trim_end_matches('/'));
@@ -125,7 +125,7 @@ pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> R
         .clone()
         .build()
         .and_then(|plain| builder.with_credentials(with_fallback(plain.credentials())).build())
-        .map_err(|error| ConfigError::GoogleCredentials(line(&error)))?;
+        .map_err(|error| ConfigError::GoogleCredentials(error_summary(&error)))?;
     Ok(Cloud::new(store, emulator.is_some() || !credentials.is_empty()))
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) ->
     let mut builder = MicrosoftAzureBuilder::new()
         .with_container_name(&address.bucket)
         .with_account(account)
-        .with_retry(once())
+        .with_retry(no_retries())
         .with_http_connector(Connections::new(None, &address.bucket, options, Arc::clone(usage))?);
     if let Some(endpoint) = address
         .endpoint(variable(options, &["AZURE_STORAGE_ENDPOINT"]), flag(options, "AZURE_ALLOW_HTTP")?)?
@@ -149,7 +149,7 @@ pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) ->
     for (key, value) in &credentials {
         builder = builder.with_config(*key, *value);
     }
-    // The library's text may quote a piece of a key that is none.
+    // The library's message is dropped, because it may quote part of a malformed key.
     let store = builder
         .clone()
         .build()
@@ -165,22 +165,22 @@ mod tests {
 
     const SECRET: &str = "S3CRETS3CRETS3CRETS3CRET";
 
-    /// The environment and the URL of each store.
-    fn opened(open: fn(&Address, &Options, &Arc<Usage>) -> Result<Cloud, ConfigError>, url: &str) -> Cloud {
+    /// Opens the store at `url`, with fake credentials for all three clouds.
+    fn open_with_secrets(open: fn(&Address, &Options, &Arc<Usage>) -> Result<Cloud, ConfigError>, url: &str) -> Cloud {
         let names = ["AWS_ACCESS_KEY_ID", "AZURE_STORAGE_ACCOUNT_NAME", "STORAGE_EMULATOR_HOST"];
         let secrets = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY"];
-        let known = names.map(|name| (name.to_owned(), "localhost".to_owned()));
-        let options = known.into_iter().chain(secrets.map(|name| (name.to_owned(), SECRET.to_owned())));
+        let non_secret = names.map(|name| (name.to_owned(), "localhost".to_owned()));
+        let options = non_secret.into_iter().chain(secrets.map(|name| (name.to_owned(), SECRET.to_owned())));
         open(&Address::parse(url).unwrap(), &options.collect(), &Arc::default()).unwrap()
     }
 
     #[test]
     fn debug_output_has_no_secrets() {
-        for cloud in [opened(s3, "s3://bucket"), opened(azure, "az://bucket"), opened(gcs, "gs://bucket")] {
-            let told = format!("{:?}", Client::new(cloud.store));
-            assert!(told.contains("bucket") && !told.contains(SECRET), "{told}");
-            // Azure's key is kept as bytes, which the library would print.
-            assert!(!told.contains('['), "{told}");
+        for cloud in [open_with_secrets(s3, "s3://bucket"), open_with_secrets(azure, "az://bucket"), open_with_secrets(gcs, "gs://bucket")] {
+            let output = format!("{:?}", Client::new(cloud.store));
+            assert!(output.contains("bucket") && !output.contains(SECRET), "{output}");
+            // The library stores Azure's key as bytes, and would print it as an array.
+            assert!(!output.contains('['), "{output}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The journal's driver over any object store. Invariant: whatever happens to a put is `Unknown`, unless the store said that it
-//! did it, that the name is taken, or that it refuses.
+//! The journal driver for object stores. Invariant: the outcome of a put is `Unknown` unless the store responded with success, with
+//! "already exists", or with a refusal.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,17 +12,17 @@ use object_store::{ObjectStore, path::Path};
 use tokio::time::sleep;
 
 use crate::{
-    client::{Client, transfer},
+    client::{Client, transfer_time_max},
     names,
 };
 
-/// How long an append may take in all, apart from the time that its bytes need. A store that is silent for so long is told to
-/// the owner, who begins again with a scan.
+/// The total time allowed for an append, not counting the transfer time of its bytes. If the store does not respond for this long, the
+/// append fails and the shard's owner starts over with a scan of the journal.
 const APPEND_MAX: Duration = Duration::from_secs(60);
-/// Entries are small and each takes a round trip: so many are got at a time.
+/// The number of entries that are fetched concurrently. Entries are small, and each costs a round trip.
 const GETS_AHEAD: usize = 16;
 
-/// A shard's objects.
+/// The journal driver of one shard, which stores each entry and head marker as an object.
 #[derive(Debug)]
 pub struct ObjectDriver {
     client: Client,
@@ -30,27 +30,27 @@ pub struct ObjectDriver {
 }
 
 impl ObjectDriver {
-    /// A driver for the objects under a prefix, with the usual deadline.
+    /// Creates a driver for the objects under `prefix`, with the default deadline.
     pub fn new(store: Arc<dyn ObjectStore>, prefix: Path) -> Self {
-        Self::over(Client::new(store), prefix)
+        Self::from_client(Client::new(store), prefix)
     }
 
-    pub(crate) fn over(client: Client, prefix: Path) -> Self {
+    pub(crate) fn from_client(client: Client, prefix: Path) -> Self {
         Self { client, prefix }
     }
 
-    /// With another deadline for each call.
+    /// Sets the base timeout of each call.
     pub fn with_deadline(self, deadline: Duration) -> Self {
         Self { client: self.client.with_deadline(deadline), ..self }
     }
 
-    /// Sends a put or a get again that takes much longer than usual, by this clock.
+    /// Enables hedging: a put or get that takes much longer than usual is sent a second time. `clock` measures the latencies.
     pub fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
         Self { client: self.client.with_clock(clock), ..self }
     }
 }
 
-fn wanted(listing: Listing, name: Name) -> bool {
+fn matches_listing(listing: Listing, name: Name) -> bool {
     match (listing, name) {
         (Listing::Heads, Name::Head(_)) => true,
         (Listing::EntriesBelow(slot), Name::Entry(key)) => key.slot < slot,
@@ -66,7 +66,7 @@ impl Driver for ObjectDriver {
             Ok(true) => Ok(()),
             Ok(false) => Err(PutError::Exists),
             Err(failure) if failure.refused() => Err(PutError::Refused(failure.to_string())),
-            // A store may answer a race of two creates with a conflict; who won is found by reading back.
+            // A store may respond to two racing creates with a conflict. The caller reads the key back to find out which one won.
             Err(failure) => Err(PutError::Unknown(failure.to_string())),
         }
     }
@@ -82,11 +82,11 @@ impl Driver for ObjectDriver {
         Ok(self.client.get(&names::path(&self.prefix, name), None, bytes_max as u64).await?)
     }
 
-    /// The store may list more than asked for, and in any order.
+    /// Lists names, then filters and sorts them: the store may return more than was requested, and in any order.
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         let (folder, after) = match listing {
             Listing::Heads => (names::heads(&self.prefix), None),
-            // Takeovers and the untrimmed journal: no more than a scan reads anyway.
+            // The folder holds only takeovers and the untrimmed journal, so listing all of it costs no more than a scan.
             Listing::EntriesBelow(_) => (names::entries(&self.prefix), None),
             Listing::EntriesFrom(Key { epoch, slot }) => {
                 let before = match slot.0.checked_sub(1) {
@@ -97,7 +97,7 @@ impl Driver for ObjectDriver {
             }
         };
         let name =
-            |location: &Path| names::name(&self.prefix, location).filter(|name| wanted(listing, *name));
+            |location: &Path| names::name(&self.prefix, location).filter(|name| matches_listing(listing, *name));
         let mut found = self.client.list(&folder, after.as_ref(), |object| name(&object.location)).await?;
         found.sort_unstable();
         found.dedup();
@@ -114,8 +114,8 @@ impl Driver for ObjectDriver {
     }
 
     fn append_max(&self, bytes: usize) -> Option<Duration> {
-        // Its bytes go there, and come back when they are looked at.
-        Some(APPEND_MAX + 2 * transfer(bytes as u64))
+        // The bytes may be transferred twice: once for the put, and once to read them back after an unknown outcome.
+        Some(APPEND_MAX + 2 * transfer_time_max(bytes as u64))
     }
 
     async fn rest(&self, failed: u32) {

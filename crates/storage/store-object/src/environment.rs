@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::error::ConfigError;
 
-/// The environment as it was handed in.
+/// The environment variables that the caller passed in, by name.
 pub(crate) type Options = BTreeMap<String, String>;
 
 const PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
@@ -18,18 +18,18 @@ const NAMES: [&str; 7] = [
     "STORAGE_EMULATOR_HOST",
 ];
 
-/// Whether a variable of the environment belongs in the options of [`open`](crate::open).
+/// Returns whether an environment variable should be passed in the options of [`open`](crate::open).
 pub fn reads_variable(name: &str) -> bool {
     NAMES.contains(&name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// The value of the first variable that is set to something.
+/// Returns the value of the first of `names` that is set and not empty.
 pub(crate) fn variable<'a>(options: &'a Options, names: &[&str]) -> Option<&'a str> {
     debug_assert!(names.iter().all(|name| reads_variable(name)), "callers filter out one of {names:?}");
     names.iter().find_map(|name| options.get(*name).map(String::as_str).filter(|value| !value.is_empty()))
 }
 
-/// A boolean variable; false if it is not set.
+/// Parses a boolean variable. Returns false if it is not set.
 pub(crate) fn flag(options: &Options, name: &'static str) -> Result<bool, ConfigError> {
     match variable(options, &[name]).map(str::to_ascii_lowercase).as_deref() {
         Some("true" | "1" | "on" | "yes" | "y") => Ok(true),
@@ -38,7 +38,7 @@ pub(crate) fn flag(options: &Options, name: &'static str) -> Result<bool, Config
     }
 }
 
-/// The settings that a table's variables stand for.
+/// Returns the library's configuration key and the value for each variable in `table` that is set.
 pub(crate) fn settings<'a, K: Copy>(options: &'a Options, table: &[(&str, K)]) -> Vec<(K, &'a str)> {
     table.iter().filter_map(|(name, key)| Some((*key, variable(options, &[name])?))).collect()
 }

@@ -1,4 +1,4 @@
-//! Mistakes in a store's URL, environment and AWS profiles. Invariant: no message contains a secret.
+//! Errors in a store's URL, environment variables and AWS profiles. Invariant: no message contains a secret.
 
 use std::{io, path::PathBuf};
 
@@ -84,9 +84,9 @@ pub(crate) enum ConfigError {
     InvalidStsEndpoint,
     #[error("AWS_CONTAINER_CREDENTIALS_FULL_URI must be the URL of the container's credentials")]
     InvalidContainerUri,
-    #[error("no region has this name: correct AWS_REGION")]
+    #[error("the region name is invalid: correct AWS_REGION")]
     InvalidRegion,
-    #[error("the bucket can't be part of the endpoint's name: use path_style=true")]
+    #[error("the bucket name can't be part of the endpoint's host name: use path_style=true")]
     BucketNotInHost,
     #[error("checksum (AWS_CHECKSUM_ALGORITHM) is sha256, crc64nvme or none")]
     UnknownChecksum,

@@ -1,5 +1,5 @@
-//! What a store's errors say: whether to ask again, one line for people, and what to change.
-//! Invariant: a line holds no URL, no header and no more of an answer than its code and message, so no secret.
+//! Interprets an object store's errors: whether to retry, a one-line summary, and advice on what to change.
+//! Invariant: a summary contains no URL, no header, and only the code and message of a response, so it can't leak a secret.
 
 use std::{error::Error as StdError, fmt, io};
 
@@ -7,61 +7,61 @@ use http::StatusCode;
 use klamm_store::{ConnectError, DriverError};
 use object_store::Error;
 
-use crate::http::Moved;
+use crate::http::WrongRegion;
 
 /// The longest message that is passed on from a store, in characters.
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// Why a call failed.
+/// A failed call to an object store.
 pub(crate) struct Failure {
-    what: &'static str,
-    /// None if no answer came in time.
+    operation: &'static str,
+    /// The library's error, or None if the call timed out.
     error: Option<Error>,
 }
 
 impl Failure {
-    /// The store answered with an error, or the call never got there.
-    pub(crate) fn new(what: &'static str, error: Error) -> Self {
-        Self { what, error: Some(error) }
+    /// Creates the failure of a call that got an error response, or that never reached the store.
+    pub(crate) fn new(operation: &'static str, error: Error) -> Self {
+        Self { operation, error: Some(error) }
     }
 
-    /// The store did not answer before the deadline.
-    pub(crate) fn late(what: &'static str) -> Self {
-        Self { what, error: None }
+    /// Creates the failure of a call that got no response before its deadline.
+    pub(crate) fn timed_out(operation: &'static str) -> Self {
+        Self { operation, error: None }
     }
 
-    /// Whether the store will say the same again.
+    /// Returns whether the failure is permanent, so that a retry would fail in the same way.
     pub(crate) fn refused(&self) -> bool {
         self.error.as_ref().is_some_and(refused)
     }
 
-    /// What went wrong, as one line.
+    /// Returns the cause of the failure as one line.
     pub(crate) fn cause(&self) -> String {
-        self.error.as_ref().map_or_else(|| "no response in time".to_owned(), line)
+        self.error.as_ref().map_or_else(|| "no response in time".to_owned(), error_summary)
     }
 
-    fn answer(&self) -> Option<Answer> {
-        self.error.as_ref().and_then(answer)
+    fn error_response(&self) -> Option<ErrorResponse> {
+        self.error.as_ref().and_then(error_response)
     }
 
     pub(crate) fn is_rate_limited(&self) -> bool {
-        self.answer().is_some_and(|answer| answer.status == 429)
+        self.error_response().is_some_and(|response| response.status == 429)
     }
 
-    /// Whether other requests made the store reject this one, which had no effect.
+    /// Returns whether the store rejected this request because of concurrent requests or their rate. The request then had no effect.
     pub(crate) fn is_contended(&self) -> bool {
-        self.answer().is_some_and(|answer| answer.is_contended())
+        self.error_response().is_some_and(|response| response.is_contended())
     }
 
-    /// Whether a server responded, with an error that may pass.
+    /// Returns whether a server responded with a transient error.
     pub(crate) fn is_transient_response(&self) -> bool {
-        self.answer().is_some_and(|answer| answer.is_transient())
+        self.error_response().is_some_and(|response| response.is_transient())
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.what, self.cause())
+        write!(f, "{}: {}", self.operation, self.cause())
     }
 }
 
@@ -78,7 +78,7 @@ impl From<Failure> for Error {
     }
 }
 
-/// An error response that did not pass through the library.
+/// An HTTP error response that this crate received or created itself, rather than through `object_store`.
 #[derive(Debug, thiserror::Error)]
 #[error("Server returned non-2xx status code: {status}: {body}")]
 pub(crate) struct StatusError {
@@ -86,9 +86,9 @@ pub(crate) struct StatusError {
     pub(crate) body: String,
 }
 
-/// An HTTP answer that is an error.
+/// A parsed HTTP error response.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Answer {
+struct ErrorResponse {
     /// The HTTP status; 0 if it can't be parsed.
     status: u16,
     /// The status and its reason, such as `403 Forbidden`.
@@ -99,8 +99,8 @@ struct Answer {
     message: String,
 }
 
-impl Answer {
-    /// Reads the store's code and message from a body in XML or JSON.
+impl ErrorResponse {
+    /// Extracts the store's error code and message from an XML or JSON body.
     fn new(status: u16, status_line: String, body: &str) -> Self {
         let code = between(body, "<Code>", "</Code>").or_else(|| between(body, "\"error\":\"", "\""));
         let message = between(body, "<Message>", "</Message>")
@@ -140,13 +140,13 @@ impl Answer {
     }
 }
 
-/// Makes a 409 that does not prove the object's existence an error to retry.
+/// Turns a 409 response into a retryable error, unless the response proves that the object exists.
 ///
-/// The library reports every 409 as `AlreadyExists`. That is right for Azure's `BlobAlreadyExists`. After S3's
-/// `ConditionalRequestConflict` or Azure's `ContainerBeingDeleted`, the name may still be free.
+/// The library reports every 409 as `AlreadyExists`. That is right for Azure's `BlobAlreadyExists`. After S3's `ConditionalRequestConflict`
+/// or Azure's `ContainerBeingDeleted`, the name may still be free.
 pub(crate) fn reclassify_conflict(error: Error) -> Error {
     let is_conflict =
-        answer(&error).is_some_and(|answer| answer.status == 409 && !answer.code.ends_with("AlreadyExists"));
+        error_response(&error).is_some_and(|response| response.status == 409 && !response.code.ends_with("AlreadyExists"));
     match error {
         Error::AlreadyExists { source, .. } if is_conflict => {
             Error::Generic { store: "object store", source }
@@ -155,13 +155,13 @@ pub(crate) fn reclassify_conflict(error: Error) -> Error {
     }
 }
 
-/// The text between two others.
+/// Returns the part of `text` between the first `before` and the next `after`.
 pub(crate) fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
     Some(text.split_once(before)?.1.split_once(after)?.0)
 }
 
-/// The innermost error, which knows best what happened.
-fn cause(error: &Error) -> &(dyn StdError + 'static) {
+/// Returns the innermost error of the source chain, which is the most specific one.
+fn root_cause(error: &Error) -> &(dyn StdError + 'static) {
     let mut cause: &(dyn StdError + 'static) = error;
     while let Some(source) = cause.source() {
         cause = source;
@@ -174,32 +174,33 @@ fn first_line(text: &str) -> String {
 }
 
 /// The HTTP response that caused an error, if there is one.
-fn answer(error: &Error) -> Option<Answer> {
-    let cause = cause(error);
+fn error_response(error: &Error) -> Option<ErrorResponse> {
+    let cause = root_cause(error);
     match cause.downcast_ref() {
-        Some(StatusError { status, body }) => Some(Answer::new(status.as_u16(), status.to_string(), body)),
-        None => Answer::from_library_text(&cause.to_string()),
+        Some(StatusError { status, body }) => Some(ErrorResponse::new(status.as_u16(), status.to_string(), body)),
+        None => ErrorResponse::from_library_text(&cause.to_string()),
     }
 }
 
-/// An error as one line.
-pub(crate) fn line(error: &Error) -> String {
-    let Some(Answer { status_line, code, message, .. }) = answer(error) else {
-        return first_line(&cause(error).to_string());
+/// Summarizes an error in one line that contains no secrets.
+pub(crate) fn error_summary(error: &Error) -> String {
+    let Some(ErrorResponse { status_line, code, message, .. }) = error_response(error) else {
+        return first_line(&root_cause(error).to_string());
     };
     [status_line, code, message].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
 }
 
-/// Whether there is no such object. A missing bucket is another matter: nothing in it may pass for deleted.
-pub(crate) fn absent(error: &Error) -> bool {
-    matches!(error, Error::NotFound { .. }) && !bucket_missing(error)
+/// Returns whether the error means that the object does not exist. A missing bucket does not count, because its objects must not be
+/// mistaken for deleted ones.
+pub(crate) fn is_object_missing(error: &Error) -> bool {
+    matches!(error, Error::NotFound { .. }) && !is_bucket_missing(error)
 }
 
-fn bucket_missing(error: &Error) -> bool {
-    answer(error).is_some_and(|answer| matches!(answer.code.as_str(), "NoSuchBucket" | "ContainerNotFound"))
+fn is_bucket_missing(error: &Error) -> bool {
+    error_response(error).is_some_and(|response| matches!(response.code.as_str(), "NoSuchBucket" | "ContainerNotFound"))
 }
 
-/// Whether the store will say the same again.
+/// Returns whether the error is permanent, so that a retry would fail in the same way.
 pub(crate) fn refused(error: &Error) -> bool {
     matches!(
         error,
@@ -209,38 +210,38 @@ pub(crate) fn refused(error: &Error) -> bool {
             | Error::PermissionDenied { .. }
             | Error::Unauthenticated { .. }
             | Error::UnknownConfigurationKey { .. }
-    ) || bucket_missing(error)
+    ) || is_bucket_missing(error)
 }
 
-/// Whether the store's certificate is not trusted. TLS hides its errors in those of input and output, once or twice.
-fn untrusted(cause: &(dyn StdError + 'static)) -> bool {
+/// Returns whether the error is an untrusted server certificate. The TLS error may be wrapped in one or two `io::Error`s.
+fn is_untrusted_certificate(cause: &(dyn StdError + 'static)) -> bool {
     match cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        Some(within) => untrusted(within),
+        Some(inner) => is_untrusted_certificate(inner),
         None => matches!(cause.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))),
     }
 }
 
-/// What a failure means to somebody who begins to use a store, and what to change.
+/// Converts a failure of the initial connection check into an error that tells the user what to change.
 pub(crate) fn advice(failure: &Failure) -> ConnectError {
     let Some(error) = &failure.error else {
         return ConnectError::Unreachable("it does not respond".to_owned());
     };
-    let cause = cause(error);
-    if let Some(Moved { region }) = cause.downcast_ref() {
+    let cause = root_cause(error);
+    if let Some(WrongRegion { region }) = cause.downcast_ref() {
         return ConnectError::Refused(match region {
             Some(region) => format!("the bucket is in the region {region}: set AWS_REGION to it"),
             None => "the bucket is in another region: set AWS_REGION".to_owned(),
         });
     }
-    if untrusted(cause) {
-        let what = "its certificate is not trusted: name its CA file in SSL_CERT_FILE or AWS_CA_BUNDLE";
-        return ConnectError::Refused(what.to_owned());
+    if is_untrusted_certificate(cause) {
+        let hint = "its certificate is not trusted: name its CA file in SSL_CERT_FILE or AWS_CA_BUNDLE";
+        return ConnectError::Refused(hint.to_owned());
     }
-    let Some(response) = answer(error) else {
-        let line = line(error);
-        return if refused(error) { ConnectError::Refused(line) } else { ConnectError::Unreachable(line) };
+    let Some(response) = error_response(error) else {
+        let summary = error_summary(error);
+        return if refused(error) { ConnectError::Refused(summary) } else { ConnectError::Unreachable(summary) };
     };
-    let known = match response.code.as_str() {
+    let known_advice = match response.code.as_str() {
         _ if response.is_azure_login_failure() => {
             "the account or its key is wrong: correct AZURE_STORAGE_ACCOUNT_NAME or AZURE_STORAGE_ACCOUNT_KEY"
         }
@@ -259,17 +260,17 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
         }
         _ => "",
     };
-    if !known.is_empty() {
-        return ConnectError::Refused(known.to_owned());
+    if !known_advice.is_empty() {
+        return ConnectError::Refused(known_advice.to_owned());
     }
-    let line = line(error);
+    let summary = error_summary(error);
     match response.status {
         401 | 403 => ConnectError::Refused(format!(
-            "these credentials may not {} objects there: allow them to put, get, list and delete ({line})",
-            failure.what
+            "these credentials may not {} objects there: allow them to put, get, list and delete ({summary})",
+            failure.operation
         )),
-        _ if failure.is_transient_response() => ConnectError::Unreachable(line),
-        _ => ConnectError::Refused(line),
+        _ if failure.is_transient_response() => ConnectError::Unreachable(summary),
+        _ => ConnectError::Refused(summary),
     }
 }
 
@@ -285,14 +286,14 @@ mod tests {
     #[error("Server returned non-2xx status code: {0}")]
     struct Inner(String);
 
-    fn failure(said: &str) -> Failure {
-        Failure::new("put", Error::Generic { store: "S3", source: Box::new(Outer(Inner(said.to_owned()))) })
+    fn failure(text: &str) -> Failure {
+        Failure::new("put", Error::Generic { store: "S3", source: Box::new(Outer(Inner(text.to_owned()))) })
     }
 
     #[test]
-    fn one_line() {
+    fn summarizes_errors_in_one_line() {
         let xml = "403 Forbidden: <?xml?>\n<Error><Code>AccessDenied</Code><Message>No.\nRequestId: 1</Message><Key>k</Key></Error>";
-        for (said, line) in [
+        for (text, error_summary) in [
             (xml, "put: 403 Forbidden: AccessDenied: No."),
             ("503 Service Unavailable: ", "put: 503 Service Unavailable"),
             (
@@ -301,7 +302,7 @@ mod tests {
             ),
             ("502 Bad Gateway: <html>S3CRET", "put: 502 Bad Gateway"),
         ] {
-            assert_eq!(failure(said).to_string(), line);
+            assert_eq!(failure(text).to_string(), error_summary);
         }
     }
 
@@ -315,8 +316,8 @@ mod tests {
     }
 
     #[test]
-    fn some_can_be_waited_for() {
-        for (said, unreachable) in [
+    fn transient_errors_are_reported_as_unreachable() {
+        for (text, unreachable) in [
             ("500 Internal Server Error: ", true),
             ("503 Slow Down: <Code>SlowDown</Code>", true),
             ("429 Too Many Requests: ", true),
@@ -328,9 +329,9 @@ mod tests {
             ("404 Not Found: <Code>NoSuchBucket</Code>", false),
             ("501 Not Implemented: <Code>NotImplemented</Code>", false),
         ] {
-            let advice = advice(&failure(said));
-            assert_eq!(matches!(advice, ConnectError::Unreachable(_)), unreachable, "{said}: {advice}");
+            let advice = advice(&failure(text));
+            assert_eq!(matches!(advice, ConnectError::Unreachable(_)), unreachable, "{text}: {advice}");
         }
-        assert!(matches!(advice(&Failure::late("put")), ConnectError::Unreachable(_)));
+        assert!(matches!(advice(&Failure::timed_out("put")), ConnectError::Unreachable(_)));
     }
 }

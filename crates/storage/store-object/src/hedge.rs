@@ -1,7 +1,7 @@
-//! A call that takes much longer than usual is made a second time, and the first answer counts. For calls that may be made
-//! any number of times: gets, and puts of the same bytes under the same name.
-//! Invariant: an answer is one that the store gave. A second put may be answered with "taken" because the first one landed;
-//! whoever puts on condition has to look whose bytes are there, as after a lost answer.
+//! Hedged requests: a call that takes much longer than usual is sent a second time, and the first definitive response wins. Only for
+//! idempotent calls: gets, and puts of the same bytes under the same name.
+//! Invariant: every result comes from the store. The second put may get "already exists" because the first one succeeded. The caller of a
+//! conditional put must then read the object to see whose bytes it holds, as after a lost response.
 
 use std::{future::Future, pin::pin, sync::Arc};
 
@@ -13,15 +13,15 @@ use tokio::time::timeout;
 
 use crate::{failure::refused, latency_estimator::LatencyEstimator};
 
-/// Calls of one kind to one store.
+/// Hedges one kind of call (puts or gets) to one store, and tracks its latency.
 pub(crate) struct Hedge {
     clock: Arc<dyn Clock>,
     latency: Mutex<LatencyEstimator>,
 }
 
-/// Whether an answer settles the call. After any other failure, an answer that is still under way may be better.
-fn settles<T>(answer: &Result<T>) -> bool {
-    match answer {
+/// Returns whether a response decides the call. After any other failure, the attempt that is still in flight may succeed.
+fn is_definitive<T>(response: &Result<T>) -> bool {
+    match response {
         Ok(_) | Err(Error::AlreadyExists { .. } | Error::NotFound { .. }) => true,
         Err(error) => refused(error),
     }
@@ -32,17 +32,17 @@ impl Hedge {
         Self { clock, latency: Mutex::default() }
     }
 
-    /// The first answer to a call that moves so many bytes.
-    pub(crate) async fn first<T, F>(&self, bytes: u64, call: impl Fn() -> F) -> Result<T>
+    /// Runs a call that transfers `bytes` bytes, hedges it if it is slow, and returns the first definitive response.
+    pub(crate) async fn run<T, F>(&self, bytes: u64, call: impl Fn() -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
         let start = self.clock.monotonic();
-        let answer = self.race(bytes, call).await;
-        if settles(&answer) {
-            self.latency.lock().answered(bytes, self.clock.monotonic().saturating_sub(start));
+        let response = self.race(bytes, call).await;
+        if is_definitive(&response) {
+            self.latency.lock().record(bytes, self.clock.monotonic().saturating_sub(start));
         }
-        answer
+        response
     }
 
     async fn race<T, F>(&self, bytes: u64, call: impl Fn() -> F) -> Result<T>
@@ -50,17 +50,17 @@ impl Hedge {
         F: Future<Output = Result<T>>,
     {
         let mut first = pin!(call());
-        let long = self.latency.lock().long(bytes);
-        let Some(long) = long else { return first.await };
-        if let Ok(answer) = timeout(long, &mut first).await {
-            return answer;
+        let delay = self.latency.lock().hedge_delay(bytes);
+        let Some(delay) = delay else { return first.await };
+        if let Ok(response) = timeout(delay, &mut first).await {
+            return response;
         }
-        let again = self.latency.lock().send_again();
-        if !again {
+        let may_hedge = self.latency.lock().try_hedge();
+        if !may_hedge {
             return first.await;
         }
         match select(first, pin!(call())).await {
-            Either::Left((answer, _)) | Either::Right((answer, _)) if settles(&answer) => answer,
+            Either::Left((response, _)) | Either::Right((response, _)) if is_definitive(&response) => response,
             Either::Left((_, second)) => second.await,
             Either::Right((_, first)) => first.await,
         }
@@ -82,12 +82,12 @@ mod tests {
 
     use super::*;
 
-    /// Goes with the runtime's virtual time.
-    struct Virtual(Instant);
+    /// A clock that follows Tokio's virtual time.
+    struct VirtualClock(Instant);
 
-    impl Clock for Virtual {
+    impl Clock for VirtualClock {
         fn wall_ms(&self) -> i64 {
-            unreachable!("nobody asks")
+            unreachable!("hedging does not read the wall clock")
         }
 
         fn monotonic(&self) -> Duration {
@@ -104,62 +104,62 @@ mod tests {
         Error::Generic { store: "test", source: "503".into() }
     }
 
-    fn taken() -> Error {
+    fn already_exists() -> Error {
         Error::AlreadyExists { path: "a".to_owned(), source: "412".into() }
     }
 
-    /// How long a try takes, and its answer.
-    type Try = (u64, fn() -> Result<u8>);
+    /// The duration of one attempt in milliseconds, and its response.
+    type Attempt = (u64, fn() -> Result<u8>);
 
-    /// Calls that usually take 100 ms; then one whose tries take these times and give these answers. What came of it, after how
-    /// many milliseconds and tries.
-    async fn answers<const N: usize>(tries: [Try; N]) -> (Result<u8>, u128, usize) {
-        let hedge = Hedge::new(Arc::new(Virtual(now())));
+    /// Warms a hedge up with calls of 100 ms, then runs one call whose attempts behave as in `attempts`. Returns its result, the elapsed
+    /// milliseconds and the number of attempts made.
+    async fn run_attempts<const N: usize>(attempts: [Attempt; N]) -> (Result<u8>, u128, usize) {
+        let hedge = Hedge::new(Arc::new(VirtualClock(now())));
         for _ in 0..100 {
             let usual = || async {
                 sleep(Duration::from_millis(100)).await;
                 Ok(0)
             };
-            hedge.first(10, usual).await.unwrap();
+            hedge.run(10, usual).await.unwrap();
         }
-        let (start, made) = (now(), AtomicUsize::new(0));
+        let (start, calls_made) = (now(), AtomicUsize::new(0));
         let call = || async {
-            let (time, answer) = tries[made.fetch_add(1, Relaxed)];
+            let (time, response) = attempts[calls_made.fetch_add(1, Relaxed)];
             sleep(Duration::from_millis(time)).await;
-            answer()
+            response()
         };
-        let answer = hedge.first(10, call).await;
-        (answer, start.elapsed().as_millis(), made.into_inner())
+        let response = hedge.run(10, call).await;
+        (response, start.elapsed().as_millis(), calls_made.into_inner())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_first_answer_counts() {
-        let (answer, after, tries) = answers([(149, || Ok(1))]).await;
-        assert!(matches!((answer, after, tries), (Ok(1), 149, 1)), "not much longer than usual");
-        let (answer, after, tries) = answers([(10_000, || Ok(1)), (100, || Ok(2))]).await;
-        assert!(matches!((answer, after, tries), (Ok(2), 250..=255, 2)), "{after} ms");
-        let (answer, after, tries) = answers([(200, || Ok(1)), (100, || Ok(2))]).await;
-        assert!(matches!((answer, after, tries), (Ok(1), 200, 2)), "{after} ms");
+    async fn first_response_wins() {
+        let (response, elapsed_ms, attempts) = run_attempts([(149, || Ok(1))]).await;
+        assert!(matches!((response, elapsed_ms, attempts), (Ok(1), 149, 1)), "not much longer than usual");
+        let (response, elapsed_ms, attempts) = run_attempts([(10_000, || Ok(1)), (100, || Ok(2))]).await;
+        assert!(matches!((response, elapsed_ms, attempts), (Ok(2), 250..=255, 2)), "{elapsed_ms} ms");
+        let (response, elapsed_ms, attempts) = run_attempts([(200, || Ok(1)), (100, || Ok(2))]).await;
+        assert!(matches!((response, elapsed_ms, attempts), (Ok(1), 200, 2)), "{elapsed_ms} ms");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn taken_is_passed_on() {
-        let (answer, ..) = answers([(10_000, || Ok(1)), (100, || Err(taken()))]).await;
-        assert!(matches!(answer, Err(Error::AlreadyExists { .. })), "neither a failure nor a success");
+    async fn already_exists_is_definitive() {
+        let (response, ..) = run_attempts([(10_000, || Ok(1)), (100, || Err(already_exists()))]).await;
+        assert!(matches!(response, Err(Error::AlreadyExists { .. })), "neither a failure nor a success");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failure_waits_for_the_other() {
-        let (answer, after, _) = answers([(500, || Ok(1)), (10, || Err(busy()))]).await;
-        assert!(matches!((answer, after), (Ok(1), 500)));
-        let (answer, after, _) = answers([(200, || Err(busy())), (700, || Ok(2))]).await;
-        assert!(matches!((answer, after), (Ok(2), 850..=855)), "{after} ms");
-        let (answer, ..) = answers([(200, || Err(busy())), (700, || Err(busy()))]).await;
-        assert!(matches!(answer, Err(Error::Generic { .. })));
+    async fn transient_failure_waits_for_the_other_attempt() {
+        let (response, elapsed_ms, _) = run_attempts([(500, || Ok(1)), (10, || Err(busy()))]).await;
+        assert!(matches!((response, elapsed_ms), (Ok(1), 500)));
+        let (response, elapsed_ms, _) = run_attempts([(200, || Err(busy())), (700, || Ok(2))]).await;
+        assert!(matches!((response, elapsed_ms), (Ok(2), 850..=855)), "{elapsed_ms} ms");
+        let (response, ..) = run_attempts([(200, || Err(busy())), (700, || Err(busy()))]).await;
+        assert!(matches!(response, Err(Error::Generic { .. })));
     }
-    /// Times as of S3: 60 ms, one in a hundred 200 ms; and one call in a thousand is stuck for 5 s.
-    fn far(random: &mut ChaCha8Rng) -> Duration {
-        let mut uniform = || (random.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
+    /// Samples a latency like that of S3: a median of 60 ms and a 99th percentile of 200 ms. One call in a thousand stalls for 5 s.
+    fn sample_s3_latency(rng: &mut ChaCha8Rng) -> Duration {
+        let mut uniform = || (rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
         if uniform() < 0.001 {
             return Duration::from_secs(5);
         }
@@ -168,28 +168,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_tail_is_short() {
+    async fn hedging_cuts_tail_latency() {
         const CALLS: usize = 20_000;
         let now = now();
-        let (hedge, made) = (Hedge::new(Arc::new(Virtual(now))), AtomicUsize::new(0));
-        let random = Mutex::new(ChaCha8Rng::seed_from_u64(1));
+        let (hedge, calls_made) = (Hedge::new(Arc::new(VirtualClock(now))), AtomicUsize::new(0));
+        let rng = Mutex::new(ChaCha8Rng::seed_from_u64(1));
         let mut times = Vec::new();
         for _ in 0..CALLS {
             let call = || {
-                made.fetch_add(1, Relaxed);
-                let time = far(&mut random.lock());
+                calls_made.fetch_add(1, Relaxed);
+                let time = sample_s3_latency(&mut rng.lock());
                 async move {
                     sleep(time).await;
                     Ok(())
                 }
             };
             let start = now.elapsed();
-            hedge.first(10, call).await.unwrap();
+            hedge.run(10, call).await.unwrap();
             times.push((now.elapsed() - start).as_millis());
         }
         times.sort_unstable();
         let at = |per_mille: usize| times[CALLS * per_mille / 1000];
         assert!(at(999) < 300, "without second calls it is 5 s: {} ms", at(999));
-        assert!(made.into_inner() < CALLS + CALLS / 40, "and few calls are made twice");
+        assert!(calls_made.into_inner() < CALLS + CALLS / 40, "and few calls are made twice");
     }
 }

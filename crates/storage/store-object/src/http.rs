@@ -1,5 +1,5 @@
-//! The HTTP client of the cloud stores: TLS by rustls, HTTP/1.1, one pool of connections for a backend.
-//! Invariant: every request to the store's bucket passes here and is counted; requests for credentials are not.
+//! The HTTP client of the cloud stores. It uses HTTP/1.1 and rustls, with one connection pool for each backend.
+//! Invariant: every request to the store's bucket goes through this client and is counted. Requests for credentials are not counted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,13 +28,13 @@ use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 use crate::{environment::Options, error::ConfigError, proxy::ProxyConnector};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// Stores close connections that are idle; a request on one of them fails.
-const IDLE_MAX: Duration = Duration::from_secs(15);
+/// How long an idle connection stays in the pool. Stores close idle connections, and a request on a closed one fails.
+const POOL_IDLE_MAX: Duration = Duration::from_secs(15);
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// S3 names the region of a bucket that was looked for in another one.
-const BUCKET_REGION: &str = "x-amz-bucket-region";
+/// The response header in which S3 names the bucket's region, if the request went to another region.
+const BUCKET_REGION_HEADER: &str = "x-amz-bucket-region";
 
-/// Connections to one store.
+/// The HTTP connection pool of one store. It counts the requests to the bucket in `usage`.
 #[derive(Debug, Clone)]
 pub(crate) struct Connections {
     client: Client<HttpsConnector<ProxyConnector>, HttpRequestBody>,
@@ -42,17 +42,18 @@ pub(crate) struct Connections {
     bucket: Arc<str>,
 }
 
-/// The bucket is served elsewhere.
+/// The store responded with a redirect, because the bucket is in another region.
 #[derive(Debug, thiserror::Error)]
 #[error("the bucket is in another region{}", .region.as_ref().map(|region| format!(": {region}")).unwrap_or_default())]
-pub(crate) struct Moved {
+pub(crate) struct WrongRegion {
     pub(crate) region: Option<String>,
 }
 
 impl Connections {
-    /// Connections to the store that has this bucket. They trust the machine's certificates, or those of a file.
+    /// Creates the pool for the store that has `bucket`. It trusts the certificates in `ca_bundle` if that is given, and otherwise the
+    /// system's.
     pub(crate) fn new(
-        trusted: Option<&str>,
+        ca_bundle: Option<&str>,
         bucket: &str,
         options: &Options,
         usage: Arc<Usage>,
@@ -66,7 +67,7 @@ impl Connections {
         let crypto = ring::default_provider();
         let tls = ClientConfig::builder_with_provider(Arc::new(crypto))
             .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots(trusted)?)
+            .with_root_certificates(root_certificates(ca_bundle)?)
             .with_no_client_auth();
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
@@ -75,35 +76,35 @@ impl Connections {
             .wrap_connector(ProxyConnector::new(tcp, options));
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
+            .pool_idle_timeout(POOL_IDLE_MAX)
             .build(connector);
         Ok(Self { client, usage, bucket: bucket.into() })
     }
 }
 
-fn roots(file: Option<&str>) -> Result<RootCertStore, ConfigError> {
+fn root_certificates(file: Option<&str>) -> Result<RootCertStore, ConfigError> {
     let found = match file {
         Some(file) => load_certs_from_paths(Some(file.as_ref()), None),
-        // Of SSL_CERT_FILE and SSL_CERT_DIR, or where the system has them.
+        // Reads SSL_CERT_FILE and SSL_CERT_DIR, or else the system's default locations.
         None => load_native_certs(),
     };
-    let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(found.certs);
+    let mut root_certificates = RootCertStore::empty();
+    let (added, _) = root_certificates.add_parsable_certificates(found.certs);
     match file {
         Some(file) if added == 0 => Err(ConfigError::EmptyCaBundle { file: file.to_owned() }),
-        // Without any, only plain HTTP works: a machine need not have them.
-        _ => Ok(roots),
+        // A machine without root certificates is not an error: plain HTTP still works.
+        _ => Ok(root_certificates),
     }
 }
 
-/// The kind of a request to a bucket; None if it is for something else.
+/// Classifies a request to `bucket` for the usage counters. Returns None if the request is not for that bucket.
 fn kind<B>(request: &Http<B>, bucket: &str) -> Option<Request> {
     let uri = request.uri();
-    let of_host = |host: &str| host.strip_prefix(bucket).is_some_and(|rest| rest.starts_with('.'));
-    if !uri.host().is_some_and(of_host) && !uri.path().split('/').any(|part| part == bucket) {
+    let is_bucket_host = |host: &str| host.strip_prefix(bucket).is_some_and(|rest| rest.starts_with('.'));
+    if !uri.host().is_some_and(is_bucket_host) && !uri.path().split('/').any(|part| part == bucket) {
         return None;
     }
-    let has = |wanted: &str| uri.query().is_some_and(|query| query.split('&').any(|part| part == wanted));
+    let has_parameter = |parameter: &str| uri.query().is_some_and(|query| query.split('&').any(|part| part == parameter));
     Some(match *request.method() {
         Method::PUT
             if ["x-amz-copy-source", "x-goog-copy-source", "x-ms-copy-source"]
@@ -113,11 +114,11 @@ fn kind<B>(request: &Http<B>, bucket: &str) -> Option<Request> {
             Request::Copy
         }
         Method::PUT => Request::Put,
-        Method::POST if has("delete") || has("comp=batch") => Request::Delete,
-        // The begin and the end of an upload in parts.
+        Method::POST if has_parameter("delete") || has_parameter("comp=batch") => Request::Delete,
+        // The requests that create and complete a multipart upload.
         Method::POST => Request::Put,
         Method::DELETE => Request::Delete,
-        _ if has("list-type=2") || has("comp=list") => Request::List,
+        _ if has_parameter("list-type=2") || has_parameter("comp=list") => Request::List,
         _ => Request::Get,
     })
 }
@@ -139,15 +140,15 @@ impl HttpService for Connections {
         request.headers_mut().insert(header::USER_AGENT, agent);
         let connection = capture_connection(&mut request);
         let (head, body) = self.client.request(request).await.map_err(error)?.into_parts();
-        // MinIO closes the connection behind this response without saying so, and the next put on it would have an unknown outcome.
+        // MinIO closes the connection after this response without announcing it, so the next put on it would have an unknown outcome.
         if head.status == http::StatusCode::PRECONDITION_FAILED
             && let Some(connection) = &*connection.connection_metadata()
         {
             connection.poison();
         }
         if head.status.is_redirection() && head.status != http::StatusCode::NOT_MODIFIED {
-            let region = head.headers.get(BUCKET_REGION).and_then(|region| region.to_str().ok());
-            return Err(HttpError::new(HttpErrorKind::Unknown, Moved { region: region.map(str::to_owned) }));
+            let region = head.headers.get(BUCKET_REGION_HEADER).and_then(|region| region.to_str().ok());
+            return Err(HttpError::new(HttpErrorKind::Unknown, WrongRegion { region: region.map(str::to_owned) }));
         }
         let usage = Arc::clone(&self.usage);
         let body =
@@ -172,8 +173,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds() {
-        for (method, uri, header, wanted) in [
+    fn classifies_requests_to_the_bucket() {
+        for (method, uri, header, expected) in [
             ("PUT", "https://s3.eu-west-1.amazonaws.com/b/p/1", "x", Some(Request::Put)),
             ("PUT", "https://b.s3.eu-west-1.amazonaws.com/p/1", "x", Some(Request::Put)),
             ("PUT", "https://b.s3.eu-west-1.amazonaws.com/p/1", "x-amz-copy-source", Some(Request::Copy)),
@@ -199,7 +200,7 @@ mod tests {
             ("POST", "https://bb.s3.amazonaws.com/", "x", None),
         ] {
             let request = Http::builder().method(method).uri(uri).header(header, "y").body(()).unwrap();
-            assert_eq!(kind(&request, "b"), wanted, "{method} {uri} {header}");
+            assert_eq!(kind(&request, "b"), expected, "{method} {uri} {header}");
         }
     }
 }

@@ -1,82 +1,83 @@
-//! How long calls usually take, and so when one is worth sending again. Pure: times come in as arguments.
-//! Invariant: no more than one call in [`ONE_IN`] is sent again over time, so a store that is slow for all gets little more to do.
+//! Estimates the usual latency of calls, to decide when a call is worth hedging. Pure: durations are passed in as arguments.
+//! Invariant: over time, at most one call in `CALLS_PER_HEDGE` is hedged, so a store that is slow for all calls gets little extra load.
 
 use std::time::Duration;
 
-/// No call is sent again before this time, however fast the store is.
-const FLOOR: Duration = Duration::from_millis(50);
-/// Bytes take time, so calls are compared with those of their size: up to 16 KiB, up to 64 KiB, and so on by four.
-const SIZES: usize = 8;
-const SMALLEST_BITS: u32 = 14;
-/// How many calls of a size must be known before one of them is sent again.
-const KNOWN_MIN: u32 = 16;
-/// A new time counts for one in so many: what was usual is forgotten after a few times as many calls.
-const MEMORY: u32 = 64;
-/// "Much longer than usual" is the mean and so many mean deviations, as for TCP's retransmissions (RFC 6298).
-/// Of the times of S3, about one in sixty is longer.
+/// No call is hedged before this time has passed, however fast the store is.
+const HEDGE_DELAY_MIN: Duration = Duration::from_millis(50);
+/// The number of size classes: up to 16 KiB, up to 64 KiB, and so on by factors of four. Latency depends on size, so each class has its own
+/// estimate.
+const SIZE_CLASSES: usize = 8;
+const SMALLEST_CLASS_BITS: u32 = 14;
+/// The number of latency samples that a size class needs before its calls are hedged.
+const SAMPLES_MIN: u32 = 16;
+/// The window of the moving average: a new sample has a weight of one over this number. Old samples fade after a few windows.
+const WINDOW_SAMPLES: u32 = 64;
+/// A call is hedged after the mean latency plus this many mean deviations, as for TCP's retransmissions (RFC 6298). About one in sixty
+/// calls to S3 takes longer.
 const DEVIATIONS: f64 = 4.0;
-/// And at least half as long again, where all calls take the same time.
+/// The lowest deviation, as a fraction of the mean. Even if all calls take the same time, none is hedged before 1.5 times the mean.
 const DEVIATION_MIN: f64 = 0.5 / DEVIATIONS;
-/// One call in so many may be sent again.
-const ONE_IN: f64 = 20.0;
-/// So many may be sent again at once after a quiet time.
-const AT_ONCE: f64 = 4.0;
+/// The number of completed calls that earn the budget for one hedge.
+const CALLS_PER_HEDGE: f64 = 20.0;
+/// The most hedges that the budget can hold, and so the largest burst after a quiet period.
+const HEDGE_BUDGET_MAX: f64 = 4.0;
 
-/// The times of one kind of call.
+/// The latency estimates and the hedge budget for one kind of call.
 #[derive(Debug, Clone)]
 pub(crate) struct LatencyEstimator {
-    sizes: [Times; SIZES],
-    /// How many calls may be sent again now.
-    spare: f64,
+    size_classes: [LatencyStats; SIZE_CLASSES],
+    /// The number of calls that may be hedged now.
+    hedge_budget: f64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Times {
-    known: u32,
+struct LatencyStats {
+    samples: u32,
     mean: f64,
     deviation: f64,
 }
 
 impl Default for LatencyEstimator {
     fn default() -> Self {
-        Self { sizes: Default::default(), spare: AT_ONCE }
+        Self { size_classes: Default::default(), hedge_budget: HEDGE_BUDGET_MAX }
     }
 }
 
 fn size_class(bytes: u64) -> usize {
-    let above = u64::BITS - (bytes.saturating_sub(1) >> SMALLEST_BITS).leading_zeros();
-    (above.div_ceil(2) as usize).min(SIZES - 1)
+    let above = u64::BITS - (bytes.saturating_sub(1) >> SMALLEST_CLASS_BITS).leading_zeros();
+    (above.div_ceil(2) as usize).min(SIZE_CLASSES - 1)
 }
 
 impl LatencyEstimator {
-    /// After how long a call with so many bytes takes much longer than usual. None while too little is known.
-    pub(crate) fn long(&self, bytes: u64) -> Option<Duration> {
-        let times = &self.sizes[size_class(bytes)];
-        let deviation = times.deviation.max(DEVIATION_MIN * times.mean);
-        (times.known >= KNOWN_MIN)
-            .then(|| Duration::from_secs_f64(times.mean + DEVIATIONS * deviation).max(FLOOR))
+    /// Returns how long to wait before hedging a call of `bytes` bytes, or None while its size class has too few samples.
+    pub(crate) fn hedge_delay(&self, bytes: u64) -> Option<Duration> {
+        let stats = &self.size_classes[size_class(bytes)];
+        let deviation = stats.deviation.max(DEVIATION_MIN * stats.mean);
+        (stats.samples >= SAMPLES_MIN)
+            .then(|| Duration::from_secs_f64(stats.mean + DEVIATIONS * deviation).max(HEDGE_DELAY_MIN))
     }
 
-    /// A call with so many bytes was answered after this time.
-    pub(crate) fn answered(&mut self, bytes: u64, after: Duration) {
-        let (times, seconds) = (&mut self.sizes[size_class(bytes)], after.as_secs_f64());
-        times.known = (times.known + 1).min(MEMORY);
-        // The first ones give a plain average.
-        let weight = 1.0 / f64::from(times.known);
-        if times.known > 1 {
-            times.deviation += weight * ((seconds - times.mean).abs() - times.deviation);
+    /// Records that a call of `bytes` bytes got its response after `latency`.
+    pub(crate) fn record(&mut self, bytes: u64, latency: Duration) {
+        let (stats, seconds) = (&mut self.size_classes[size_class(bytes)], latency.as_secs_f64());
+        stats.samples = (stats.samples + 1).min(WINDOW_SAMPLES);
+        // Until the window is full, this is a plain average.
+        let weight = 1.0 / f64::from(stats.samples);
+        if stats.samples > 1 {
+            stats.deviation += weight * ((seconds - stats.mean).abs() - stats.deviation);
         }
-        times.mean += weight * (seconds - times.mean);
-        self.spare = (self.spare + 1.0 / ONE_IN).min(AT_ONCE);
+        stats.mean += weight * (seconds - stats.mean);
+        self.hedge_budget = (self.hedge_budget + 1.0 / CALLS_PER_HEDGE).min(HEDGE_BUDGET_MAX);
     }
 
-    /// Whether a call may be sent again now; if so, it counts as sent.
-    pub(crate) fn send_again(&mut self) -> bool {
-        let may = self.spare >= 1.0;
-        if may {
-            self.spare -= 1.0;
+    /// Takes one hedge from the budget. Returns false if the budget is exhausted.
+    pub(crate) fn try_hedge(&mut self) -> bool {
+        let has_budget = self.hedge_budget >= 1.0;
+        if has_budget {
+            self.hedge_budget -= 1.0;
         }
-        may
+        has_budget
     }
 }
 
@@ -90,61 +91,61 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn after(
+    fn delay_ms_after(
         estimator: &mut LatencyEstimator,
         bytes: u64,
         times: impl IntoIterator<Item = u64>,
     ) -> Option<u128> {
-        times.into_iter().for_each(|time| estimator.answered(bytes, ms(time)));
-        estimator.long(bytes).map(|long| long.as_millis())
+        times.into_iter().for_each(|time| estimator.record(bytes, ms(time)));
+        estimator.hedge_delay(bytes).map(|delay| delay.as_millis())
     }
 
     #[test]
-    fn sizes_by_four() {
+    fn size_classes_grow_by_factors_of_four() {
         let classes =
             [0, 1, 16 * KIB, 16 * KIB + 1, 64 * KIB, 64 * KIB + 1, 256 * KIB, 1 << 20, 4 << 20, 1 << 40];
         assert_eq!(classes.map(size_class), [0, 0, 0, 1, 1, 2, 2, 3, 4, 7]);
     }
 
     #[test]
-    fn nothing_is_long_while_little_is_known() {
+    fn does_not_hedge_with_too_few_samples() {
         let mut estimator = LatencyEstimator::default();
-        assert_eq!(after(&mut estimator, 1, [100; 15]), None);
-        assert_eq!(after(&mut estimator, 1, [100; 1]), Some(150));
-        assert_eq!(estimator.long(1 << 20), None, "of another size nothing is known");
+        assert_eq!(delay_ms_after(&mut estimator, 1, [100; 15]), None);
+        assert_eq!(delay_ms_after(&mut estimator, 1, [100; 1]), Some(150));
+        assert_eq!(estimator.hedge_delay(1 << 20), None, "of another size nothing is known");
     }
 
     #[test]
-    fn a_fast_store_has_the_floor() {
-        assert_eq!(after(&mut LatencyEstimator::default(), 1, [1; 100]), Some(50));
+    fn fast_store_gets_the_minimum_delay() {
+        assert_eq!(delay_ms_after(&mut LatencyEstimator::default(), 1, [1; 100]), Some(50));
     }
 
     #[test]
-    fn scattered_times_make_it_longer() {
-        let long = after(&mut LatencyEstimator::default(), 1, [60, 100].repeat(100)).unwrap();
-        assert!((155..=165).contains(&long), "80 and 4 times 20: {long}");
+    fn latency_variance_lengthens_the_delay() {
+        let delay = delay_ms_after(&mut LatencyEstimator::default(), 1, [60, 100].repeat(100)).unwrap();
+        assert!((155..=165).contains(&delay), "80 and 4 times 20: {delay}");
     }
 
     #[test]
-    fn what_was_usual_is_forgotten() {
+    fn estimate_follows_changes_in_latency() {
         let mut estimator = LatencyEstimator::default();
-        after(&mut estimator, 1, [60; 1000]);
-        let one = after(&mut estimator, 1, [1000]).unwrap();
+        delay_ms_after(&mut estimator, 1, [60; 1000]);
+        let one = delay_ms_after(&mut estimator, 1, [1000]).unwrap();
         assert!(one < 150, "one slow call changes little: {one}");
-        let slower = after(&mut estimator, 1, [300; 500]).unwrap();
+        let slower = delay_ms_after(&mut estimator, 1, [300; 500]).unwrap();
         assert!((445..=460).contains(&slower), "{slower}");
-        let faster = after(&mut estimator, 1, [60; 500]).unwrap();
+        let faster = delay_ms_after(&mut estimator, 1, [60; 500]).unwrap();
         assert!((90..=100).contains(&faster), "{faster}");
     }
 
     #[test]
-    fn few_are_sent_again() {
+    fn budget_limits_the_hedge_rate() {
         let mut estimator = LatencyEstimator::default();
-        let mut again = 0;
+        let mut hedges = 0;
         for _ in 0..1000 {
-            estimator.answered(1, ms(60));
-            again += u32::from(estimator.send_again());
+            estimator.record(1, ms(60));
+            hedges += u32::from(estimator.try_hedge());
         }
-        assert!((50..=54).contains(&again), "one in twenty, and four at once: {again}");
+        assert!((50..=54).contains(&hedges), "one in twenty, and four at once: {hedges}");
     }
 }

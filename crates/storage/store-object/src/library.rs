@@ -1,7 +1,8 @@
-//! A cloud store as libraries get it: SlateDB, and Delta Lake through SQL. They retry their puts, gets and listings.
+//! The `ObjectStore` wrapper that is handed to libraries: SlateDB, and Delta Lake through SQL. They retry their own puts, gets and
+//! listings.
 //!
-//! Contract: `AlreadyExists` means that the object exists. Deletes are retried here, and so are the parts of an upload: a caller
-//! can't retry those, because each call of `put_part` takes the next part number.
+//! Contract: `AlreadyExists` means that the object exists. Deletes are retried here, and so are the parts of an upload: a caller can't
+//! retry those, because each call of `put_part` takes the next part number.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::{client::Client, failure::reclassify_conflict};
 
-/// Longer than a broker's own deadline: libraries send many parts at once.
+/// The base timeout of calls from libraries. It is longer than the broker's own, because libraries send many parts at once.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The most names that S3 deletes with one request.
 const DELETE_NAMES_MAX: usize = 1000;
@@ -33,7 +34,7 @@ pub(crate) struct LibraryStore {
 }
 
 impl LibraryStore {
-    /// A client's store for libraries. A folder stays as it is: a disk that failed is not asked again.
+    /// Wraps a client's store for use by libraries. A store in a local folder is returned unwrapped, because disk errors are not retried.
     pub(crate) fn wrap(client: &Client) -> Arc<dyn ObjectStore> {
         let store = client.store();
         let Some(multipart) = client.multipart() else { return store };
@@ -47,7 +48,7 @@ impl fmt::Display for LibraryStore {
     }
 }
 
-/// The inner store's own `Debug` may print its keys.
+/// Prints only the store's name, because the inner store's `Debug` output may contain access keys.
 impl fmt::Debug for LibraryStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -65,7 +66,7 @@ impl ObjectStore for LibraryStore {
         location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        // Uploads by part number can't carry these to every store.
+        // Not every store supports attributes and tags through `MultipartStore`, so such an upload bypasses the retries.
         if !options.attributes.is_empty() || !options.tags.is_empty() {
             return self.store.put_multipart_opts(location, options).await;
         }
@@ -115,7 +116,7 @@ impl ObjectStore for LibraryStore {
 #[derive(Debug)]
 struct Upload {
     state: Arc<UploadState>,
-    /// How many parts were begun.
+    /// The number of parts whose upload has started.
     parts: usize,
 }
 

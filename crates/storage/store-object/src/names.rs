@@ -1,4 +1,5 @@
-//! Names as paths and back. Invariant: the paths of one kind sort as their names do; what is not a name is no one's.
+//! Converts between journal names and object paths. Invariant: the paths of one kind sort in the same order as their names, and a path in
+//! any other form is ignored.
 
 use klamm_model::{Epoch, Slot};
 use klamm_store::{Key, Name};
@@ -19,7 +20,7 @@ pub(crate) fn heads(prefix: &Path) -> Path {
     prefix.clone().join("head")
 }
 
-/// Where a name's object is.
+/// Returns the path of the object for `name`.
 pub(crate) fn path(prefix: &Path, name: Name) -> Path {
     match name {
         Name::Entry(key) => epoch(prefix, key.epoch).join(format!("{:016x}", key.slot.0)),
@@ -27,9 +28,9 @@ pub(crate) fn path(prefix: &Path, name: Name) -> Path {
     }
 }
 
-/// The name of an object; None if it is not one of this prefix.
-pub(crate) fn name(prefix: &Path, path_of: &Path) -> Option<Name> {
-    let parts: Vec<_> = path_of.prefix_match(prefix)?.collect();
+/// Parses an object's path. Returns None if it is not an entry or a head marker under `prefix`.
+pub(crate) fn name(prefix: &Path, location: &Path) -> Option<Name> {
+    let parts: Vec<_> = location.prefix_match(prefix)?.collect();
     let parts: Vec<&str> = parts.iter().map(AsRef::as_ref).collect();
     let name = match parts[..] {
         ["entry", epoch, slot] => {
@@ -39,8 +40,8 @@ pub(crate) fn name(prefix: &Path, path_of: &Path) -> Option<Name> {
         ["head", slot] => Name::Head(Slot(u64::from_str_radix(slot, 16).ok()?)),
         _ => return None,
     };
-    // Only the spelling that `path` writes is a name.
-    (path(prefix, name) == *path_of).then_some(name)
+    // Accept only the canonical spelling that `path` produces.
+    (path(prefix, name) == *location).then_some(name)
 }
 
 #[cfg(test)]
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_no_names() {
+    fn rejects_foreign_and_noncanonical_paths() {
         let prefix = Path::from("p");
         for other in [
             "p/entry/1/2",

@@ -4,23 +4,23 @@ use bytes::Bytes;
 use klamm_store::Value;
 use object_store::PutPayload;
 
-/// A value up to this size is put with one request. Parts are faster, but each of them costs as much as a whole value, and so do
-/// their begin and their end.
-pub(crate) const WHOLE_BYTES_MAX: usize = 96 << 20;
+/// A value up to this size is put with a single request. A multipart upload is faster, but each part is billed like a whole put, and so are
+/// the requests that create and complete the upload.
+pub(crate) const SINGLE_PUT_BYTES_MAX: usize = 96 << 20;
 
-/// The bytes of a part. S3 and GCS take no smaller ones than 5 MiB, but for the last, and no more than 10,000.
+/// The size of a part. S3 and GCS require at least 5 MiB for every part except the last, and allow at most 10,000 parts.
 pub(crate) const PART_BYTES: usize = 32 << 20;
 
-/// The parts of a value, in order.
+/// Splits a value into parts of `PART_BYTES`, in order. The last part may be shorter.
 pub(crate) fn parts(value: Value) -> Vec<PutPayload> {
-    let (mut parts, mut part, mut room) = (Vec::new(), Vec::<Bytes>::new(), PART_BYTES);
+    let (mut parts, mut part, mut free_bytes) = (Vec::new(), Vec::<Bytes>::new(), PART_BYTES);
     for mut piece in value {
-        while piece.len() >= room {
-            part.push(piece.split_to(room));
+        while piece.len() >= free_bytes {
+            part.push(piece.split_to(free_bytes));
             parts.push(PutPayload::from_iter(part.drain(..)));
-            room = PART_BYTES;
+            free_bytes = PART_BYTES;
         }
-        room -= piece.len();
+        free_bytes -= piece.len();
         if !piece.is_empty() {
             part.push(piece);
         }
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_the_value() {
+    fn parts_concatenate_to_the_value() {
         let value =
             |sizes: &[usize]| sizes.iter().map(|size| Bytes::from(vec![*size as u8; *size])).collect();
         for (sizes, lengths) in [

@@ -1,5 +1,5 @@
-//! Connections through the proxy that `HTTPS_PROXY` names, by CONNECT. TLS runs inside the tunnel, up to the store.
-//! Invariant: plain HTTP never goes through a proxy, so neither do the credentials of a metadata service.
+//! Connections through the proxy in `HTTPS_PROXY`, with HTTP CONNECT. TLS runs inside the tunnel, end to end with the store.
+//! Invariant: plain HTTP never goes through a proxy, so credentials from a metadata service don't either.
 
 use std::{
     error::Error,
@@ -35,7 +35,7 @@ impl ProxyConnector {
         // The matcher drops a URL that it can't parse.
         let parsed = builder().build().intercept(&Uri::from_static("https://store.invalid"));
         if proxy.is_some() && parsed.is_none_or(|parsed| parsed.uri().scheme_str() != Some("http")) {
-            // It may be meant for other programs. The value may have a password.
+            // Only warn, because the variable may be meant for other programs. Its value is not logged, because it may contain a password.
             tracing::warn!("HTTPS_PROXY is not http://[user:password@]host:port; connecting without a proxy");
             return Self { tcp, matcher: Arc::new(Matcher::builder().build()) };
         }
@@ -60,7 +60,7 @@ impl Service<Uri> for ProxyConnector {
         if let Some(login) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(login.clone());
         }
-        // The URI has no password any more.
+        // The matcher has removed the password from this URI, so it is safe to report.
         let failed = move |error| BoxError::from(format!("the proxy {} (HTTPS_PROXY): {error}", proxy.uri()));
         tunnel.call(destination).map_err(failed).boxed()
     }

@@ -11,18 +11,18 @@ use object_store::{CredentialProvider, Result};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::failure::line;
+use crate::failure::error_summary;
 
 /// How long credentials are used after their provider last returned them.
-const GRACE: Duration = Duration::from_secs(3 * 60);
+const GRACE_PERIOD: Duration = Duration::from_secs(3 * 60);
 /// How long a request that has valid credentials waits for newer ones.
-const REFRESH_MAX: Duration = Duration::from_secs(2);
+const REFRESH_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The delay after a failed refresh.
 const REFRESH_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 
 type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
-/// A provider that falls back on the last credentials of `provider`.
+/// Wraps `provider` so that its last credentials are used while a refresh fails or hangs.
 pub(crate) fn with_fallback<T: Send + Sync + 'static>(provider: &Provider<T>) -> Provider<T> {
     let state = Mutex::new(State { last: None, valid_until: Duration::ZERO, retry_at: Duration::ZERO });
     Arc::new(Fallback { provider: Arc::clone(provider), clock: OsClock::new(), state })
@@ -50,7 +50,7 @@ impl<T: Send + Sync + 'static> Fallback<T> {
     fn remember(&self, current: Arc<T>) -> Arc<T> {
         let mut state = self.state.lock();
         state.last = Some(Arc::clone(&current));
-        state.valid_until = self.clock.monotonic() + GRACE;
+        state.valid_until = self.clock.monotonic() + GRACE_PERIOD;
         current
     }
 }
@@ -71,18 +71,18 @@ impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
         }
         let provider = Arc::clone(&self.provider);
         let mut refresh = Box::pin(async move { provider.get_credential().await });
-        let refreshed = timeout(REFRESH_MAX, &mut refresh).await;
+        let refreshed = timeout(REFRESH_WAIT_MAX, &mut refresh).await;
         let cause = match refreshed {
             Ok(Ok(current)) => return Ok(self.remember(current)),
-            Ok(Err(error)) => line(&error),
+            Ok(Err(error)) => error_summary(&error),
             Err(_) => {
-                // A slow source still fills its provider's cache.
+                // Let the slow refresh finish in the background, so that it still fills the provider's cache.
                 tokio::spawn(timeout(REFRESH_BACKOFF.initial(), refresh));
                 "no response in time".to_owned()
             }
         };
         let mut state = self.state.lock();
-        // Of concurrent requests, the first one reports.
+        // Only the first of several concurrent requests logs the failure.
         if state.retry_at == retry_at {
             state.retry_at = self.clock.monotonic() + REFRESH_BACKOFF.initial();
             tracing::warn!(

@@ -1,7 +1,8 @@
-//! An object store in this process's memory that takes as long as a cloud's and counts as they do. For estimates: nothing is kept.
+//! An in-memory object store with the latency of a cloud store, which counts requests the way a cloud bills them. It is meant for
+//! estimates, and persists nothing.
 //!
-//! It rejects the puts that a cloud may reject: a create during another put of its name gets 409, as on S3, and any other put within
-//! a second of the last one gets 429, as on GCS and R2.
+//! It rejects the puts that a cloud may reject: a create during another put of the same name gets 409, as on S3, and any other put within a
+//! second of the last one gets 429, as on GCS and R2.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -24,18 +25,18 @@ use tokio::time::sleep;
 
 use crate::{client::WRITE_INTERVAL, failure::StatusError};
 
-/// How long S3 takes for a request to write, and for one to read, in the same region.
-const WRITE: Duration = Duration::from_millis(60);
-const READ: Duration = Duration::from_millis(30);
-/// Names in a page of a listing, and in a deletion.
-const NAMES_MAX: usize = 1000;
+/// The latencies of a write request and of a read request to S3 in the same region.
+const WRITE_LATENCY: Duration = Duration::from_millis(60);
+const READ_LATENCY: Duration = Duration::from_millis(30);
+/// The most names in one page of a listing, and in one delete request.
+const NAMES_PER_REQUEST_MAX: usize = 1000;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Simulated {
     memory: Arc<InMemory>,
     usage: Arc<Usage>,
     /// The names that were put within the last second.
-    recent: Arc<Mutex<BTreeMap<Path, Put>>>,
+    recent_puts: Arc<Mutex<BTreeMap<Path, Put>>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -46,13 +47,13 @@ enum Put {
 
 impl Simulated {
     pub(crate) fn new(usage: Arc<Usage>) -> Self {
-        Self { memory: Arc::default(), usage, recent: Arc::default() }
+        Self { memory: Arc::default(), usage, recent_puts: Arc::default() }
     }
 
-    /// Admits a put, or rejects it as the library would report it.
+    /// Admits a put, or rejects it with the error that the library would return.
     fn admit(&self, name: &Path, mode: &PutMode) -> Result<()> {
         let response = |status, code: &str| StatusError { status, body: format!("<Code>{code}</Code>") };
-        let mut recent = self.recent.lock();
+        let mut recent = self.recent_puts.lock();
         match recent.get(name) {
             Some(Put::InFlight) if *mode == PutMode::Create => {
                 let source = response(StatusCode::CONFLICT, "ConditionalRequestConflict").into();
@@ -64,11 +65,11 @@ impl Simulated {
             }
             None => {
                 recent.insert(name.clone(), Put::InFlight);
-                let (recent, name) = (Arc::clone(&self.recent), name.clone());
+                let (recent, name) = (Arc::clone(&self.recent_puts), name.clone());
                 tokio::spawn(async move {
-                    sleep(WRITE).await;
+                    sleep(WRITE_LATENCY).await;
                     recent.lock().insert(name.clone(), Put::Done);
-                    sleep(WRITE_INTERVAL - WRITE).await;
+                    sleep(WRITE_INTERVAL - WRITE_LATENCY).await;
                     recent.lock().remove(&name);
                 });
                 Ok(())
@@ -76,18 +77,18 @@ impl Simulated {
         }
     }
 
-    async fn asked(&self, request: Request, bytes: u64) {
+    async fn simulate_request(&self, request: Request, bytes: u64) {
         self.usage.add_request(request);
         self.usage.add_bytes(request, bytes);
-        sleep(if matches!(request, Request::Get | Request::List) { READ } else { WRITE }).await;
+        sleep(if matches!(request, Request::Get | Request::List) { READ_LATENCY } else { WRITE_LATENCY }).await;
     }
 
-    fn pages(&self, all: BoxStream<'static, Result<ObjectMeta>>) -> BoxStream<'static, Result<ObjectMeta>> {
+    fn simulate_paging(&self, all: BoxStream<'static, Result<ObjectMeta>>) -> BoxStream<'static, Result<ObjectMeta>> {
         let store = self.clone();
         let pages = async move {
             let all: Vec<_> = all.try_collect().await?;
-            for _ in 0..all.len().div_ceil(NAMES_MAX).max(1) {
-                store.asked(Request::List, 0).await;
+            for _ in 0..all.len().div_ceil(NAMES_PER_REQUEST_MAX).max(1) {
+                store.simulate_request(Request::List, 0).await;
             }
             Ok::<_, Error>(stream::iter(all.into_iter().map(Ok)))
         };
@@ -105,7 +106,7 @@ impl fmt::Display for Simulated {
 impl ObjectStore for Simulated {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         let admitted = self.admit(location, &options.mode);
-        self.asked(Request::Put, payload.content_length() as u64).await;
+        self.simulate_request(Request::Put, payload.content_length() as u64).await;
         admitted?;
         self.memory.put_opts(location, payload, options).await
     }
@@ -121,24 +122,24 @@ impl ObjectStore for Simulated {
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         let found = self.memory.get_opts(location, options).await;
         let bytes = found.as_ref().map_or(0, |found| found.range.end - found.range.start);
-        self.asked(Request::Get, bytes).await;
+        self.simulate_request(Request::Get, bytes).await;
         found
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
         let store = self.clone();
-        let some = locations.ready_chunks(NAMES_MAX).then(move |some| {
+        let batch = locations.ready_chunks(NAMES_PER_REQUEST_MAX).then(move |batch| {
             let store = store.clone();
             async move {
-                store.asked(Request::Delete, 0).await;
-                store.memory.delete_stream(stream::iter(some).boxed())
+                store.simulate_request(Request::Delete, 0).await;
+                store.memory.delete_stream(stream::iter(batch).boxed())
             }
         });
-        some.flatten().boxed()
+        batch.flatten().boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.pages(self.memory.list(prefix))
+        self.simulate_paging(self.memory.list(prefix))
     }
 
     fn list_with_offset(
@@ -146,16 +147,16 @@ impl ObjectStore for Simulated {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.pages(self.memory.list_with_offset(prefix, offset))
+        self.simulate_paging(self.memory.list_with_offset(prefix, offset))
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.asked(Request::List, 0).await;
+        self.simulate_request(Request::List, 0).await;
         self.memory.list_with_delimiter(prefix).await
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        self.asked(Request::Copy, 0).await;
+        self.simulate_request(Request::Copy, 0).await;
         self.memory.copy_opts(from, to, options).await
     }
 }
@@ -163,12 +164,12 @@ impl ObjectStore for Simulated {
 #[async_trait]
 impl MultipartStore for Simulated {
     async fn create_multipart(&self, path: &Path) -> Result<MultipartId> {
-        self.asked(Request::Put, 0).await;
+        self.simulate_request(Request::Put, 0).await;
         self.memory.create_multipart(path).await
     }
 
     async fn put_part(&self, path: &Path, id: &MultipartId, part: usize, data: PutPayload) -> Result<PartId> {
-        self.asked(Request::Put, data.content_length() as u64).await;
+        self.simulate_request(Request::Put, data.content_length() as u64).await;
         self.memory.put_part(path, id, part, data).await
     }
 
@@ -178,12 +179,12 @@ impl MultipartStore for Simulated {
         id: &MultipartId,
         parts: Vec<PartId>,
     ) -> Result<PutResult> {
-        self.asked(Request::Put, 0).await;
+        self.simulate_request(Request::Put, 0).await;
         self.memory.complete_multipart(path, id, parts).await
     }
 
     async fn abort_multipart(&self, path: &Path, id: &MultipartId) -> Result<()> {
-        self.asked(Request::Delete, 0).await;
+        self.simulate_request(Request::Delete, 0).await;
         self.memory.abort_multipart(path, id).await
     }
 }
@@ -203,7 +204,7 @@ mod tests {
         let counts = || Request::ALL.map(|request| usage.count(request));
         let before = counts();
         blobs.put("a/small", vec![vec![1; 10].into()]).await.unwrap();
-        // In four parts, with a begin and an end.
+        // This takes six requests: one to create the upload, four parts, and one to complete it.
         blobs.put("a/large", vec![vec![2; 100 << 20].into()]).await.unwrap();
         assert_eq!(blobs.get_range("a/large", 5..9).await.unwrap().unwrap(), [2; 4][..]);
         let names: Vec<_> = blobs.list("a").await.unwrap().into_iter().map(|info| info.name).collect();

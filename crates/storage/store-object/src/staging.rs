@@ -16,18 +16,20 @@ use crate::{
     client::DEADLINE,
 };
 
-/// Where brokers write below a store's folder. Anything else in it may be somebody else's.
+/// The subfolders of a store that brokers write to. Other files in the store's folder may belong to other programs.
 const BROKER_FOLDERS: [&str; 3] = ["shard", "blob", "slatedb"];
-/// The pause between sweeps. Each reads all names in the store.
+/// The interval between sweeps. Each sweep reads all file names in the store.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// How long a broker watches a file stay unchanged. It uses its own timer, because a file server's clock may differ.
+/// How long a staging file must stay unchanged before a broker removes it. The broker uses its own timer, because a file server's clock may
+/// differ.
 const IDLE_MIN: Duration = Duration::from_secs(60);
-/// The age by its timestamp at which a file is abandoned, for commands that can't wait. It allows for any time zone's offset.
+/// The age, by modification time, at which a staging file counts as abandoned, for commands that can't wait for `IDLE_MIN`. It allows for
+/// any time zone's offset.
 const AGE_MS_MIN: i64 = 24 * 60 * 60 * 1000;
 
 const _: () = assert!(IDLE_MIN.as_secs() >= 6 * DEADLINE.as_secs());
 
-/// The rule by which `LocalFileSystem` hides a file.
+/// Returns whether `name` is a staging file, by the same rule that `LocalFileSystem` uses to hide such files.
 fn is_staging(name: &str) -> bool {
     name.split_once('#')
         .is_some_and(|(_, number)| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
@@ -67,7 +69,7 @@ pub async fn remove_interrupted_puts(url: &str, folder: &str) -> io::Result<()> 
     remove_all(files).await
 }
 
-/// A file that can't be removed stops none of the others.
+/// Removes all `files`, continuing after a failure. Returns the first error.
 async fn remove_all(files: Vec<FoundFile>) -> io::Result<()> {
     let disk = OsDisk::default();
     let mut result = Ok(());

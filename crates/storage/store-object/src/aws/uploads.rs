@@ -6,7 +6,7 @@ use crate::{
     address::Address,
     environment::{Options, variable},
     error::ConfigError,
-    failure::line,
+    failure::error_summary,
 };
 
 /// Makes a builder send the checksum and the encryption headers that are asked for.
@@ -34,7 +34,7 @@ pub(crate) fn configure(
     for (name, value) in [("aws_server_side_encryption", Some(encryption)), ("aws_sse_kms_key_id", key)] {
         if let Some(value) = value {
             builder = builder
-                .with_config(name.parse().map_err(|error| ConfigError::S3Library(line(&error)))?, value);
+                .with_config(name.parse().map_err(|error| ConfigError::S3Library(error_summary(&error)))?, value);
         }
     }
     Ok(builder)

@@ -1,4 +1,4 @@
-//! Azure, by Azurite.
+//! Runs the shared backend tests against Azurite, an emulator of Azure Blob Storage.
 
 #[path = "../../../store-remote/tests/shared/mod.rs"]
 mod shared;

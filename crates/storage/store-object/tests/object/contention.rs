@@ -1,4 +1,4 @@
-//! 409, 429 and 503 from a proxy before a real server.
+//! Tests with a proxy in front of a real server, which injects 409, 429 and 503 responses.
 
 use std::{
     collections::HashSet,
@@ -22,7 +22,7 @@ use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode, path::Path}
 use super::{SHARD, WRITER, entry_of, open, started};
 
 /// The server's URL through a proxy that responds with `error` to the requests that `rejects` selects.
-fn behind(
+fn rejecting_proxy_url(
     server: &Server,
     error: Reply,
     mut rejects: impl FnMut(&Request) -> bool + Send + 'static,
@@ -37,10 +37,10 @@ fn conflict() -> Reply {
     Reply::error(409, "ConditionalRequestConflict")
 }
 
-/// The first create of each name gets a conflict.
-fn conflicting(server: &Server) -> String {
+/// Returns the server's URL through a proxy that responds with a conflict to the first create of each name.
+fn conflicting_proxy_url(server: &Server) -> String {
     let mut seen = HashSet::new();
-    behind(server, conflict(), move |request| request.is_create() && seen.insert(request.target.clone()))
+    rejecting_proxy_url(server, conflict(), move |request| request.is_create() && seen.insert(request.target.clone()))
 }
 
 fn library_store(url: &str) -> Arc<dyn ObjectStore> {
@@ -80,7 +80,7 @@ async fn fill(journal: &Carrier<ObjectDriver>) -> Head {
 #[tokio::test]
 async fn journal_loads_after_conflicts() {
     let Some(server) = started(Server::s3) else { return };
-    let owner = journal(&conflicting(&server));
+    let owner = journal(&conflicting_proxy_url(&server));
     let head = fill(&owner).await;
     owner.trim(head.clone()).await.unwrap();
     assert_eq!(journal(&server.url()).tail().await.unwrap().head, Some(head));
@@ -90,7 +90,7 @@ async fn journal_loads_after_conflicts() {
 async fn trim_deletes_nothing_without_a_marker() {
     let Some(server) = started(Server::s3) else { return };
     let is_marker = |request: &Request| request.is_create() && request.target.contains("/head/");
-    let owner = journal(&behind(&server, Reply::error(412, "PreconditionFailed"), is_marker));
+    let owner = journal(&rejecting_proxy_url(&server, Reply::error(412, "PreconditionFailed"), is_marker));
     let head = fill(&owner).await;
     owner.trim(head).await.unwrap_err();
     let driver = open(&server.url()).unwrap().driver(SHARD);
@@ -100,22 +100,22 @@ async fn trim_deletes_nothing_without_a_marker() {
 #[tokio::test]
 async fn check_passes_despite_conflicts() {
     let Some(server) = started(Server::s3) else { return };
-    open(&conflicting(&server)).unwrap().check().await.unwrap();
+    open(&conflicting_proxy_url(&server)).unwrap().check().await.unwrap();
     let raced = AtomicUsize::new(0);
     let all_rivals =
         move |request: &Request| request.target.ends_with("/raced") && raced.fetch_add(1, Relaxed) < 4;
-    open(&behind(&server, conflict(), all_rivals)).unwrap().check().await.unwrap();
+    open(&rejecting_proxy_url(&server, conflict(), all_rivals)).unwrap().check().await.unwrap();
 }
 
-fn rate_limited(server: &Server) -> String {
+fn rate_limited_proxy_url(server: &Server) -> String {
     let mut limit = WriteLimit::default();
-    behind(server, Reply::error(429, "SlowDown"), move |request| !limit.admits(request))
+    rejecting_proxy_url(server, Reply::error(429, "SlowDown"), move |request| !limit.admits(request))
 }
 
 #[tokio::test]
 async fn works_at_one_write_a_second() {
     for server in [started(Server::s3), started(Server::gcs)].into_iter().flatten() {
-        let store = open(&rate_limited(&server)).unwrap();
+        let store = open(&rate_limited_proxy_url(&server)).unwrap();
         store.check().await.unwrap();
         let before = super::puts(&*store).requests;
         store.check().await.unwrap();
@@ -132,15 +132,15 @@ async fn works_at_one_write_a_second() {
 #[tokio::test]
 async fn rate_limit_does_not_hide_overwrites() {
     let Some(server) = started(Server::careless_s3) else { return };
-    let error = open(&rate_limited(&server)).unwrap().check().await.unwrap_err();
+    let error = open(&rate_limited_proxy_url(&server)).unwrap().check().await.unwrap_err();
     assert!(error.to_string().contains("conditional puts"), "{error}");
 }
 
-/// Delta Lake takes `AlreadyExists` for another writer's commit, and SlateDB for being fenced. Both retry `Generic`.
+/// Delta Lake interprets `AlreadyExists` as another writer's commit, and SlateDB as being fenced. Both retry `Generic`.
 #[tokio::test]
 async fn libraries_get_already_exists_only_for_objects() {
     for server in [started(Server::s3), started(Server::azure)].into_iter().flatten() {
-        let (store, path) = (library_store(&conflicting(&server)), Path::from("commit"));
+        let (store, path) = (library_store(&conflicting_proxy_url(&server)), Path::from("commit"));
         let create = || store.put_opts(&path, "1".into(), PutMode::Create.into());
         assert!(matches!(create().await, Err(Error::Generic { .. })));
         create().await.unwrap();
@@ -152,7 +152,7 @@ async fn libraries_get_already_exists_only_for_objects() {
 async fn parts_and_deletes_of_libraries_are_retried() {
     for server in [started(Server::s3), started(Server::gcs)].into_iter().flatten() {
         let mut seen = HashSet::new();
-        let store = library_store(&behind(&server, Reply::error(503, "SlowDown"), move |request| {
+        let store = library_store(&rejecting_proxy_url(&server, Reply::error(503, "SlowDown"), move |request| {
             let is_delete = request.method == "DELETE" || request.target.contains("?delete");
             (is_delete || request.target.contains("uploadId=")) && seen.insert(request.target.clone())
         }));
@@ -170,7 +170,7 @@ async fn parts_and_deletes_of_libraries_are_retried() {
 async fn upload_with_a_missing_part_does_not_complete() {
     let Some(server) = started(Server::s3) else { return };
     let is_second = |request: &Request| request.target.contains("partNumber=2");
-    let store = library_store(&behind(&server, Reply::error(403, "AccessDenied"), is_second));
+    let store = library_store(&rejecting_proxy_url(&server, Reply::error(403, "AccessDenied"), is_second));
     let mut upload = store.put_multipart(&"large".into()).await.unwrap();
     upload.put_part("1".into()).await.unwrap();
     upload.put_part("2".into()).await.unwrap_err();

@@ -1,5 +1,5 @@
-//! The object carrier passes the suite, over a store in memory and over a local folder, where every handle is a client of
-//! its own.
+//! Runs the journal test suite on the object driver, over an in-memory store and over a local folder. For the folder, each handle is a
+//! separate client.
 
 use std::sync::Arc;
 

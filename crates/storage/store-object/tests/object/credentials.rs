@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use super::started;
 
-const LATER: &str = "2100-01-01T00:00:00Z";
+const FAR_FUTURE: &str = "2100-01-01T00:00:00Z";
 
 const CONFIG: &str = r#"
 # A comment.
@@ -64,11 +64,11 @@ fn keys_json(id: &str, expiration: &str) -> String {
 fn keys_xml(id: &str, action: &str) -> String {
     format!(
         "<{action}Response><{action}Result><Credentials><AccessKeyId>{id}</AccessKeyId><SecretAccessKey>S3CRET</SecretAccessKey>\
-         <SessionToken>t</SessionToken><Expiration>{LATER}</Expiration></Credentials></{action}Result></{action}Response>"
+         <SessionToken>t</SessionToken><Expiration>{FAR_FUTURE}</Expiration></Credentials></{action}Result></{action}Response>"
     )
 }
 
-/// EC2's metadata service.
+/// Responds to a request as EC2's metadata service would.
 fn metadata(request: &Request, id: &str, expiration: &str) -> Reply {
     Reply::Status(
         200,
@@ -76,22 +76,22 @@ fn metadata(request: &Request, id: &str, expiration: &str) -> Reply {
     )
 }
 
-/// All sources of credentials, and a bucket that takes every put.
-struct Cloud {
+/// A mock of all credential sources, and of a bucket that accepts every put.
+struct MockCloud {
     mock: HttpMock,
     /// The header `Authorization` of the last put.
     authorization: Arc<Mutex<String>>,
 }
 
-impl Cloud {
+impl MockCloud {
     fn new() -> Self {
         let authorization = Arc::<Mutex<String>>::default();
         let last = Arc::clone(&authorization);
         let mock = HttpMock::new(move |request| {
             let login = request.header("authorization");
             let body = match request.target.split(['/', '?']).nth(1).unwrap_or_default() {
-                "latest" => return metadata(request, "INSTANCE", LATER),
-                "container" if login == "pass" => keys_json("CONTAINER", LATER),
+                "latest" => return metadata(request, "INSTANCE", FAR_FUTURE),
+                "container" if login == "pass" => keys_json("CONTAINER", FAR_FUTURE),
                 "sts" if request.target.contains("WebIdentityToken=") => {
                     keys_xml("WEB", "AssumeRoleWithWebIdentity")
                 }
@@ -110,7 +110,7 @@ impl Cloud {
         Self { mock, authorization }
     }
 
-    /// `$MOCK` in a value stands for the mock's URL.
+    /// Opens a store whose endpoints all point to the mock. `$MOCK` in a variable's value stands for the mock's URL.
     fn open(&self, url: &str, variables: &[(&str, &str)]) -> Result<Arc<dyn Backend>, ConnectError> {
         let endpoints = [
             ("AWS_ENDPOINT_URL", "$MOCK"),
@@ -128,7 +128,7 @@ impl Cloud {
         open(url, &options)
     }
 
-    /// How a put is authorized, or why there is none.
+    /// Opens a store and makes a put. Returns the put's `Authorization` header, or the error message.
     async fn login(&self, url: &str, variables: &[(&str, &str)]) -> Result<String, String> {
         let store = self.open(url, variables).map_err(|error| error.to_string())?;
         store.blobs().put("a", Vec::new()).await.map_err(|error| error.to_string())?;
@@ -136,7 +136,7 @@ impl Cloud {
     }
 }
 
-/// A home directory with profiles, and its path.
+/// Creates a home directory with AWS profiles, and returns it with its path.
 fn home(config: &str) -> (TempDir, String) {
     let home = TempDir::new();
     let path = home.path().display().to_string();
@@ -149,7 +149,7 @@ fn home(config: &str) -> (TempDir, String) {
 
 #[tokio::test]
 async fn profiles_select_keys_and_region() {
-    let (cloud, (_folder, home)) = (Cloud::new(), home(CONFIG));
+    let (cloud, (_folder, home)) = (MockCloud::new(), home(CONFIG));
     for (profile, key, region) in [
         ("", "DEFAULT", "eu-west-3"),
         ("keys", "KEYS", "ap-south-1"),
@@ -165,18 +165,18 @@ async fn profiles_select_keys_and_region() {
 }
 
 #[tokio::test]
-async fn an_unusable_default_profile_leaves_the_instances_role() {
+async fn unusable_default_profile_falls_back_to_the_instance_role() {
     for config in ["[default]\nsso_session = company", "[default]\nS3CRET"] {
         let (folder, home) = home(config);
         fs::remove_file(folder.file(".aws/credentials")).unwrap();
-        let login = Cloud::new().login("s3://klamm", &[("HOME", home.as_str())]).await.unwrap();
+        let login = MockCloud::new().login("s3://klamm", &[("HOME", home.as_str())]).await.unwrap();
         assert!(login.contains("=INSTANCE/"), "{config}: {login}");
     }
 }
 
 #[tokio::test]
 async fn unusable_profiles_are_errors() {
-    let cloud = Cloud::new();
+    let cloud = MockCloud::new();
     for (config, profile, cause) in [
         (CONFIG, "absent", "there is no AWS profile absent"),
         (CONFIG, "failing", "credential_process false failed"),
@@ -195,8 +195,8 @@ async fn unusable_profiles_are_errors() {
 }
 
 #[tokio::test]
-async fn variables_go_before_the_default_profile() {
-    let (cloud, (_folder, home)) = (Cloud::new(), home(CONFIG));
+async fn variables_override_the_default_profile() {
+    let (cloud, (_folder, home)) = (MockCloud::new(), home(CONFIG));
     for (key, one, other) in [
         ("=GIVEN/", ("AWS_ACCESS_KEY_ID", "GIVEN"), ("AWS_SECRET_ACCESS_KEY", "S3CRET")),
         (
@@ -212,13 +212,13 @@ async fn variables_go_before_the_default_profile() {
 
 #[tokio::test]
 async fn metadata_service_can_be_disabled() {
-    let error = Cloud::new().login("s3://klamm", &[("AWS_EC2_METADATA_DISABLED", "true")]).await.unwrap_err();
+    let error = MockCloud::new().login("s3://klamm", &[("AWS_EC2_METADATA_DISABLED", "true")]).await.unwrap_err();
     assert!(error.contains("there are no credentials"), "{error}");
 }
 
 #[tokio::test]
 async fn identity_endpoint_and_emulator_are_used() {
-    let cloud = Cloud::new();
+    let cloud = MockCloud::new();
     assert_eq!(cloud.login("az://klamm?account=a", &[]).await.unwrap(), "Bearer managed");
     assert_eq!(cloud.login("gs://klamm", &[]).await.unwrap(), "Bearer emulator");
 }
@@ -229,10 +229,10 @@ async fn check_retries_the_metadata_service() {
     let calls = AtomicUsize::new(0);
     let flaky = HttpMock::new(move |request| match calls.fetch_add(1, Relaxed) {
         0 => Reply::Status(500, String::new()),
-        _ => metadata(request, "klamm", LATER),
+        _ => metadata(request, "klamm", FAR_FUTURE),
     });
     let store = |service: &HttpMock| {
-        Cloud::new()
+        MockCloud::new()
             .open(&server.url(), &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", service.url().as_str())])
             .unwrap()
     };
@@ -247,10 +247,10 @@ async fn failed_refresh_keeps_the_last_credentials() {
     let fails = Arc::clone(&is_down);
     let service = HttpMock::new(move |request| match fails.load(Relaxed) {
         true => Reply::Status(500, String::new()),
-        // Due for a refresh at once.
+        // These credentials have already expired, so the next request refreshes them.
         false => metadata(request, "INSTANCE", "2000-01-01T00:00:00Z"),
     });
-    let store = Cloud::new()
+    let store = MockCloud::new()
         .open("s3://klamm", &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", service.url().as_str())])
         .unwrap();
     store.blobs().put("a", Vec::new()).await.unwrap();
@@ -258,7 +258,7 @@ async fn failed_refresh_keeps_the_last_credentials() {
     store.blobs().put("b", Vec::new()).await.unwrap();
 }
 
-/// Opening makes no request, so the file's host is not contacted.
+/// Opening a store makes no request, so the host named in the Compose file is not contacted.
 #[test]
 fn compose_environment_is_accepted() {
     let compose = include_str!("../../../../../deploy/compose/three-brokers.yml");
@@ -268,7 +268,7 @@ fn compose_environment_is_accepted() {
         .filter(|(name, _)| name.starts_with("AWS_"))
         .map(|(name, value)| (name, value.trim_matches('"')))
         .collect();
-    let cloud = Cloud::new();
+    let cloud = MockCloud::new();
     assert_eq!(cloud.open("s3://klamm/cluster", &variables).err(), None);
     assert!(cloud.open("s3://klamm/cluster?allow_http=false", &variables).is_err());
 }
@@ -296,6 +296,6 @@ async fn https_goes_through_the_proxy() {
         let checked = format!("{checked:?}");
         assert!(checked.contains(outcome) && !checked.contains("S3CRET"), "{prefix} {exempt}: {checked}");
     }
-    // Plain HTTP, to the bucket and to the metadata service, is direct.
-    Cloud::new().login("s3://klamm", &[("HTTPS_PROXY", proxy.url().as_str())]).await.unwrap();
+    // Plain HTTP requests, to the bucket and to the metadata service, bypass the proxy.
+    MockCloud::new().login("s3://klamm", &[("HTTPS_PROXY", proxy.url().as_str())]).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Google Cloud Storage, by moto.
+//! Runs the shared backend tests for Google Cloud Storage, with moto as the emulator.
 
 #[path = "../../../store-remote/tests/shared/mod.rs"]
 mod shared;

@@ -1,4 +1,4 @@
-//! What `LocalFileSystem` promises: a process that ends in the middle of a put leaves nothing that counts.
+//! Tests of `LocalFileSystem`: a process that exits in the middle of a put leaves no visible object.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ use super::client;
 const NAME: Name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(2) });
 
 #[tokio::test]
-async fn half_a_put_is_no_put() {
+async fn interrupted_put_is_invisible() {
     let folder = TempDir::new();
     let entries = folder.file("cluster/shard-7/entry/00000001");
     std::fs::create_dir_all(&entries).unwrap();
@@ -39,7 +39,7 @@ async fn half_a_put_is_no_put() {
     assert_eq!(driver.list(Listing::EntriesBelow(Slot(9))).await.unwrap(), [NAME]);
 }
 
-fn plant(folder: &TempDir, name: &str) -> PathBuf {
+fn create_file(folder: &TempDir, name: &str) -> PathBuf {
     let path = folder.path().join(name);
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(&path, b"cut sho").unwrap();
@@ -50,17 +50,17 @@ fn plant(folder: &TempDir, name: &str) -> PathBuf {
 async fn abandoned_staging_files_are_removed() {
     let folder = TempDir::new();
     let abandoned = ["blob/shard-0001/segments/a#1", "shard/1/entry/00000001/b#12", "slatedb/c/wal/d.sst#1"]
-        .map(|name| plant(&folder, name));
+        .map(|name| create_file(&folder, name));
     let others = ["blob/shard-0001/segments/a", "blob/e#", "blob/f#1x", "notes#1", "foreign/g#1"]
-        .map(|name| plant(&folder, name));
-    let growing = plant(&folder, "blob/shard-0001/segments/h#1");
+        .map(|name| create_file(&folder, name));
+    let growing = create_file(&folder, "blob/shard-0001/segments/h#1");
     let store = open(&format!("file://{}", folder.path().display()), &BTreeMap::new()).unwrap();
     store.check().await.unwrap();
 
     sleep(Duration::from_secs(50)).await;
     assert!(abandoned.iter().all(|path| path.exists()), "their puts may still be running");
     std::fs::write(&growing, b"cut short no more").unwrap();
-    let recent = plant(&folder, "blob/shard-0001/segments/i#1");
+    let recent = create_file(&folder, "blob/shard-0001/segments/i#1");
 
     sleep(Duration::from_secs(20)).await;
     assert!(!abandoned.iter().any(|path| path.exists()));
@@ -75,7 +75,7 @@ async fn abandoned_staging_files_are_removed() {
 async fn commands_remove_only_old_staging_files() {
     let folder = TempDir::new();
     let files =
-        ["own/parts/a#1", "own/parts/a", "foreign/b#1", "own/parts/c#1"].map(|name| plant(&folder, name));
+        ["own/parts/a#1", "own/parts/a", "foreign/b#1", "own/parts/c#1"].map(|name| create_file(&folder, name));
     for old in &files[..3] {
         std::fs::File::options().write(true).open(old).unwrap().set_modified(UNIX_EPOCH).unwrap();
     }
@@ -84,10 +84,10 @@ async fn commands_remove_only_old_staging_files() {
 }
 
 #[tokio::test]
-async fn strangers_are_not_listed() {
+async fn foreign_objects_are_not_listed() {
     let store = Arc::new(InMemory::new());
-    for stranger in ["p/entry/00000001/readme", "p/entry/1/1", "p/head/latest", "px/head/0000000000000001"] {
-        store.put(&stranger.into(), "any".into()).await.unwrap();
+    for foreign in ["p/entry/00000001/readme", "p/entry/1/1", "p/head/latest", "px/head/0000000000000001"] {
+        store.put(&foreign.into(), "any".into()).await.unwrap();
     }
     let driver = ObjectDriver::new(store, "p".into());
     driver.put(NAME, vec![], Written::ignore()).await.unwrap();

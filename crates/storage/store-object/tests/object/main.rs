@@ -1,4 +1,4 @@
-//! The object carrier over stores of its library.
+//! Tests of the object store backend, over the stores that `object_store` provides.
 #![allow(clippy::duplicate_mod, reason = "every store passes the same tests, each with a server of its own")]
 #![allow(clippy::disallowed_methods, reason = "tests look into their folders and start processes")]
 
@@ -32,10 +32,10 @@ use klamm_testing::{
 use object_store::local::LocalFileSystem;
 
 pub(crate) const SHARD: ShardId = ShardId(7);
-/// All owners have the same id.
+/// The broker id that all owners in these tests use.
 pub(crate) const WRITER: BrokerId = 1;
 
-/// A client of its own for a folder.
+/// Creates a driver with its own client for a store in a local folder.
 pub(crate) fn client(folder: &Path) -> Arc<ObjectDriver> {
     let store = LocalFileSystem::new_with_prefix(folder).unwrap();
     Arc::new(ObjectDriver::new(Arc::new(store), "cluster/shard-7".into()))
@@ -50,7 +50,7 @@ pub(crate) async fn flip(driver: &impl Driver, name: Name) -> bool {
     driver.put(name, vec![bytes.into()], Written::ignore()).await.is_ok()
 }
 
-/// An owner's entry at a key, after the one with that hash.
+/// Builds the owner's entry for `key`, chained to the entry with the hash `previous`.
 pub(crate) fn entry_of(
     owned: &Ownership,
     kind: EntryKind,
@@ -74,12 +74,12 @@ pub(crate) fn entry_of(
     Entry { header, payload: vec![payload] }
 }
 
-/// A server, or None if there can't be one: then the test is told as not run.
+/// Starts a server. If that is not possible, reports the test as not run and returns None.
 pub(crate) fn started(start: fn() -> Result<Server, String>) -> Option<Server> {
-    start().inspect_err(|why| not_run(why)).ok()
+    start().inspect_err(|reason| not_run(reason)).ok()
 }
 
-/// The store of a server's URL.
+/// Opens the store at a test server's URL.
 pub(crate) fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
     klamm_store_object::open(url, &environment())
 }
@@ -88,14 +88,14 @@ fn puts(store: &dyn Backend) -> Count {
     store.usage().expect("requests to servers are counted").count(Request::Put)
 }
 
-/// And every request is counted.
+/// Checks that a large value is put with a multipart upload, and that every request is counted.
 pub(crate) async fn large_values_go_in_parts(store: &dyn Backend) {
     let value: Vec<u8> = (0..(97 << 20) + 5_u32).map(|i| (i % 251) as u8).collect();
     let blobs = store.blobs();
     blobs.put("large", value.chunks(3 << 20).map(Bytes::copy_from_slice).collect()).await.unwrap();
     let sent = puts(store);
-    // Azure's uploads need no begin.
-    assert!((5..=6).contains(&sent.requests), "four parts, a begin and an end: {sent:?}");
+    // Azure needs no request to create an upload.
+    assert!((5..=6).contains(&sent.requests), "four parts, a create and a complete request: {sent:?}");
     assert!(sent.bytes >= value.len() as u64);
     assert!(blobs.get("large").await.unwrap().is_some_and(|got| got == value));
     let beyond = value.len() as u64;

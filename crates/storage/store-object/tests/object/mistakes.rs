@@ -1,4 +1,4 @@
-//! What is told to somebody whose store can't be used: one line that says what to change, and no secret.
+//! Tests of the errors for a misconfigured store: each is one line that says what to change, and contains no secret.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -13,11 +13,11 @@ use super::{SHARD, started};
 
 const SECRET: &str = "S3CRET4S3CRET4S3CRET4S3CRET4";
 
-/// A mistake in the URL, as what is replaced, or in the environment, and what the line then says.
+/// A misconfiguration: the part of the URL or the name of the variable to change, its invalid value, and the text expected in the error.
 type Mistake = (&'static str, &'static str, &'static str);
 
-async fn told(url: &str, environment: &BTreeMap<String, String>) -> ConnectError {
-    let told = match open(url, environment) {
+async fn connect_error(url: &str, environment: &BTreeMap<String, String>) -> ConnectError {
+    let error = match open(url, environment) {
         Err(error) => error,
         Ok(store) => {
             let error = store.check().await.expect_err(url);
@@ -29,31 +29,31 @@ async fn told(url: &str, environment: &BTreeMap<String, String>) -> ConnectError
             error
         }
     };
-    let line = told.to_string();
+    let line = error.to_string();
     assert!(
-        !line.contains(SECRET) && !line.contains('\n') && !format!("{told:?}").contains(SECRET),
+        !line.contains(SECRET) && !line.contains('\n') && !format!("{error:?}").contains(SECRET),
         "{line}"
     );
-    told
+    error
 }
 
-async fn all_are_told(server: Server, in_url: &[Mistake], in_environment: &[Mistake]) {
+async fn check_mistakes(server: Server, in_url: &[Mistake], in_environment: &[Mistake]) {
     let (url, environment) = (server.url(), environment());
     open(&url, &environment).unwrap().check().await.unwrap();
-    for (right, wrong, says) in in_url {
-        assert!(url.contains(right), "{url}");
-        let told = told(&url.replace(right, wrong), &environment).await;
-        assert!(matches!(&told, ConnectError::Refused(line) if line.contains(says)), "{wrong}: {told:?}");
+    for (valid, invalid, expected) in in_url {
+        assert!(url.contains(valid), "{url}");
+        let error = connect_error(&url.replace(valid, invalid), &environment).await;
+        assert!(matches!(&error, ConnectError::Refused(line) if line.contains(expected)), "{invalid}: {error:?}");
     }
-    for (name, wrong, says) in in_environment {
+    for (name, invalid, expected) in in_environment {
         let mut environment = environment.clone();
-        environment.insert((*name).to_owned(), (*wrong).to_owned());
-        let told = told(&url, &environment).await;
-        assert!(matches!(&told, ConnectError::Refused(line) if line.contains(says)), "{name}: {told:?}");
+        environment.insert((*name).to_owned(), (*invalid).to_owned());
+        let error = connect_error(&url, &environment).await;
+        assert!(matches!(&error, ConnectError::Refused(line) if line.contains(expected)), "{name}: {error:?}");
     }
     drop(server);
-    let told = told(&url, &environment).await;
-    assert!(matches!(&told, ConnectError::Unreachable(line) if line.contains("refused")), "{told:?}");
+    let error = connect_error(&url, &environment).await;
+    assert!(matches!(&error, ConnectError::Unreachable(line) if line.contains("refused")), "{error:?}");
 }
 
 #[tokio::test]
@@ -68,32 +68,32 @@ async fn s3() {
         ("AWS_SECRET_ACCESS_KEY", SECRET, "correct AWS_SECRET_ACCESS_KEY"),
         ("AWS_SECRET_ACCESS_KEY", "", "AWS_ACCESS_KEY_ID is set and AWS_SECRET_ACCESS_KEY is not"),
     ];
-    all_are_told(server, &in_url, &in_environment).await;
+    check_mistakes(server, &in_url, &in_environment).await;
 }
 
 #[tokio::test]
 async fn missing_credentials() {
-    // Without keys a role of the machine is looked for.
+    // Without keys, the client requests the instance role's credentials.
     let environment = [("AWS_EC2_METADATA_SERVICE_ENDPOINT".to_owned(), "http://127.0.0.1:1".to_owned())];
-    let told = told("s3://klamm", &environment.into()).await;
+    let error = connect_error("s3://klamm", &environment.into()).await;
     assert!(
-        matches!(&told, ConnectError::Refused(line) if line.contains("set AWS_ACCESS_KEY_ID")),
-        "{told:?}"
+        matches!(&error, ConnectError::Refused(line) if line.contains("set AWS_ACCESS_KEY_ID")),
+        "{error:?}"
     );
 }
 
 #[tokio::test]
-async fn a_silent_server_is_given_up_soon() {
-    // It accepts connections, and never answers.
+async fn silent_server_times_out_quickly() {
+    // This server accepts connections and never responds.
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("s3://klamm?endpoint=http://{}", server.local_addr().unwrap());
     let store = open(&url, &environment()).unwrap();
     tokio::time::pause();
     let start = tokio::time::Instant::now();
-    let told = store.check().await.unwrap_err();
+    let error = store.check().await.unwrap_err();
     assert!(
-        matches!(&told, ConnectError::Unreachable(line) if line.contains("does not respond")),
-        "{told:?}"
+        matches!(&error, ConnectError::Unreachable(line) if line.contains("does not respond")),
+        "{error:?}"
     );
     assert!(start.elapsed().as_secs() <= 10, "{:?}", start.elapsed());
 }
@@ -103,7 +103,7 @@ async fn certificates() {
     let Some(mut server) = started(Server::s3) else { return };
     let certificate = server.secure().unwrap();
     let (url, mut environment) = (server.url(), environment());
-    let untrusted = told(&url, &environment).await;
+    let untrusted = connect_error(&url, &environment).await;
     assert!(
         matches!(&untrusted, ConnectError::Refused(line) if line.contains("SSL_CERT_FILE")),
         "{untrusted:?}"
@@ -125,36 +125,36 @@ async fn azure() {
         ("AZURE_STORAGE_ACCOUNT_KEY", "no base64!", "AZURE_STORAGE_ACCOUNT_KEY is base64"),
         ("AZURE_STORAGE_ACCOUNT_NAME", "", "set AZURE_STORAGE_ACCOUNT_NAME"),
     ];
-    all_are_told(server, &in_url, &in_environment).await;
+    check_mistakes(server, &in_url, &in_environment).await;
 }
 
 #[tokio::test]
 async fn gcs() {
     let Some(server) = started(Server::gcs) else { return };
-    all_are_told(server, &[("//klamm", "//nobody", "gs://nobody: there is no such bucket")], &[]).await;
+    check_mistakes(server, &[("//klamm", "//nobody", "gs://nobody: there is no such bucket")], &[]).await;
 }
 
 #[tokio::test]
 async fn a_store_without_conditional_puts_is_refused() {
     let Some(server) = started(Server::careless_s3) else { return };
     let store = open(&server.url(), &environment()).unwrap();
-    let told = store.check().await.unwrap_err();
-    assert!(matches!(&told, ConnectError::Refused(line) if line.contains("conditional puts")), "{told:?}");
+    let error = store.check().await.unwrap_err();
+    assert!(matches!(&error, ConnectError::Refused(line) if line.contains("conditional puts")), "{error:?}");
 }
 
-fn files(folder: &Path) -> usize {
+fn count_files(folder: &Path) -> usize {
     let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    entries.map(|path| if path.is_dir() { files(&path) } else { 1 }).sum()
+    entries.map(|path| if path.is_dir() { count_files(&path) } else { 1 }).sum()
 }
 
 #[tokio::test]
-async fn a_check_leaves_nothing() {
+async fn check_leaves_no_objects_behind() {
     let folder = TempDir::new();
     let store = open(&format!("file://{}", folder.path().display()), &BTreeMap::new()).unwrap();
     store.check().await.unwrap();
-    assert_eq!(files(folder.path()), 0);
+    assert_eq!(count_files(folder.path()), 0);
     store.blobs().put("a", Vec::new()).await.unwrap();
-    assert_eq!(files(folder.path()), 1);
+    assert_eq!(count_files(folder.path()), 1);
     let gone = open(&format!("file://{}/none", folder.path().display()), &BTreeMap::new()).err();
     assert!(gone.is_some_and(|error| error.to_string().contains("there is no such folder")));
 }

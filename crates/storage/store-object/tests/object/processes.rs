@@ -1,6 +1,5 @@
-//! Processes of the operating system fight over one local folder; one of them is killed in the middle. The test starts itself
-//! again as each of them: a child takes the shard over and over, appends until it is fenced, and writes what was
-//! acknowledged to its standard output.
+//! Several OS processes compete for one shard in a local folder, and one of them is killed midway. The test runs its own binary as each
+//! child. A child repeatedly takes the shard over, appends until it is fenced, and prints the acknowledged entries to its standard output.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,38 +17,38 @@ use klamm_testing::TempDir;
 
 use super::{SHARD, WRITER, client, entry_of};
 
-const FOLDER: &str = "KLAMM_TEST_FOLDER";
-const LIVES: usize = 12;
-const APPENDS: usize = 40;
-/// Each this many appends there is a checkpoint and a trim.
+const FOLDER_VARIABLE: &str = "KLAMM_TEST_FOLDER";
+const TAKEOVERS_PER_CHILD: usize = 12;
+const APPENDS_PER_TAKEOVER: usize = 40;
+/// The number of appends between checkpoints. Each checkpoint is followed by a trim.
 const CHECKPOINT_EVERY: usize = 15;
 
 fn start(folder: &TempDir) -> Child {
     Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "processes::child", "--ignored", "--nocapture", "--test-threads=1"])
-        .env(FOLDER, folder.path())
+        .env(FOLDER_VARIABLE, folder.path())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap()
 }
 
-/// One process; all have the same broker id.
+/// The body of one child process. All children use the same broker id.
 #[tokio::test]
 #[ignore = "the other test starts it"]
 async fn child() {
-    let Ok(folder) = std::env::var(FOLDER) else { return };
+    let Ok(folder) = std::env::var(FOLDER_VARIABLE) else { return };
     let journal = Carrier::new(client(folder.as_ref()), SHARD);
     let entropy: &dyn Entropy = &OsEntropy;
-    let mut lives = 0;
-    while lives < LIVES {
+    let mut takeovers = 0;
+    while takeovers < TAKEOVERS_PER_CHILD {
         let nonce = Nonce(entropy.bytes16());
         let claim =
             Claim { shard: SHARD, writer: WRITER, nonce, time_ms: 0, epoch_above: Epoch(0), only_at: None };
         match acquire(&journal, claim).await {
             Ok(owned) => {
-                lives += 1;
+                takeovers += 1;
                 let (mut next, mut previous) = (owned.next, owned.hash);
-                for number in 0..APPENDS {
+                for number in 0..APPENDS_PER_TAKEOVER {
                     let payload = Bytes::from(format!("{number} of {:?}", owned.nonce));
                     let checkpoint = number % CHECKPOINT_EVERY == CHECKPOINT_EVERY - 1;
                     let kind = if checkpoint { EntryKind::Checkpoint } else { EntryKind::Records };
@@ -75,7 +74,7 @@ async fn child() {
 }
 
 #[tokio::test]
-async fn fight_over_one_folder() {
+async fn competing_processes_lose_no_acknowledged_entry() {
     let folder = TempDir::new();
     let mut children: Vec<Child> = (0..3).map(|_| start(&folder)).collect();
     tokio::time::sleep(Duration::from_millis(150)).await;
@@ -109,6 +108,6 @@ async fn fight_over_one_folder() {
         assert_eq!(chain.get(slot), Some(hash), "slot {slot} was acknowledged and is on the chain");
     }
     let takeovers = tail.next.epoch.0;
-    assert!(takeovers as usize > 2 * LIVES, "they did fight: {takeovers} takeovers");
-    assert!(acknowledged.len() >= APPENDS, "and got something done: {} entries", acknowledged.len());
+    assert!(takeovers as usize > 2 * TAKEOVERS_PER_CHILD, "they did fight: {takeovers} takeovers");
+    assert!(acknowledged.len() >= APPENDS_PER_TAKEOVER, "and got something done: {} entries", acknowledged.len());
 }

@@ -1,4 +1,4 @@
-//! S3, by MinIO.
+//! Runs the shared backend tests for S3 against MinIO.
 
 #[path = "../../../store-remote/tests/shared/faults.rs"]
 mod faults;
@@ -22,7 +22,7 @@ async fn large_values() {
 }
 
 #[tokio::test]
-async fn a_put_behind_a_refused_one_has_a_known_outcome() {
+async fn put_after_a_rejected_put_has_a_known_outcome() {
     let Some(server) = server(&[]) else { return };
     let driver = open(&server.url()).unwrap().driver(crate::SHARD);
     let name = klamm_store::Name::Head(klamm_model::Slot(0));

@@ -1,4 +1,4 @@
-//! How fast puts of 4 KiB are, and how many requests they take. A measurement, by hand, with the credentials in the environment:
+//! Measures the speed of 4 KiB puts, and the number of requests that they take. Run it manually, with credentials in the environment:
 //! `KLAMM_STORE=s3://bucket/prefix cargo test --release -p klamm-store-object speed -- --ignored --nocapture`
 
 use klamm_store::Request;
