@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::{
-    BadToken, Bearer, Rules, TokenDefect,
+    BadToken, Bearer, TokenRules, TokenDefect,
     error::{GROUP_BYTES_MAX, GROUPS_MAX},
 };
 
@@ -15,18 +15,18 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// The user that the claims name, with its groups.
+    /// Returns the user that the claims identify, with the user's groups.
     ///
     /// # Errors
-    /// If they name no user, or its groups are malformed or incomplete.
-    pub fn bearer(&self, rules: &Rules) -> Result<Bearer, BadToken> {
+    /// If the user claim is missing, or the groups claim is malformed or incomplete.
+    pub fn bearer(&self, rules: &TokenRules) -> Result<Bearer, BadToken> {
         let user = self.values[&rules.user_claim].as_str().filter(|user| !user.trim().is_empty());
         let user = user.ok_or_else(|| TokenDefect::MissingClaim(rules.user_claim.clone()))?;
         let groups = rules.groups_claim.as_deref().map(|claim| self.groups(claim)).transpose()?;
         Ok(Bearer { user: user.to_owned(), groups: groups.unwrap_or_default(), expires_ms: self.expires_ms })
     }
 
-    /// Checks that this is the ID token of one login at one client (OpenID Connect Core, 3.1.3.7).
+    /// Checks that this ID token was issued to `client_id` for the login with `nonce` (OpenID Connect Core, 3.1.3.7).
     pub(crate) fn check_id_token(&self, client_id: &str, nonce: &str) -> Result<(), BadToken> {
         let defect = match &self.values {
             claims if claims["nonce"] != nonce => TokenDefect::WrongNonce,
@@ -38,13 +38,13 @@ impl Claims {
     }
 
     /// Whether the user is named by an email address that the provider has not verified. Anyone can claim such an address.
-    pub fn has_unverified_user(&self, rules: &Rules) -> bool {
+    pub fn has_unverified_user(&self, rules: &TokenRules) -> bool {
         let verified = &self.values["email_verified"];
         rules.user_claim == "email" && (*verified == false || *verified == "false")
     }
 
-    /// Whether the claim of the user, or that of the groups, is missing.
-    pub fn is_incomplete(&self, rules: &Rules) -> bool {
+    /// Whether the user claim or the configured groups claim is missing.
+    pub fn is_incomplete(&self, rules: &TokenRules) -> bool {
         self.values[&rules.user_claim].is_null()
             || rules.groups_claim.as_deref().is_some_and(|claim| self.find(claim).is_null())
     }
@@ -65,18 +65,19 @@ impl Claims {
         }
     }
 
-    /// A claim's own name may have dots, as in `https://example.com/groups`. That name wins over a path.
+    /// Looks up a claim by its literal name first, which may contain dots (`https://example.com/groups`), and then as a dotted path.
     fn find(&self, claim: &str) -> &Value {
         self.values
             .get(claim)
             .unwrap_or_else(|| claim.split('.').fold(&self.values, |value, name| &value[name]))
     }
 
-    /// A group that was left out could be one that an ACL denies, so any doubt refuses the token.
+    /// Returns the group names in `claim`. An incomplete or malformed list is an error, because an omitted group could be one that an ACL
+    /// denies.
     fn groups(&self, claim: &str) -> Result<Vec<String>, TokenDefect> {
-        let is_elsewhere = !self.values["_claim_names"][claim].is_null() || self.values["hasgroups"] == true;
+        let is_external = !self.values["_claim_names"][claim].is_null() || self.values["hasgroups"] == true;
         let listed = match self.find(claim) {
-            Value::Null if is_elsewhere => return Err(TokenDefect::GroupsNotInline(claim.to_owned())),
+            Value::Null if is_external => return Err(TokenDefect::GroupsNotInline(claim.to_owned())),
             Value::Null => &[],
             Value::Array(groups) => groups.as_slice(),
             single => std::slice::from_ref(single),

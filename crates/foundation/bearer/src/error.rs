@@ -96,7 +96,7 @@ pub enum TokenDefect {
     /// The groups claim with this name has an entry that is not a valid name.
     #[error("the token's {0} is not a list of names of 1 to {max} bytes", max = GROUP_BYTES_MAX)]
     InvalidGroups(String),
-    /// jsonwebtoken refused the token for another reason. Its message is kept, because its error can't be compared.
+    /// jsonwebtoken refused the token for another reason. Only the message is stored, because the library's error type can't be compared.
     #[error("{0}")]
     LibraryMessage(String),
 }

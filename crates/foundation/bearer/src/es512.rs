@@ -11,15 +11,15 @@ use jsonwebtoken::{
 use p521::ecdsa::{Signature, VerifyingKey, signature::Verifier as _};
 use serde_json::Value;
 
-/// The claims of a token whose signature, issuer and audience are valid.
+/// Verifies the signature, issuer and audience of an ES512 token, and returns its claims.
 pub(crate) fn decode(token: &str, key: &DecodingKey, validation: &Validation) -> Result<Value, Error> {
     verify(token, key.try_get_as_bytes()?).ok_or(ErrorKind::InvalidSignature)?;
     let claims: Value = insecure_decode_claims(token)?;
-    if validation.iss.as_ref().is_some_and(|issuers| !names_one_of(&claims["iss"], issuers)) {
+    if validation.iss.as_ref().is_some_and(|issuers| !contains_any(&claims["iss"], issuers)) {
         return Err(ErrorKind::InvalidIssuer.into());
     }
     let is_expected = match &validation.aud {
-        Some(audiences) => names_one_of(&claims["aud"], audiences),
+        Some(audiences) => contains_any(&claims["aud"], audiences),
         None => claims["aud"].is_null(),
     };
     if validation.validate_aud && !is_expected {
@@ -34,7 +34,7 @@ fn verify(token: &str, point: &[u8]) -> Option<()> {
     VerifyingKey::from_sec1_bytes(point).ok()?.verify(message.as_bytes(), &signature).ok()
 }
 
-fn names_one_of(claim: &Value, expected: &HashSet<String>) -> bool {
+fn contains_any(claim: &Value, expected: &HashSet<String>) -> bool {
     let names = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
     names.iter().filter_map(Value::as_str).any(|name| expected.contains(name))
 }

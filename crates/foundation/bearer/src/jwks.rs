@@ -1,4 +1,5 @@
-//! A provider's key set (JWKS, RFC 7517), read as leniently as Kafka reads it. A key that can't be used does not spoil the others.
+//! A provider's key set (JWKS, RFC 7517), parsed as leniently as Kafka parses it. An unusable key is skipped, and the other keys still
+//! work.
 
 use base64::{
     Engine as _, alphabet,
@@ -12,7 +13,7 @@ const BASE64: GeneralPurpose =
 
 /// The keys that verify a provider's tokens.
 #[derive(Debug, Clone)]
-pub struct Keys {
+pub struct KeySet {
     usable: Vec<Key>,
     problems: Vec<String>,
 }
@@ -25,13 +26,13 @@ struct Key {
     material: DecodingKey,
 }
 
-/// Why a document is no key set.
+/// The reason why a document is not a valid key set.
 #[derive(Debug, thiserror::Error)]
 pub enum BadKeySet {
-    /// It is not JSON.
+    /// The document is not JSON.
     #[error("the key set is not JSON: {0}")]
     Json(#[from] serde_json::Error),
-    /// It is another document.
+    /// The document is JSON, but has no `keys` array.
     #[error("the document has no array \"keys\"; use the jwks_uri of the provider's OpenID configuration")]
     NoKeys,
 }
@@ -48,29 +49,29 @@ enum BadKey {
     PublishedSecret,
 }
 
-impl Keys {
-    /// Reads a published key set. Shared secrets in it are not used.
+impl KeySet {
+    /// Parses a published key set. Shared secrets in it are not used.
     ///
     /// # Errors
-    /// If it is no key set.
+    /// If `text` is not a key set.
     pub fn read(text: &[u8]) -> Result<Self, BadKeySet> {
         Self::parse(text, false)
     }
 
-    /// Reads a key set from a private source, which may also hold shared secrets (HMAC).
+    /// Parses a key set from a private source, which may also hold shared secrets (HMAC).
     ///
     /// # Errors
-    /// If it is no key set.
+    /// If `text` is not a key set.
     pub fn read_private(text: &[u8]) -> Result<Self, BadKeySet> {
         Self::parse(text, true)
     }
 
-    /// Which signing keys were skipped and why, for the log.
+    /// Returns messages for the log that explain which signing keys were skipped and why.
     pub fn problems(&self) -> &[String] {
         &self.problems
     }
 
-    /// The keys that may have signed a token with this header. Without a key id, all of the right type may.
+    /// Returns the keys that may have signed a token with this key id and algorithm. Without a key id, that is every key for the algorithm.
     pub(crate) fn candidates(&self, id: Option<&str>, algorithm: &str) -> Vec<&DecodingKey> {
         let named = self.usable.iter().filter(|key| id.is_none() || key.id.as_deref() == id);
         named.filter(|key| key.algorithms.contains(&algorithm)).map(|key| &key.material).collect()
@@ -82,12 +83,12 @@ impl Keys {
         for jwk in
             set["keys"].as_array().ok_or(BadKeySet::NoKeys)?.iter().filter(|jwk| is_for_signatures(jwk))
         {
-            match key(jwk, is_private) {
+            match parse_key(jwk, is_private) {
                 Ok(key) => usable.push(key),
-                Err(why) => problems.push(format!("key {} is skipped: {why}", jwk["kid"])),
+                Err(error) => problems.push(format!("key {} is skipped: {error}", jwk["kid"])),
             }
         }
-        // This is no error: the keys of an earlier set must not outlive their withdrawal.
+        // A set without usable keys is not an error: it must still replace the previous set, whose keys have been withdrawn.
         if usable.is_empty() {
             problems.push("it has no usable signing key".to_owned());
         }
@@ -101,7 +102,7 @@ fn is_for_signatures(jwk: &Value) -> bool {
         && jwk["key_ops"].as_array().is_none_or(|all| all.is_empty() || all.iter().any(signs))
 }
 
-fn key(jwk: &Value, is_private: bool) -> Result<Key, BadKey> {
+fn parse_key(jwk: &Value, is_private: bool) -> Result<Key, BadKey> {
     let key = |algorithms: &'static [&'static str], material| Key {
         id: jwk["kid"].as_str().map(str::to_owned),
         algorithms,
@@ -109,21 +110,21 @@ fn key(jwk: &Value, is_private: bool) -> Result<Key, BadKey> {
     };
     Ok(match (jwk["kty"].as_str().ok_or(BadKey::Parameter("kty"))?, jwk["crv"].as_str()) {
         ("RSA", _) => {
-            let modulus = integer(jwk, "n")?;
+            let modulus = integer_parameter(jwk, "n")?;
             if !(256..=1024).contains(&modulus.len()) {
                 return Err(BadKey::Size);
             }
-            let material = DecodingKey::from_rsa_raw_components(&modulus, &integer(jwk, "e")?);
+            let material = DecodingKey::from_rsa_raw_components(&modulus, &integer_parameter(jwk, "e")?);
             key(&["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"], material)
         }
         ("EC", Some("P-256")) => key(&["ES256"], point(jwk, 32)?),
         ("EC", Some("P-384")) => key(&["ES384"], point(jwk, 48)?),
         ("EC", Some("P-521")) => key(&["ES512"], point(jwk, 66)?),
-        ("OKP", Some("Ed25519")) => key(&["EdDSA"], DecodingKey::from_ed_der(&bytes(jwk, "x")?)),
+        ("OKP", Some("Ed25519")) => key(&["EdDSA"], DecodingKey::from_ed_der(&bytes_parameter(jwk, "x")?)),
         ("oct", _) if is_private => {
-            let secret = bytes(jwk, "k")?;
+            let secret = bytes_parameter(jwk, "k")?;
             let material = DecodingKey::from_secret(&secret).map_err(|_| BadKey::Size)?;
-            // A secret is at least as long as the hash (RFC 7518, 3.2).
+            // An HMAC secret must be at least as long as the hash output (RFC 7518, 3.2).
             match secret.len() {
                 0..32 => return Err(BadKey::Size),
                 32..48 => key(&["HS256"], material),
@@ -136,23 +137,23 @@ fn key(jwk: &Value, is_private: bool) -> Result<Key, BadKey> {
     })
 }
 
-/// Providers publish both alphabets of base64, with line breaks, and padded with `=` or commas.
-fn bytes(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
+/// Decodes a base64 parameter of a key leniently. Providers use both alphabets, insert line breaks, and pad with `=` or commas.
+fn bytes_parameter(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
     let text = jwk[name].as_str().ok_or(BadKey::Parameter(name))?;
     let text = text.replace('+', "-").replace('/', "_").replace(char::is_whitespace, "");
     BASE64.decode(text.trim_end_matches(['=', ','])).map_err(|_| BadKey::Parameter(name))
 }
 
-/// A big-endian number without leading zeros, which some providers add as a sign byte.
-fn integer(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
-    Ok(bytes(jwk, name)?.into_iter().skip_while(|byte| *byte == 0).collect())
+/// Decodes a big-endian integer parameter and strips its leading zeros, which some providers add as a sign byte.
+fn integer_parameter(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
+    Ok(bytes_parameter(jwk, name)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
-/// An uncompressed point (SEC 1), whose coordinates have a fixed width.
+/// Builds an EC public key from `x` and `y` as an uncompressed point (SEC 1), with each coordinate padded to `width_bytes`.
 fn point(jwk: &Value, width_bytes: usize) -> Result<DecodingKey, BadKey> {
     let mut point = vec![4_u8];
     for name in ["x", "y"] {
-        let coordinate = integer(jwk, name)?;
+        let coordinate = integer_parameter(jwk, name)?;
         let padding = width_bytes.checked_sub(coordinate.len()).ok_or(BadKey::Parameter(name))?;
         point.resize(point.len() + padding, 0);
         point.extend(coordinate);

@@ -1,4 +1,5 @@
-//! OAUTHBEARER (RFC 7628): a signed token (a JWT, RFC 7519) says who the client is. Whoever issues tokens publishes the keys for it.
+//! OAUTHBEARER (RFC 7628): a client proves its identity with a signed token (a JWT, RFC 7519), which is verified with the issuer's
+//! published keys.
 
 mod claims;
 mod error;
@@ -11,42 +12,43 @@ mod verifying;
 
 pub use claims::Claims;
 pub use error::{BadMessage, BadToken, TokenDefect};
-pub use jwks::{BadKeySet, Keys};
+pub use jwks::{BadKeySet, KeySet};
 
-/// Among [`Rules::audiences`], turns the check of the audience off.
+/// A wildcard in [`TokenRules::audiences`] that disables the audience check.
 pub const ANY_AUDIENCE: &str = "*";
 
-/// What is asked of tokens.
+/// The validation rules for tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rules {
-    /// Who must have issued them (`iss`); None for anyone whose keys are known.
+pub struct TokenRules {
+    /// The required issuer (`iss`). `None` accepts any token that a known key has signed.
     pub issuer: Option<String>,
-    /// For whom they must be (`aud`): one of these. If there are none, tokens must have no audience (RFC 7519, 4.1.3).
+    /// The accepted audiences (`aud`); a token must name one of them. If the list is empty, a token must have no audience (RFC 7519,
+    /// 4.1.3).
     pub audiences: Vec<String>,
-    /// The claim that has the user's name.
+    /// The claim that contains the user's name.
     pub user_claim: String,
     /// The claim that lists the user's groups: a name, or a path with dots. None if groups are not read.
     pub groups_claim: Option<String>,
-    /// By how much the issuer's clock may differ, in milliseconds.
+    /// The tolerated skew between the issuer's clock and the broker's, in milliseconds.
     pub skew_ms: i64,
 }
 
-/// Who a token says the client is.
+/// The identity of a client, taken from a verified token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bearer {
     /// The user's name.
     pub user: String,
     /// The names of the user's groups.
     pub groups: Vec<String>,
-    /// Until when, by the wall clock, in milliseconds.
+    /// The token's expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: i64,
 }
 
-/// Reads a client's first message, and gives its token.
+/// Extracts the token from a client's first OAUTHBEARER message.
 ///
 /// # Errors
 /// If the message is malformed.
-pub fn read(message: &[u8]) -> Result<&str, BadMessage> {
+pub fn extract_token(message: &[u8]) -> Result<&str, BadMessage> {
     let text = std::str::from_utf8(message).map_err(|_| BadMessage::NotUtf8)?;
     let mut parts = text.split('\x01');
     if !parts.next().is_some_and(|head| head.starts_with("n,")) {

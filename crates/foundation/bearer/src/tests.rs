@@ -1,18 +1,18 @@
-//! Whose tokens are believed.
+//! Tests of token validation, and of parsing OAUTHBEARER messages.
 
 use klamm_testing::Issuer;
 
-use crate::{BadToken, Keys, Rules, read};
+use crate::{BadToken, KeySet, TokenRules, extract_token};
 
 mod key_sets;
 
 const NOW_MS: i64 = 1_000_000_000;
 
 #[test]
-fn tokens_are_believed_as_far_as_they_go() {
-    let (issuer, stranger) = (Issuer::default(), Issuer::default());
-    let keys = Keys::read(issuer.keys().as_bytes()).unwrap();
-    let rules = Rules {
+fn accepts_only_tokens_with_a_valid_signature_and_claims() {
+    let (issuer, other_issuer) = (Issuer::default(), Issuer::default());
+    let keys = KeySet::read(issuer.keys().as_bytes()).unwrap();
+    let rules = TokenRules {
         issuer: Some("me".to_owned()),
         audiences: vec!["kafka".to_owned()],
         user_claim: "sub".to_owned(),
@@ -23,8 +23,8 @@ fn tokens_are_believed_as_far_as_they_go() {
     let good = r#"{"sub":"alice","iss":"me","aud":["kafka"],"exp":1000500}"#;
     let bearer = check(&issuer, good).unwrap();
     assert_eq!((bearer.user.as_str(), bearer.expires_ms), ("alice", 1_000_500_000));
-    assert!(check(&stranger, good).is_err(), "another key with the same name");
-    for (text, why) in [
+    assert!(check(&other_issuer, good).is_err(), "another key with the same name");
+    for (text, case) in [
         (r#"{"iss":"me","aud":"kafka","exp":1000500}"#, "no user"),
         (r#"{"sub":"alice","iss":"you","aud":"kafka","exp":1000500}"#, "another issuer"),
         (r#"{"sub":"alice","aud":"kafka","exp":1000500}"#, "no issuer"),
@@ -37,9 +37,9 @@ fn tokens_are_believed_as_far_as_they_go() {
         (r#"{"sub":" ","iss":"me","aud":"kafka","exp":1000500}"#, "a blank user"),
         ("nothing", "it has no claims"),
     ] {
-        assert!(matches!(check(&issuer, text), Err(BadToken::Unfit(_))), "{why}");
+        assert!(matches!(check(&issuer, text), Err(BadToken::Unfit(_))), "{case}");
     }
-    // Anybody can write a token without a signature.
+    // Anyone can forge an unsigned token (`alg` is `none`), so it must be refused.
     let unsigned =
         "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhbGljZSIsImlzcyI6Im1lIiwiYXVkIjoia2Fma2EiLCJleHAiOjEwMDA1MDB9.";
     assert!(keys.check(unsigned, &rules, NOW_MS).is_err());
@@ -47,10 +47,10 @@ fn tokens_are_believed_as_far_as_they_go() {
 }
 
 #[test]
-fn messages() {
-    assert_eq!(read(b"n,,\x01auth=Bearer a.b.c\x01\x01"), Ok("a.b.c"));
-    assert_eq!(read(b"n,a=alice,\x01host=x\x01auth=bearer a.b.c\x01\x01"), Ok("a.b.c"));
+fn extracts_tokens_and_refuses_malformed_messages() {
+    assert_eq!(extract_token(b"n,,\x01auth=Bearer a.b.c\x01\x01"), Ok("a.b.c"));
+    assert_eq!(extract_token(b"n,a=alice,\x01host=x\x01auth=bearer a.b.c\x01\x01"), Ok("a.b.c"));
     for bad in [&b"n,,\x01\x01"[..], b"\0alice\0secret", b"n,,\x01auth=Basic x\x01\x01", b"\xff"] {
-        assert!(read(bad).is_err(), "{bad:?}");
+        assert!(extract_token(bad).is_err(), "{bad:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! Checks a token. jsonwebtoken verifies its signature, issuer and audience. Its times are checked here, by the caller's clock.
+//! Validates tokens. jsonwebtoken verifies the signature, issuer and audience. This module checks `exp` and `nbf` against the caller's
+//! clock.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use jsonwebtoken::{
@@ -7,25 +8,25 @@ use jsonwebtoken::{
 };
 use serde_json::Value;
 
-use crate::{ANY_AUDIENCE, BadToken, Bearer, Claims, Keys, Rules, TokenDefect, es512, verifying};
+use crate::{ANY_AUDIENCE, BadToken, Bearer, Claims, KeySet, TokenRules, TokenDefect, es512, verifying};
 
-impl Keys {
-    /// The user that a token authenticates.
+impl KeySet {
+    /// Validates a token, and returns the user that it authenticates.
     ///
     /// # Errors
-    /// If the token is not valid at this time.
-    pub fn check(&self, token: &str, rules: &Rules, now_ms: i64) -> Result<Bearer, BadToken> {
+    /// If the token is not valid at `now_ms`.
+    pub fn check(&self, token: &str, rules: &TokenRules, now_ms: i64) -> Result<Bearer, BadToken> {
         self.claims(token, rules, now_ms, explain)?.bearer(rules)
     }
 
-    /// The claims of the ID token of one login, which has this nonce, at the client with this id.
+    /// Validates an OpenID Connect ID token, and returns its claims. The token must be issued to `client_id` and carry the login's `nonce`.
     ///
     /// # Errors
-    /// If the token is not valid at this time, or for this login.
+    /// If the token is not valid at `now_ms`, or belongs to another login.
     pub fn id_token_claims(
         &self,
         token: &str,
-        rules: &Rules,
+        rules: &TokenRules,
         (client_id, nonce): (&str, &str),
         now_ms: i64,
     ) -> Result<Claims, BadToken> {
@@ -33,13 +34,13 @@ impl Keys {
         claims.check_id_token(client_id, nonce).map(|()| claims)
     }
 
-    /// The claims of a token whose signature, issuer, audience and times are valid.
+    /// Verifies a token's signature, issuer, audience and validity period, and returns its claims.
     fn claims(
         &self,
         token: &str,
-        rules: &Rules,
+        rules: &TokenRules,
         now_ms: i64,
-        explain: fn(&Error, &Rules) -> TokenDefect,
+        explain: fn(&Error, &TokenRules) -> TokenDefect,
     ) -> Result<Claims, BadToken> {
         let header = header(token).ok_or(TokenDefect::NotJwt)?;
         let (id, algorithm) = (header["kid"].as_str(), header["alg"].as_str().unwrap_or_default());
@@ -61,12 +62,12 @@ impl Keys {
     }
 }
 
-/// The unverified header, which only selects keys.
+/// Decodes a token's header without verifying it. The header is used only to select keys.
 fn header(token: &str) -> Option<Value> {
     serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(token.split_once('.')?.0).ok()?).ok()
 }
 
-fn verify(token: &str, algorithm: &str, key: &DecodingKey, rules: &Rules) -> Result<Value, Error> {
+fn verify(token: &str, algorithm: &str, key: &DecodingKey, rules: &TokenRules) -> Result<Value, Error> {
     let mut validation = Validation {
         validate_exp: false,
         validate_nbf: false,
@@ -89,7 +90,7 @@ fn verify(token: &str, algorithm: &str, key: &DecodingKey, rules: &Rules) -> Res
     Ok(decode::<Value>(token, key, &validation)?.claims)
 }
 
-fn check_times(claims: Value, rules: &Rules, now_ms: i64) -> Result<Claims, BadToken> {
+fn check_times(claims: Value, rules: &TokenRules, now_ms: i64) -> Result<Claims, BadToken> {
     let time_ms = |name: &'static str| match claims[name].as_f64() {
         Some(seconds) => Ok((seconds * 1000.0) as i64),
         None => Err(TokenDefect::InvalidTimestamp(name)),
@@ -104,7 +105,7 @@ fn check_times(claims: Value, rules: &Rules, now_ms: i64) -> Result<Claims, BadT
     Ok(Claims { values: claims, expires_ms })
 }
 
-fn explain(error: &Error, rules: &Rules) -> TokenDefect {
+fn explain(error: &Error, rules: &TokenRules) -> TokenDefect {
     match error.kind() {
         ErrorKind::InvalidAudience if rules.audiences.is_empty() => TokenDefect::UnexpectedAudience,
         ErrorKind::InvalidAudience => TokenDefect::WrongAudience,
@@ -113,7 +114,7 @@ fn explain(error: &Error, rules: &Rules) -> TokenDefect {
     }
 }
 
-fn explain_for_id_token(error: &Error, _: &Rules) -> TokenDefect {
+fn explain_for_id_token(error: &Error, _: &TokenRules) -> TokenDefect {
     match error.kind() {
         ErrorKind::InvalidAudience => TokenDefect::WrongIdTokenAudience,
         ErrorKind::InvalidIssuer => TokenDefect::WrongIdTokenIssuer,

@@ -1,4 +1,4 @@
-//! Signatures of tokens, checked by the same library as those of TLS.
+//! A crypto provider for jsonwebtoken that verifies signatures with ring, the library that TLS also uses.
 
 use jsonwebtoken::{
     Algorithm, DecodingKeyKind,
@@ -7,7 +7,7 @@ use jsonwebtoken::{
 };
 use ring::hmac;
 use ring::signature::{
-    self as of, EcdsaVerificationAlgorithm, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
+    self as algorithms, EcdsaVerificationAlgorithm, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
     VerificationAlgorithm,
 };
 use signature::{Error, Verifier};
@@ -24,7 +24,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// To be called before tokens are checked.
+/// Installs this module's provider as jsonwebtoken's default, unless there is one already. Call it before verifying a token.
 pub(super) fn install() {
     // A program that embeds the broker keeps the provider that its own features chose.
     if CryptoProvider::try_get_default().is_none() {
@@ -39,23 +39,23 @@ struct Key {
 
 fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     match algorithm {
-        Algorithm::RS256 => Some(&of::RSA_PKCS1_2048_8192_SHA256),
-        Algorithm::RS384 => Some(&of::RSA_PKCS1_2048_8192_SHA384),
-        Algorithm::RS512 => Some(&of::RSA_PKCS1_2048_8192_SHA512),
-        Algorithm::PS256 => Some(&of::RSA_PSS_2048_8192_SHA256),
-        Algorithm::PS384 => Some(&of::RSA_PSS_2048_8192_SHA384),
-        Algorithm::PS512 => Some(&of::RSA_PSS_2048_8192_SHA512),
+        Algorithm::RS256 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA256),
+        Algorithm::RS384 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA384),
+        Algorithm::RS512 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA512),
+        Algorithm::PS256 => Some(&algorithms::RSA_PSS_2048_8192_SHA256),
+        Algorithm::PS384 => Some(&algorithms::RSA_PSS_2048_8192_SHA384),
+        Algorithm::PS512 => Some(&algorithms::RSA_PSS_2048_8192_SHA512),
         _ => None,
     }
 }
 
 fn curve(algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
-    const P256: &EcdsaVerificationAlgorithm = &of::ECDSA_P256_SHA256_FIXED;
-    const P384: &EcdsaVerificationAlgorithm = &of::ECDSA_P384_SHA384_FIXED;
+    const P256: &EcdsaVerificationAlgorithm = &algorithms::ECDSA_P256_SHA256_FIXED;
+    const P384: &EcdsaVerificationAlgorithm = &algorithms::ECDSA_P384_SHA384_FIXED;
     match algorithm {
         Algorithm::ES256 => Some(P256),
         Algorithm::ES384 => Some(P384),
-        Algorithm::EdDSA => Some(&of::ED25519),
+        Algorithm::EdDSA => Some(&algorithms::ED25519),
         _ => None,
     }
 }

@@ -1,11 +1,11 @@
-//! Appending to a file in whole blocks, so that the bytes can pass by the page cache. Contract: every write begins at a
-//! multiple of [`BLOCK_BYTES`] in the file and in memory, and is a multiple of it long. The last block is filled up with
-//! zeros and written again, with the same bytes in front, when more follows; so a write that breaks off never changes what
-//! was there. No I/O of its own.
+//! Appends to a file in whole blocks, so that the writes can bypass the page cache (direct I/O). This module does no I/O of its own.
 //!
-//! Where little is appended at a time, zeros are written ahead: a file system converts reserved space when it is first
-//! written, and the sync that follows pays for it; over zeros that were written before it does not
-//! (`docs/adr/0011-zeros-ahead.md`). Zeros are what reserved space reads as, so it changes nothing for readers.
+//! Contract: the file position, memory address and length of every write are multiples of [`BLOCK_BYTES`]. The last block is padded with
+//! zeros, and the next append rewrites it with the same leading bytes. So a torn write never changes data that was already written.
+//!
+//! Small appends also write zeros ahead of the data. A file system converts preallocated space on its first write, which slows down the
+//! next sync; overwriting zeros that were written earlier avoids that cost (`docs/adr/0011-zeros-ahead.md`). Preallocated space reads as
+//! zeros anyway, so readers see no difference.
 
 use std::{
     io,
@@ -14,34 +14,34 @@ use std::{
 
 use bytes::Bytes;
 
-/// The unit of writes that pass by the page cache.
+/// The alignment and size unit of direct writes, which bypass the page cache.
 pub const BLOCK_BYTES: usize = 4096;
-/// How much is gathered for one write.
+/// The maximum size of the window, which is the aligned buffer that collects the bytes of one write.
 const WINDOW_BYTES_MAX: usize = 1 << 20;
-/// What is gathered while little is appended.
+/// The initial size of the write window, which grows when an append needs more.
 const WINDOW_BYTES_MIN: usize = 16 << 10;
-/// An append below this is a small one: zeros are written ahead of it.
-const SMALL_BYTES: usize = 64 << 10;
-/// How far they reach beyond the append that is the first to need them.
+/// An append below this size counts as small, and zeros are written ahead of it.
+const SMALL_APPEND_BYTES: usize = 64 << 10;
+/// How far zeros are written ahead when a small append passes the end of the space written so far.
 const ZEROS_AHEAD_BYTES: usize = 256 << 10;
 const _: () =
     assert!(WINDOW_BYTES_MIN.is_multiple_of(BLOCK_BYTES) && WINDOW_BYTES_MAX.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(
     ZEROS_AHEAD_BYTES.is_multiple_of(BLOCK_BYTES)
-        && SMALL_BYTES + ZEROS_AHEAD_BYTES + 2 * BLOCK_BYTES <= WINDOW_BYTES_MAX
+        && SMALL_APPEND_BYTES + ZEROS_AHEAD_BYTES + 2 * BLOCK_BYTES <= WINDOW_BYTES_MAX
 );
 
-/// Ends appends: when [`Gate::close`] returns none is being written, and none will be.
+/// Shuts off appends: once [`Gate::close`] has returned, no write is in progress and none will start.
 #[derive(Debug, Default, Clone)]
 pub struct Gate(Arc<Mutex<bool>>);
 
 impl Gate {
-    /// Waits for the write that is under way, and lets no other begin.
+    /// Waits for the write in progress, and makes all later writes fail.
     pub fn close(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
     }
 
-    fn pass<T>(&self, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    fn run_if_open<T>(&self, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let closed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if *closed {
             return Err(io::Error::other("the file is closed"));
@@ -50,53 +50,55 @@ impl Gate {
     }
 }
 
-/// The end of a file that is appended to.
+/// A block-aligned writer for the end of a file. It caches the last, partial block between appends.
 #[derive(Debug)]
 pub struct Blocks {
     gate: Gate,
     memory: Vec<u8>,
-    /// Where the window, aligned and a multiple of blocks long, begins in `memory`.
+    /// The index in `memory` at which the window starts. The window is the block-aligned part of `memory`, from which writes are issued.
     window: usize,
-    /// The window's place in the file.
+    /// The file position of the window's first byte.
     position: u64,
-    /// Bytes of the last, incomplete block, at the window's begin.
-    kept: usize,
-    /// Up to here the file was written, as far as is known.
-    written: u64,
-    /// Up to here space is reserved.
+    /// The length of the file's last, partial block, which is cached at the start of the window.
+    partial_bytes: usize,
+    /// The file position up to which the file is known to be written, including padding and zeros written ahead.
+    written_end: u64,
+    /// The file position up to which space is preallocated.
     reserved: u64,
 }
 
 impl Blocks {
-    /// Goes on at `end`; `last` are the file's bytes from the last multiple of [`BLOCK_BYTES`] on.
+    /// Creates a writer that appends at position `end`. `last` must hold the file's bytes from the last multiple of [`BLOCK_BYTES`] up to
+    /// `end`.
     pub fn new(gate: Gate, end: u64, last: &[u8]) -> Self {
         let position = end / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
-        assert_eq!(position + last.len() as u64, end, "the incomplete block is there");
+        assert_eq!(position + last.len() as u64, end, "`last` must be the file's partial last block");
         let mut blocks = Self {
             gate,
             memory: Vec::new(),
             window: 0,
             position,
-            kept: last.len(),
-            written: end,
+            partial_bytes: last.len(),
+            written_end: end,
             reserved: 0,
         };
-        blocks.widen(WINDOW_BYTES_MIN);
+        blocks.grow_window(WINDOW_BYTES_MIN);
         blocks.window_mut()[..last.len()].copy_from_slice(last);
         blocks
     }
 
-    /// Where the next byte goes.
+    /// Returns the file position of the next appended byte.
     pub fn end(&self) -> u64 {
-        self.position + self.kept as u64
+        self.position + self.partial_bytes as u64
     }
 
-    /// Says that the file's space is reserved, and reads as zeros from [`Blocks::end`] on, up to `end`.
+    /// Records that the file is preallocated up to `end`, and reads as zeros between [`Blocks::end`] and that position.
     pub fn reserved(&mut self, end: u64) {
         self.reserved = end;
     }
 
-    /// Appends the pieces with as few writes as the window's size allows. After an error only a new [`Blocks`] may go on.
+    /// Appends the pieces with as few writes as the window's size allows. After an error, this writer must be replaced with a new
+    /// [`Blocks`].
     pub fn append(
         &mut self,
         pieces: &[Bytes],
@@ -104,8 +106,8 @@ impl Blocks {
     ) -> io::Result<()> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
         let ahead = self.zeros_ahead(bytes);
-        self.widen(((self.kept + bytes).next_multiple_of(BLOCK_BYTES) + ahead).min(WINDOW_BYTES_MAX));
-        let mut filled = self.kept;
+        self.grow_window(((self.partial_bytes + bytes).next_multiple_of(BLOCK_BYTES) + ahead).min(WINDOW_BYTES_MAX));
+        let mut filled = self.partial_bytes;
         for piece in pieces {
             let mut rest = &piece[..];
             while !rest.is_empty() {
@@ -120,22 +122,22 @@ impl Blocks {
                 }
             }
         }
-        let whole = filled / BLOCK_BYTES * BLOCK_BYTES;
+        let full_blocks_bytes = filled / BLOCK_BYTES * BLOCK_BYTES;
         if filled > 0 {
             let padded = filled.next_multiple_of(BLOCK_BYTES) + ahead;
             self.window_mut()[filled..padded].fill(0);
             self.write(padded, &mut write)?;
-            self.window_mut().copy_within(whole..filled, 0);
+            self.window_mut().copy_within(full_blocks_bytes..filled, 0);
         }
-        self.position += whole as u64;
-        self.kept = filled - whole;
+        self.position += full_blocks_bytes as u64;
+        self.partial_bytes = filled - full_blocks_bytes;
         Ok(())
     }
 
-    /// How many bytes of zeros follow the last block of an append.
+    /// Returns the number of zero bytes to write after the last block of an append of `bytes` bytes.
     fn zeros_ahead(&self, bytes: usize) -> usize {
         let end = (self.end() + bytes as u64).next_multiple_of(BLOCK_BYTES as u64);
-        if bytes >= SMALL_BYTES || end <= self.written {
+        if bytes >= SMALL_APPEND_BYTES || end <= self.written_end {
             return 0;
         }
         let left = self.reserved.saturating_sub(end).min(ZEROS_AHEAD_BYTES as u64);
@@ -149,8 +151,8 @@ impl Blocks {
     ) -> io::Result<()> {
         let (gate, position) = (self.gate.clone(), self.position);
         let window = self.window_mut();
-        gate.pass(|| write(position, &window[..bytes]))?;
-        self.written = self.written.max(position + bytes as u64);
+        gate.run_if_open(|| write(position, &window[..bytes]))?;
+        self.written_end = self.written_end.max(position + bytes as u64);
         Ok(())
     }
 
@@ -159,14 +161,14 @@ impl Blocks {
         &mut self.memory[self.window..self.window + bytes]
     }
 
-    /// Makes the window at least so long; its first block stays.
-    fn widen(&mut self, bytes: usize) {
+    /// Grows the window to at least `bytes`, and preserves the cached partial block.
+    fn grow_window(&mut self, bytes: usize) {
         if self.window_mut().len() >= bytes {
             return;
         }
         let mut memory = vec![0; bytes + BLOCK_BYTES - 1];
         let window = memory.as_ptr().addr().next_multiple_of(BLOCK_BYTES) - memory.as_ptr().addr();
-        let kept = self.kept.min(self.window_mut().len());
+        let kept = self.partial_bytes.min(self.window_mut().len());
         memory[window..window + kept].copy_from_slice(&self.window_mut()[..kept]);
         (self.memory, self.window) = (memory, window);
     }
@@ -176,7 +178,7 @@ impl Blocks {
 mod tests {
     use super::*;
 
-    /// A file in memory that takes whole blocks only.
+    /// Returns a write function for an in-memory file, which asserts that each write is block-aligned.
     fn write_into(file: &mut Vec<u8>) -> impl FnMut(u64, &[u8]) -> io::Result<()> {
         |position, bytes| {
             let at = position as usize;
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_appended_is_there_and_zeros_follow() {
+    fn appended_bytes_are_written_and_padded_with_zeros() {
         let sizes = [32, 4064, 1, 4095, 4096, 100_000, 0, 7, 3 << 20, 5, WINDOW_BYTES_MAX, 4095, 1 << 20];
         let (mut file, mut expected) = (Vec::new(), Vec::new());
         let mut blocks = Blocks::new(Gate::default(), 0, &[]);
@@ -211,14 +213,14 @@ mod tests {
         let mut blocks = Blocks::new(Gate::default(), 0, &[]);
         blocks.reserved(reserved);
         let (mut expected, mut new_writes, mut ahead) = (Vec::new(), 0, 0);
-        for (number, size) in (0..).zip([100, 4000, 60_000, 1, 200_000, 3, SMALL_BYTES].repeat(5)) {
+        for (number, size) in (0..).zip([100, 4000, 60_000, 1, 200_000, 3, SMALL_APPEND_BYTES].repeat(5)) {
             let before = file.len();
             blocks.append(&[Bytes::from(vec![number + 1; size])], write_into(&mut file)).unwrap();
             expected.resize(expected.len() + size, number + 1);
             let whole = expected.len().next_multiple_of(BLOCK_BYTES);
             assert!(file.len() >= whole && file.len() <= whole + ZEROS_AHEAD_BYTES);
             assert!(file.len() <= whole.max(reserved as usize), "no further than what is reserved");
-            assert!(size < SMALL_BYTES || file.len() == before.max(whole), "a large append needs none");
+            assert!(size < SMALL_APPEND_BYTES || file.len() == before.max(whole), "a large append needs none");
             assert_eq!(file[..expected.len()], expected[..]);
             assert!(file[expected.len()..].iter().all(|byte| *byte == 0), "zeros mean end");
             (new_writes, ahead) =
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn goes_on_in_the_middle_of_a_block() {
+    fn resumes_in_the_middle_of_a_block() {
         let mut file = vec![7; BLOCK_BYTES + 100];
         let mut blocks = Blocks::new(Gate::default(), file.len() as u64, &file[BLOCK_BYTES..]);
         blocks.append(&[Bytes::from_static(b"more")], write_into(&mut file)).unwrap();

@@ -16,7 +16,7 @@ const _: () = assert!(POOLED_BYTES_MAX <= IDLE_BYTES_MAX);
 
 #[derive(Default)]
 struct Idle {
-    /// The most recently returned one is last.
+    /// The idle buffers, with the most recently returned one last.
     buffers: VecDeque<Vec<u8>>,
     bytes: usize,
 }
@@ -25,14 +25,14 @@ struct Idle {
 #[derive(Clone, Default)]
 pub(crate) struct BufferPool(Arc<Mutex<Idle>>);
 
-/// Initialised memory with unspecified contents.
+/// A buffer of initialized memory with unspecified contents. A pooled buffer returns to its pool when it is dropped.
 pub(crate) struct Buffer {
     memory: Vec<u8>,
     pool: Option<BufferPool>,
 }
 
 impl BufferPool {
-    /// A buffer of at least `bytes`, and at most twice as many.
+    /// Returns a buffer of at least `bytes` bytes, and at most twice that size.
     pub(crate) fn take(&self, bytes: usize) -> Buffer {
         if !(POOLED_BYTES_MIN..=POOLED_BYTES_MAX).contains(&bytes) {
             return Buffer { memory: vec![0; bytes], pool: None };
@@ -42,7 +42,7 @@ impl BufferPool {
         Buffer { memory: self.reuse(bytes).unwrap_or_else(allocate), pool: Some(self.clone()) }
     }
 
-    /// Prefers the most recently used buffer, which may still be in the processor's cache.
+    /// Takes an idle buffer of a suitable size. It prefers the most recently used one, which may still be in the CPU cache.
     fn reuse(&self, bytes: usize) -> Option<Vec<u8>> {
         let mut idle = self.0.lock();
         let at = idle.buffers.iter().rposition(|memory| (bytes..=2 * bytes).contains(&memory.len()))?;

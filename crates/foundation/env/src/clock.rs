@@ -1,5 +1,5 @@
-//! Time. Wall time (may jump) and monotonic time (never goes back) are apart; timers go by tokio's clock,
-//! which the simulator virtualises.
+//! Clocks. Wall time, which may jump, is separate from monotonic time, which never decreases. Timers use Tokio's clock, which the simulator
+//! virtualizes.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 pub trait Clock: Send + Sync {
     /// Milliseconds since the Unix epoch. May jump in either direction.
     fn wall_ms(&self) -> i64;
-    /// Time since an arbitrary start. Never goes back.
+    /// The time since an arbitrary starting point. It never decreases.
     fn monotonic(&self) -> Duration;
 
     /// Wall time for deadlines and for the times that are stored with them. In a broker, it disregards a jump of [`Clock::wall_ms`],
@@ -16,7 +16,7 @@ pub trait Clock: Send + Sync {
         self.wall_ms()
     }
 
-    /// Whether data may be deleted for its age by [`Clock::steady_ms`]. False while another clock contradicts that one.
+    /// Whether data may be deleted because of its age according to [`Clock::steady_ms`]. False while another clock contradicts that time.
     fn may_expire(&self) -> bool {
         true
     }

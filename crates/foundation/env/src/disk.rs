@@ -1,8 +1,10 @@
-//! Files and folders. Contract: what `write_at` wrote survives the process and is lost with the machine's power;
-//! what `sync_data` returned for is durable; after an error of a sync nothing that was written since the one before may be
-//! believed, and the process ends (pages are marked clean by the kernel, a retry would lie). It goes on only if the disk is
-//! full, which file systems that reserve nothing may find out as late as that: then what was written since is cut off, or
-//! written anew, before the file is synced again.
+//! The traits for files and directories.
+//!
+//! Contract: data from `write_at` survives a crash of the process, but not a power loss. It is durable once `sync_data` has returned.
+//!
+//! After a failed sync, nothing written since the previous sync can be trusted, and the process exits: the kernel marks the pages clean, so
+//! a retry would falsely succeed. The only exception is a full disk, which a file system without preallocation may report as late as the
+//! sync. In that case the caller truncates or rewrites the unsynced data before it syncs the file again.
 
 use std::{
     io::{self, IoSlice},
@@ -19,11 +21,11 @@ use crate::{Blocks, Counted};
 /// The size of the largest file that [`Disk::read_input`] reads.
 pub const INPUT_BYTES_MAX: usize = 16 << 20;
 
-/// Refuses the contents of an input file that exceed the limit.
+/// Returns `bytes`, or a `FileTooLarge` error if they exceed `INPUT_BYTES_MAX`.
 pub(crate) fn check_input_size(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     if bytes.len() > INPUT_BYTES_MAX {
-        let why = format!("the file is larger than the limit of {} MiB", INPUT_BYTES_MAX >> 20);
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+        let message = format!("the file is larger than the limit of {} MiB", INPUT_BYTES_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
     Ok(bytes)
 }
@@ -31,42 +33,42 @@ pub(crate) fn check_input_size(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
-    /// For reading; it must exist.
+    /// Opens an existing file for reading.
     Read,
-    /// For reading and writing; it must exist.
+    /// Opens an existing file for reading and writing.
     Write,
-    /// For reading and writing; it must not exist. The folder is synced when this returns.
+    /// Creates a file for reading and writing, and syncs its directory. Fails if the file exists.
     Create,
-    /// For [`File::append`] alone, past the page cache where the file system can; it must exist.
+    /// Opens an existing file for [`File::append`] only, with direct I/O if the file system supports it.
     Append,
 }
 
-/// The size of the file system that a folder is in, in bytes.
+/// The capacity and free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
-    /// In all.
+    /// The file system's total size.
     pub total: u64,
-    /// What is free for this process.
+    /// The free space that this process can use.
     pub usable: u64,
 }
 
-/// Held while a process owns a folder; dropping it lets others in.
+/// An exclusive lock on a directory. Dropping it releases the directory for other processes.
 pub trait FolderLock: Send + Sync {}
 
-/// A disk.
+/// Access to a file system, either the operating system's or a simulated one.
 #[async_trait]
 pub trait Disk: Send + Sync {
-    /// Makes a folder and its parents, durably. An existing folder is fine.
+    /// Durably creates a directory and its parents. Succeeds if the directory already exists.
     async fn create_folder(&self, path: &Path) -> io::Result<()>;
-    /// The sorted names in a folder; `NotFound` when there is no such folder.
+    /// Returns the sorted names of a directory's entries, or `NotFound` if the directory does not exist.
     async fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
-    /// A whole small file.
+    /// Reads a small file completely.
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Reads a file or a pipe that a user has named; `FileTooLarge` above [`INPUT_BYTES_MAX`].
     async fn read_input(&self, path: &Path) -> io::Result<Vec<u8>> {
         check_input_size(self.read(path).await?)
     }
-    /// Takes all rights on a folder from accounts other than its owner.
+    /// Removes all permissions on a directory from accounts other than its owner.
     async fn make_private(&self, _folder: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -74,22 +76,22 @@ pub trait Disk: Send + Sync {
     async fn is_public(&self, _folder: &Path) -> io::Result<bool> {
         Ok(false)
     }
-    /// Replaces a small file as one step: afterwards, also after a power cut, it has the old or the new bytes.
-    /// Durable when it returns.
+    /// Atomically replaces the contents of a small file: even after a power loss, the file has either the old or the new bytes. The new
+    /// contents are durable when the call returns.
     async fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()>;
-    /// Gives a file another name in the same folder, replacing what has that name; open handles stay valid. Durable.
+    /// Durably renames a file within its directory, and replaces any file named `to`. Open handles stay valid.
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file, durably. A file that is not there is fine.
+    /// Durably removes a file. Succeeds if the file does not exist.
     async fn remove(&self, path: &Path) -> io::Result<()>;
     /// Opens a file.
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
-    /// Takes the folder for this process; `WouldBlock` when another process has it.
+    /// Locks a directory for this process. Returns `WouldBlock` if another process holds the lock.
     async fn lock(&self, folder: &Path) -> io::Result<Box<dyn FolderLock>>;
-    /// The space around a folder; `Unsupported` where there is no such thing.
+    /// Returns the capacity and free space of the file system that contains `folder`, or `Unsupported` if this disk can't report them.
     async fn space(&self, _folder: &Path) -> io::Result<Space> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// How long the syncs of files' data took so far; None where nobody counts.
+    /// Returns the latency histogram of all data syncs so far, or `None` if this disk does not measure them.
     fn syncs(&self) -> Option<Counted> {
         None
     }
@@ -98,11 +100,13 @@ pub trait Disk: Send + Sync {
 /// An open file.
 #[async_trait]
 pub trait File: Send + Sync {
-    /// Writes all slices from `position` on, into the page cache.
+    /// Writes all slices to the page cache, starting at `position`.
     fn write_at(&self, position: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
-    /// Appends the pieces to the file's end, which `blocks` is, and makes them durable if that is wanted. What was
-    /// written while it is not durable is lost with the machine's power, but not with the process. Writes on a thread that
-    /// may wait; after an error, or when it is dropped, `blocks` is gone and what is written is unknown.
+    /// Appends the pieces at the end of the file, which `blocks` tracks, and syncs them if `durable` is set. Unsynced data survives a crash
+    /// of the process, but not a power loss.
+    ///
+    /// The write runs on a thread that may block. If the call fails or its future is dropped, `blocks` is lost, and it is unknown how much
+    /// was written.
     async fn append(&self, mut blocks: Blocks, pieces: Vec<Bytes>, durable: bool) -> io::Result<Blocks> {
         blocks.append(&pieces, |position, bytes| self.write_at(position, &mut [IoSlice::new(bytes)]))?;
         if durable {
@@ -110,10 +114,10 @@ pub trait File: Send + Sync {
         }
         Ok(blocks)
     }
-    /// Reads up to `bytes` from `position` on; fewer only at the end of the file.
+    /// Reads `bytes` bytes at `position`. The result is shorter only at the end of the file.
     async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes>;
-    /// Reads several ranges with one call, and returns their bytes in the same order; fewer only at the end of the file. The results
-    /// may share one buffer, which is freed with the last of them.
+    /// Reads several ranges with one call, and returns their bytes in the same order. A result is shorter than its range only at the end of
+    /// the file. The results may share one buffer, which is freed with the last of them.
     async fn read_ranges(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         let mut read = Vec::with_capacity(ranges.len());
         for range in ranges {
@@ -125,14 +129,14 @@ pub trait File: Send + Sync {
     async fn sync_data(&self) -> io::Result<()>;
     /// The file's size in bytes.
     async fn size(&self) -> io::Result<u64>;
-    /// A position from which on the file reads as zeros: the size, or less where the file system knows what was never
-    /// written (it spares reading what was only reserved).
+    /// Returns a position after which the file contains only zeros. That is the file's size, or less if the file system tracks unwritten
+    /// ranges, so that callers can skip preallocated space.
     async fn data_end(&self) -> io::Result<u64> {
         self.size().await
     }
-    /// Reserves space up to `bytes` and makes it read as zeros; the file is at least that long afterwards. Durable. Where
-    /// there is not enough space the file stays as it was.
+    /// Durably preallocates the file to a length of at least `bytes`. The new space reads as zeros. If the disk lacks the space, the file
+    /// is unchanged.
     async fn allocate(&self, bytes: u64) -> io::Result<()>;
-    /// Cuts the file, durably.
+    /// Durably truncates the file to a length of `bytes`.
     async fn truncate(&self, bytes: u64) -> io::Result<()>;
 }

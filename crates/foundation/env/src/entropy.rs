@@ -7,14 +7,14 @@ pub trait Entropy: Send + Sync {
 }
 
 impl dyn Entropy {
-    /// Sixteen random bytes.
+    /// Returns 16 random bytes.
     pub fn bytes16(&self) -> [u8; 16] {
         let mut bytes = [0; 16];
         self.fill(&mut bytes);
         bytes
     }
 
-    /// A random number.
+    /// Returns a random `u64`.
     pub fn u64(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);

@@ -1,5 +1,5 @@
-//! Folders that stay open, so that making a name durable takes no new handle: a rename must not be left half done because
-//! other parts of the process have used up their open files.
+//! A cache of open directory handles, so that syncing a directory needs no new file descriptor. Otherwise a rename could be left unsynced
+//! when other parts of the process have exhausted the limit on open files.
 
 use std::{
     collections::BTreeMap,
@@ -9,27 +9,27 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// How many stay open: a shard has three, and there are some dozens at most.
+/// The maximum number of cached directory handles. A shard has three directories, and there are a few dozen shards at most.
 const OPEN_MAX: usize = 256;
 
-/// The open folders. Cheap to clone.
+/// The cache of open directory handles. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Folders(Arc<Mutex<BTreeMap<PathBuf, Arc<fs::File>>>>);
+pub(crate) struct FolderHandles(Arc<Mutex<BTreeMap<PathBuf, Arc<fs::File>>>>);
 
-impl Folders {
-    /// Makes the names in a folder durable.
+impl FolderHandles {
+    /// Syncs a directory, which makes its entries durable.
     pub(crate) fn sync(&self, folder: &Path) -> io::Result<()> {
         self.open(folder)?.sync_all()
     }
 
-    /// Opens the folder if it is not open, so that a later [`Folders::sync`] of it needs no handle.
+    /// Returns the directory's cached handle, or opens and caches one, so that a later [`FolderHandles::sync`] needs no new file descriptor.
     pub(crate) fn open(&self, folder: &Path) -> io::Result<Arc<fs::File>> {
-        let now = fs::metadata(folder)?;
+        let current = fs::metadata(folder)?;
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = open.get(folder) {
-            let known_as = known.metadata()?;
-            if (known_as.dev(), known_as.ino()) == (now.dev(), now.ino()) {
-                return Ok(Arc::clone(known));
+        if let Some(cached) = open.get(folder) {
+            let cached_metadata = cached.metadata()?;
+            if (cached_metadata.dev(), cached_metadata.ino()) == (current.dev(), current.ino()) {
+                return Ok(Arc::clone(cached));
             }
         }
         let file = Arc::new(fs::File::open(folder)?);

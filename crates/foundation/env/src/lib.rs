@@ -1,6 +1,7 @@
-//! The only doors to the outside: clock, randomness, disk and network. Beside them: how often the log may say the same, and how long
-//! things take.
-//! Everything else in the workspace is handed an [`Env`]; the simulator hands it one of its own.
+//! Klamm's only access to the operating system: clock, randomness, disk and network. The crate also has shared utilities, such as log rate
+//! limits and latency histograms.
+//!
+//! All other code in the workspace receives an [`Env`], so the simulator can substitute its own.
 #![allow(clippy::disallowed_methods, reason = "this crate is the adapter that the rule points to")]
 
 mod backoff;
@@ -56,18 +57,18 @@ pub use os_net::{OsNet, ReservedPort};
 pub use process::{Process, process};
 pub use steady_clock::{CLOCK_SKEW_MAX_MS, ClusterTime, SteadyClock};
 pub use throttle::Throttle;
-pub use times::{Counted, STEPS_S, Times};
+pub use times::{Counted, LATENCY_BOUNDS_S, LatencyHistogram};
 
-/// The outside, as one broker sees it. Cheap to clone.
+/// The clock, randomness, disk and network that one broker uses. Cheap to clone.
 #[derive(Clone)]
 pub struct Env {
     /// Wall and monotonic time.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of random bytes.
     pub entropy: Arc<dyn Entropy>,
-    /// Files and folders.
+    /// The file system.
     pub disk: Arc<dyn Disk>,
-    /// TCP.
+    /// The TCP network.
     pub net: Arc<dyn Net>,
 }
 

@@ -1,8 +1,8 @@
-//! What the system lets this process have.
+//! The operating system's resource limits for this process.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit of open files as far as the process may, and says what it is now; None for no limit.
+/// Raises the soft limit on open files to the hard limit, and returns the limit now in effect. `None` means unlimited.
 pub fn raise_open_files() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });

@@ -1,11 +1,11 @@
-//! Limits how often the log says the same thing. Pure: the caller gives the time.
+//! Rate limits for repeated log lines. The module reads no clock: the caller passes the time.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-/// So many lines of one kind in a window of time. Lines that are left out are counted.
+/// Limits the number of log lines of one kind in a time window, and counts the suppressed lines.
 #[derive(Debug)]
 pub struct LogLimit {
     lines_max: u32,
@@ -17,27 +17,27 @@ pub struct LogLimit {
 struct State {
     window_end: Duration,
     lines: u32,
-    left_out: u64,
+    suppressed: u64,
 }
 
 impl LogLimit {
-    /// At most `lines_max` lines in each `window`, which begins with a line.
+    /// Creates a limit of `lines_max` lines per `window`. A window starts with its first line.
     pub const fn new(lines_max: u32, window: Duration) -> Self {
-        let state = State { window_end: Duration::ZERO, lines: 0, left_out: 0 };
+        let state = State { window_end: Duration::ZERO, lines: 0, suppressed: 0 };
         Self { lines_max, window, state: Mutex::new(state) }
     }
 
-    /// For what clients cause, as often as they like: ten lines a minute.
-    pub const fn of_clients() -> Self {
+    /// Creates a limit of ten lines per minute, for events that clients can trigger at any rate.
+    pub const fn for_client_events() -> Self {
         Self::new(10, Duration::from_secs(60))
     }
 
-    /// For what the broker does or tries again and again: one line a minute.
-    pub const fn each_minute() -> Self {
+    /// Creates a limit of one line per minute, for the broker's own periodic work and retries.
+    pub const fn once_per_minute() -> Self {
         Self::new(1, Duration::from_secs(60))
     }
 
-    /// Whether a line may be logged at this (monotonic) time. If not, it is counted.
+    /// Returns whether a line may be logged at the monotonic time `now`. If not, the line is counted as suppressed.
     pub fn allows(&self, now: Duration) -> bool {
         let mut state = self.state();
         if now >= state.window_end {
@@ -46,20 +46,20 @@ impl LogLimit {
         let allowed = state.lines < self.lines_max;
         match allowed {
             true => state.lines += 1,
-            false => state.left_out += 1,
+            false => state.suppressed += 1,
         }
         allowed
     }
 
-    /// Counts something. If a line may be logged: how often it happened since the line before.
+    /// Counts one event. If a line may be logged, returns the number of events since the previous line, including this one.
     pub fn count(&self, now: Duration) -> Option<u64> {
-        self.allows(now).then(|| 1 + std::mem::take(&mut self.state().left_out))
+        self.allows(now).then(|| 1 + std::mem::take(&mut self.state().suppressed))
     }
 
-    /// How many lines were left out of a window that is over. Each is told once.
-    pub fn left_out(&self, now: Duration) -> Option<u64> {
+    /// Returns and resets the number of suppressed lines, if the window has ended and there are any.
+    pub fn take_suppressed(&self, now: Duration) -> Option<u64> {
         let mut state = self.state();
-        (now >= state.window_end && state.left_out > 0).then(|| std::mem::take(&mut state.left_out))
+        (now >= state.window_end && state.suppressed > 0).then(|| std::mem::take(&mut state.suppressed))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -76,18 +76,18 @@ mod tests {
     }
 
     #[test]
-    fn a_window_has_so_many_lines_and_the_rest_is_counted() {
+    fn limits_lines_per_window_and_counts_suppressed_ones() {
         let limit = LogLimit::new(2, at(10));
         let allows = |seconds| limit.allows(at(seconds));
         assert_eq!([allows(100), allows(101), allows(102), allows(109)], [true, true, false, false]);
-        assert_eq!([109, 110, 111].map(|now| limit.left_out(at(now))), [None, Some(2), None]);
+        assert_eq!([109, 110, 111].map(|now| limit.take_suppressed(at(now))), [None, Some(2), None]);
         assert_eq!([allows(112), allows(121), allows(121), allows(122)], [true, true, false, true]);
-        assert_eq!([131, 132].map(|now| limit.left_out(at(now))), [None, Some(1)]);
+        assert_eq!([131, 132].map(|now| limit.take_suppressed(at(now))), [None, Some(1)]);
     }
 
     #[test]
-    fn what_happens_often_is_summed_up() {
-        let limit = LogLimit::each_minute();
+    fn count_includes_suppressed_events() {
+        let limit = LogLimit::once_per_minute();
         let counts = [0, 1, 59, 60, 130].map(|now| limit.count(at(now)));
         assert_eq!(counts, [Some(1), None, None, Some(3), Some(1)]);
     }

@@ -1,4 +1,4 @@
-//! Memory that several holders share, and how much memory a broker may assume it has (`docs/adr/0052`).
+//! Accounting for memory that several holders share, and a broker's default memory budget (`docs/adr/0052`).
 
 use std::{
     fs,
@@ -9,14 +9,14 @@ use std::{
     },
 };
 
-/// A lease that holds less takes no share from the others.
+/// A lease below this size counts as idle, and does not reduce the share of the other leases.
 const HOLDER_BYTES_MIN: usize = 1 << 20;
-/// Without a limit of its own, a broker takes this part of the machine, and leaves the rest to the page cache.
-const MACHINE_PARTS: u64 = 32;
-/// It takes at least so much, unless that is more than half of the machine.
+/// Without a cgroup limit, a broker's budget is the machine's memory divided by this number. The rest is left to the page cache.
+const MACHINE_MEMORY_DIVISOR: u64 = 32;
+/// The minimum budget without a cgroup limit, unless it exceeds half of the machine's memory.
 const MACHINE_BUDGET_MIN: u64 = 1 << 30;
 
-/// Counts the bytes that its leases hold. The holders keep to the limit themselves.
+/// Counts the bytes that its leases hold. The pool does not enforce its limit; each holder must respect it.
 #[derive(Debug)]
 pub struct MemoryPool {
     limit: usize,
@@ -32,17 +32,17 @@ pub struct MemoryLease {
 }
 
 impl MemoryPool {
-    /// A pool of `limit` bytes.
+    /// Creates a pool of `limit` bytes.
     pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self { limit, used: AtomicUsize::new(0), holders: AtomicUsize::new(0) })
     }
 
-    /// An empty lease.
+    /// Creates a lease that holds no bytes yet.
     pub fn lease(self: &Arc<Self>) -> MemoryLease {
         MemoryLease { pool: Arc::clone(self), bytes: 0 }
     }
 
-    /// Its size in bytes.
+    /// Returns the pool's size in bytes.
     pub fn limit(&self) -> usize {
         self.limit
     }
@@ -54,12 +54,12 @@ impl MemoryPool {
 }
 
 impl MemoryLease {
-    /// The bytes that it holds.
+    /// Returns the number of bytes that this lease holds.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Records how many bytes its holder has now.
+    /// Records the number of bytes that the lease's holder uses now.
     pub fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
@@ -72,7 +72,7 @@ impl MemoryLease {
         }
     }
 
-    /// The bytes that it may hold if the pool is divided equally among the leases that use it.
+    /// Returns this lease's fair share in bytes: the pool's limit, divided equally among this lease and all others that are not idle.
     pub fn share(&self) -> usize {
         let holders = self.pool.holders.load(SeqCst) + usize::from(self.bytes < HOLDER_BYTES_MIN);
         self.pool.limit / holders.max(1)
@@ -85,7 +85,8 @@ impl Drop for MemoryLease {
     }
 }
 
-/// The memory for a broker in this process, in bytes: its cgroup's limit, or else a part of the machine. None without `/proc`.
+/// Returns the default memory budget of a broker in this process, in bytes: the cgroup's limit, or else a fraction of the machine's memory.
+/// Returns `None` on systems without `/proc`.
 pub fn default_memory_budget() -> Option<u64> {
     budget(&|path| fs::read_to_string(path).ok())
 }
@@ -94,11 +95,12 @@ fn budget(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let memory = read(Path::new("/proc/meminfo"))?;
     let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let machine = total.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1024);
-    let part = (machine / MACHINE_PARTS).max(MACHINE_BUDGET_MIN).min(machine / 2);
+    let part = (machine / MACHINE_MEMORY_DIVISOR).max(MACHINE_BUDGET_MIN).min(machine / 2);
     Some(cgroup_limit(read).filter(|limit| *limit < machine).unwrap_or(part))
 }
 
-/// The lowest limit of this process's cgroup and its ancestors, in either version. A container sees its own cgroup as the root.
+/// Returns the lowest memory limit of this process's cgroup and its ancestors, for cgroup v1 or v2. A container sees its own cgroup as the
+/// root.
 fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let (cgroups, mut limits) = (read(Path::new("/proc/self/cgroup"))?, Vec::new());
     for line in cgroups.lines() {

@@ -1,11 +1,11 @@
-//! TCP. A listener gives connections; a connection is a byte stream that knows both its addresses.
+//! The traits for TCP. A listener accepts connections, and a connection is a byte stream with a local and a peer address.
 
 use std::{io, net::SocketAddr};
 
 use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A network.
+/// A TCP network, either the operating system's or a simulated one.
 #[async_trait]
 pub trait Net: Send + Sync {
     /// Listens on `address` (`host:port`; port 0 chooses one).
@@ -17,23 +17,23 @@ pub trait Net: Send + Sync {
 /// A listening socket.
 #[async_trait]
 pub trait Listener: Send + Sync {
-    /// The next connection. Cancel safe.
+    /// Waits for the next incoming connection. Cancel safe.
     async fn accept(&self) -> io::Result<Box<dyn Connection>>;
-    /// Where it listens.
+    /// Returns the address that the listener is bound to.
     fn local_address(&self) -> io::Result<SocketAddr>;
 }
 
-/// A connection.
+/// An established connection: a byte stream in both directions.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {
-    /// This end, as the other end reached it.
+    /// Returns the local address, which for an accepted connection is the one that the peer connected to.
     fn local_address(&self) -> io::Result<SocketAddr>;
-    /// The other end.
+    /// Returns the peer's address.
     fn peer_address(&self) -> io::Result<SocketAddr>;
-    /// Whether the other end sees a reset, not the end of the stream, if this end goes without a shutdown. It does as long as
-    /// this is on, also if the process is killed.
+    /// Sets whether closing the socket without a shutdown sends the peer a reset instead of the end of the stream. While it is on, this
+    /// also applies if the process is killed.
     fn reset_at_end(&self, _on: bool) {}
-    /// The name in the other end's certificate, as RFC 2253 writes it, once the other end has proved that it is its own. None without a
-    /// certificate.
+    /// Returns the subject of the peer's certificate in RFC 2253 format, once the handshake has authenticated the peer. Returns `None` if
+    /// there is no certificate.
     fn peer_name(&self) -> Option<String> {
         None
     }

@@ -37,8 +37,8 @@ const LONG_JOB: Duration = Duration::from_millis(1);
 /// A waiter that is not polled within this time of its turn goes to the back of the queue.
 const CLAIM_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// [`crate::busy`] for only a few jobs at a time, in the order of their arrival. A caller should split long work into several jobs. A job
-/// that is dropped while it waits does not run.
+/// Runs `work` like [`crate::busy`], but only a few jobs run at a time, in the order of their arrival. A caller should split long work into
+/// several jobs. A job that is dropped while it waits does not run.
 pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
     // Simulations share the process, and must not depend on each other.
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
@@ -51,13 +51,15 @@ pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
         if CORES.last_job_was_long.load(Ordering::Relaxed) {
             thread::yield_now();
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let result = work();
-        CORES.last_job_was_long.store(began.elapsed() > LONG_JOB, Ordering::Relaxed);
+        CORES.last_job_was_long.store(started.elapsed() > LONG_JOB, Ordering::Relaxed);
         result
     })
 }
 
+/// Acquires a permit without letting a stalled caller hold it.
+///
 /// A semaphore assigns a permit to a waiter even if nothing polls it, such as a request on a connection whose client does not read. That
 /// client would block all others. So a task waits in the caller's place, and takes the permit back unless the caller claims it.
 async fn acquire(semaphore: &'static Semaphore) -> Arc<SemaphorePermit<'static>> {

@@ -15,22 +15,22 @@ use bytes::Bytes;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 
 use crate::{
-    Blocks, Counted, Disk, File, FolderLock, OpenMode, Space, Times, config_file, folders::Folders,
+    Blocks, Counted, Disk, File, FolderLock, OpenMode, Space, LatencyHistogram, config_file, folders::FolderHandles,
     range_reader::RangeReader,
 };
 
 /// Files and folders of the operating system.
 #[derive(Debug, Default)]
 pub struct OsDisk {
-    folders: Folders,
-    syncs: Arc<Times>,
+    folders: FolderHandles,
+    syncs: Arc<LatencyHistogram>,
     reader: RangeReader,
 }
 
 /// The kernel's limit on slices in one call.
 const SLICES_MAX: usize = 1024;
 
-/// Opens for writes past the page cache, or through it where the file system has no other way.
+/// Opens a file for direct writes (`O_DIRECT`), or for buffered writes if the file system does not support them.
 fn open_direct(path: &Path) -> io::Result<fs::File> {
     let open = |flags: OFlags| {
         fs::OpenOptions::new().write(true).custom_flags(flags.bits().cast_signed()).open(path)
@@ -41,7 +41,7 @@ fn open_direct(path: &Path) -> io::Result<fs::File> {
     }
 }
 
-/// Writes whole blocks. Where they are too small for the file system, the file goes through the page cache from now on.
+/// Writes whole blocks. If the file system needs a larger alignment for direct I/O, the file switches to buffered writes for good.
 fn write_blocks(file: &fs::File, position: u64, bytes: &[u8]) -> io::Result<()> {
     match file.write_all_at(bytes, position) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
@@ -52,7 +52,7 @@ fn write_blocks(file: &fs::File, position: u64, bytes: &[u8]) -> io::Result<()> 
             rustix::fs::fcntl_setfl(file, flags - OFlags::DIRECT)?;
             file.write_all_at(bytes, position)
         }
-        done => done,
+        result => result,
     }
 }
 
@@ -60,7 +60,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-/// Where the last data ends, by the file system's own map of holes (reserved space that was never written is one).
+/// Returns the end of the file's last data, according to the file system's map of holes. Preallocated, unwritten space counts as a hole.
 fn data_end(file: &fs::File) -> io::Result<u64> {
     use rustix::{fs::SeekFrom, io::Errno};
     let mut end = 0;
@@ -82,7 +82,7 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-fn create_folder(folders: &Folders, path: &Path) -> io::Result<()> {
+fn create_folder(folders: &FolderHandles, path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -95,12 +95,12 @@ fn create_folder(folders: &Folders, path: &Path) -> io::Result<()> {
     }
 }
 
-fn replace(folders: &Folders, path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn replace(folders: &FolderHandles, path: &Path, bytes: &[u8]) -> io::Result<()> {
     folders.open(parent(path))?;
     let temp = path.with_extension("tmp");
     let mut file = fs::File::create(&temp)?;
     if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()) {
-        // A partial file would keep the last space of a full disk.
+        // Remove the partial file, which would otherwise occupy the last free space of a full disk.
         let _ = fs::remove_file(&temp);
         return Err(error);
     }
@@ -178,11 +178,11 @@ impl Disk for OsDisk {
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let (folders, path): (Folders, PathBuf) = (self.folders.clone(), path.to_owned());
+        let (folders, path): (FolderHandles, PathBuf) = (self.folders.clone(), path.to_owned());
         let (syncs, reader) = (Arc::clone(&self.syncs), self.reader.clone());
         blocking(move || {
             if mode == OpenMode::Create {
-                // Before there is a file: where no handle is left for the folder, none is made.
+                // Open the directory first, so that no file is created if there is no descriptor left to sync the directory.
                 folders.open(parent(&path))?;
             }
             if mode == OpenMode::Append {
@@ -196,8 +196,8 @@ impl Disk for OsDisk {
                 .open(&path)?;
             match mode {
                 OpenMode::Create => folders.sync(parent(&path))?,
-                // What is written was just written; reading ahead over reserved space would only fill the page cache
-                // with zeros, which then look like data (see `data_end`).
+                // Disable read-ahead. Reads of a writable file want recently written data, and reading ahead over preallocated space would
+                // only fill the page cache with zeros, which then look like data (see `data_end`).
                 OpenMode::Write => rustix::fs::fadvise(&file, 0, None, Advice::Random)?,
                 OpenMode::Read | OpenMode::Append => {}
             }
@@ -219,9 +219,9 @@ impl Disk for OsDisk {
     async fn space(&self, folder: &Path) -> io::Result<Space> {
         let folder = folder.to_owned();
         blocking(move || {
-            let told = rustix::fs::statvfs(&folder)?;
-            let bytes = |blocks: u64| blocks.saturating_mul(told.f_frsize);
-            Ok(Space { total: bytes(told.f_blocks), usable: bytes(told.f_bavail) })
+            let stats = rustix::fs::statvfs(&folder)?;
+            let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+            Ok(Space { total: bytes(stats.f_blocks), usable: bytes(stats.f_bavail) })
         })
         .await
     }
@@ -232,13 +232,13 @@ impl Disk for OsDisk {
 }
 
 impl OsDisk {
-    /// Removes a folder with everything in it; one that is not there is fine. For temporary folders of tools: no part
-    /// of [`Disk`], since a broker removes files one by one.
+    /// Removes a directory recursively, and succeeds if it does not exist. This is for the temporary directories of tools. It is not part
+    /// of [`Disk`], because a broker removes files one by one.
     pub async fn remove_folder(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
         blocking(move || match fs::remove_dir_all(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            done => done,
+            result => result,
         })
         .await
     }
@@ -252,15 +252,15 @@ impl FolderLock for OsLock {}
 
 struct OsFile {
     file: Arc<fs::File>,
-    syncs: Arc<Times>,
+    syncs: Arc<LatencyHistogram>,
     reader: RangeReader,
 }
 
-fn sync_data(file: &fs::File, syncs: &Times) -> io::Result<()> {
-    let began = Instant::now();
-    let done = file.sync_data();
-    syncs.count(began.elapsed());
-    done
+fn sync_data(file: &fs::File, syncs: &LatencyHistogram) -> io::Result<()> {
+    let started = Instant::now();
+    let result = file.sync_data();
+    syncs.count(started.elapsed());
+    result
 }
 
 #[async_trait]
@@ -306,7 +306,7 @@ impl File for OsFile {
                     Err(error) => return Err(error.into()),
                 }
             }
-            buffer.truncate(bytes); // there may have been more room
+            buffer.truncate(bytes); // the capacity may exceed `bytes`
             Ok(Bytes::from(buffer))
         })
         .await
@@ -340,7 +340,7 @@ impl File for OsFile {
                 Err(rustix::io::Errno::OPNOTSUPP) if before < bytes => file.set_len(bytes)?,
                 Err(rustix::io::Errno::OPNOTSUPP) => {}
                 Err(error) => {
-                    // ext4 keeps what it found before the disk was full, and nobody else has any space.
+                    // ext4 keeps the blocks that it allocated before the disk filled up. Free them, or no other file has any space.
                     file.set_len(before)?;
                     return Err(error.into());
                 }
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn beyond_the_data_there_are_zeros() {
+    async fn file_reads_as_zeros_after_data_end() {
         let folder = klamm_testing::TempDir::new();
         let file = OsDisk::default().open(&folder.file("file"), OpenMode::Create).await.unwrap();
         file.allocate(8 << 20).await.unwrap();

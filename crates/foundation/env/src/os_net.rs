@@ -1,4 +1,4 @@
-//! The operating system's TCP, without Nagle's delay.
+//! The operating system's TCP, with Nagle's algorithm disabled.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::{Connection, Listener, Net};
 
-/// TCP of the operating system.
+/// The operating system's TCP network.
 #[derive(Debug)]
 pub struct OsNet;
 
@@ -25,7 +25,7 @@ impl Net for OsNet {
     }
 }
 
-/// A port that refuses connections, and that the system gives to nobody who asks for a free one. [`OsNet`] can listen on it.
+/// A reserved port: it refuses connections, and the system does not assign it as an ephemeral port. [`OsNet`] can still listen on it.
 #[derive(Debug)]
 pub struct ReservedPort {
     _socket: TcpSocket,
@@ -35,7 +35,7 @@ impl ReservedPort {
     /// Binds `address` without listening.
     ///
     /// # Errors
-    /// Something listens there.
+    /// If another socket already listens on the address.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
@@ -69,7 +69,7 @@ impl Connection for TcpStream {
     }
 
     fn reset_at_end(&self, on: bool) {
-        // It fails only for sockets that are gone.
+        // Setting `SO_LINGER` fails only if the socket is already closed.
         let _ = set_socket_linger(self, on.then_some(Duration::ZERO));
     }
 }

@@ -1,28 +1,28 @@
-//! What this process takes of the machine.
+//! The resource usage of this process.
 
 use std::fs;
 
-/// What this process takes, as far as the system says it.
+/// The resource usage of this process, as the operating system reports it.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Process {
-    /// Memory that is in use, in bytes.
+    /// The resident set size, in bytes.
     pub resident_bytes: u64,
-    /// Processor time since the start, in seconds.
+    /// The user and system CPU time since the process started, in seconds.
     pub cpu_s: f64,
-    /// Open files and connections.
+    /// The number of open file descriptors, including sockets.
     pub open_files: usize,
 }
 
-/// Pages and clock ticks as Linux has them for programs.
+/// The units that Linux uses in `/proc`: the page size, and the clock ticks per second.
 const PAGE_BYTES: u64 = 4096;
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What this process takes now. Zeros on systems without `/proc`.
+/// Returns the current resource usage of this process. All values are zero on systems without `/proc`.
 pub fn process() -> Process {
     let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
     let memory = fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let times = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The program's name may have spaces; what is counted here comes behind it.
+    // The program's name may contain spaces, so count the fields after its closing parenthesis.
     let times = times.rsplit_once(')').map_or("", |(_, rest)| rest);
     let mut times = times.split_whitespace().skip(11);
     let ticks = number(times.next()) + number(times.next());
@@ -34,7 +34,7 @@ pub fn process() -> Process {
 }
 
 #[test]
-fn this_process_takes_something() {
-    let mine = process();
-    assert!(mine.resident_bytes > 100_000 && mine.open_files > 2, "{mine:?}");
+fn reports_memory_and_open_files() {
+    let usage = process();
+    assert!(usage.resident_bytes > 100_000 && usage.open_files > 2, "{usage:?}");
 }

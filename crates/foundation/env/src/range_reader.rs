@@ -12,26 +12,26 @@ use tokio::sync::Semaphore;
 
 use crate::buffer_pool::{Buffer, BufferPool};
 
-/// How much is copied before other tasks may run.
+/// The number of bytes that a read copies before it yields to other tasks.
 const YIELD_BYTES: usize = 512 << 10;
 /// A read below this size is not worth a yield of its own.
 const SMALL_READ_BYTES: usize = 32 << 10;
-/// A system call takes about as long as copying so many bytes.
-const CALL_BYTES: usize = 4 << 10;
-/// How many calls may wait for the device at a time. Syncs share its queue with them.
+/// The cost of one system call, as the number of bytes that could be copied in the same time.
+const SYSCALL_COST_BYTES: usize = 4 << 10;
+/// The maximum number of concurrent reads that miss the page cache. They share the device's queue with syncs.
 const COLD_READS_MAX: usize = 8;
 /// Ranges up to this size are announced to the kernel, which then reads them in parallel. Larger ones are left to its read-ahead,
 /// which caches them in large folios that are cheaper to copy from.
 const ADVISED_BYTES_MAX: usize = 64 << 10;
 
-/// What the files of a disk share for reading ranges. Cheap to clone.
+/// The buffer pool and the limit on cold reads, which all files of a disk share. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct RangeReader {
     pool: BufferPool,
     cold_reads: Arc<Semaphore>,
 }
 
-/// A range of the file, and its place in the buffer.
+/// A range to read from the file, and its destination in the buffer.
 struct Target {
     position: u64,
     at: usize,
@@ -44,8 +44,8 @@ impl Target {
         self.bytes - self.filled
     }
 
-    /// The position in the file of the first missing byte, and the buffer for the missing bytes.
-    fn rest<'a>(&self, buffer: &'a mut Buffer) -> (u64, &'a mut [u8]) {
+    /// Returns the file position of the first missing byte, and the part of the buffer for the missing bytes.
+    fn unfilled<'a>(&self, buffer: &'a mut Buffer) -> (u64, &'a mut [u8]) {
         let memory: &mut [u8] = buffer.as_mut();
         (self.position + self.filled as u64, &mut memory[self.at + self.filled..self.at + self.bytes])
     }
@@ -90,17 +90,17 @@ async fn read_cached(file: &fs::File, buffer: &mut Buffer, targets: &mut [Target
                 tokio::task::yield_now().await;
                 copied = 0;
             }
-            let (position, rest) = target.rest(buffer);
+            let (position, rest) = target.unfilled(buffer);
             let wanted = rest.len().min(YIELD_BYTES);
             let read = read_nowait(file, position, &mut rest[..wanted]);
             target.filled += read;
             if read < wanted {
                 return false;
             }
-            copied += read + CALL_BYTES;
+            copied += read + SYSCALL_COST_BYTES;
         }
     }
-    // A caller that reads in a loop must not keep its thread. Small reads yield when the task's budget is used up.
+    // A caller that reads in a loop must not monopolize its thread. Small reads yield only when the task's budget is used up.
     if copied >= SMALL_READ_BYTES {
         tokio::task::yield_now().await;
     } else {
@@ -121,17 +121,17 @@ fn read_nowait(_: &fs::File, _: u64, _: &mut [u8]) -> usize {
     0
 }
 
-/// Fills the targets as far as the file reaches. Blocks.
+/// Fills the targets with blocking reads, up to the end of the file.
 fn read_cold(file: &fs::File, buffer: &mut Buffer, targets: &mut [Target]) -> io::Result<()> {
     let missing = targets.iter().filter(|target| target.missing() > 0);
     for target in missing.skip(1).filter(|target| target.bytes <= ADVISED_BYTES_MAX) {
         let bytes = NonZeroU64::new(target.bytes as u64);
-        // Only a hint: the read below reports what is wrong.
+        // `fadvise` is only a hint; the read below reports any error.
         let _ = rustix::fs::fadvise(file, target.position, bytes, Advice::WillNeed);
     }
     for target in targets {
         while target.missing() > 0 {
-            let (position, rest) = target.rest(buffer);
+            let (position, rest) = target.unfilled(buffer);
             match file.read_at(rest, position) {
                 Ok(0) => break,
                 Ok(read) => target.filled += read,

@@ -16,21 +16,22 @@ use parking_lot::Mutex;
 
 use crate::Clock;
 
-/// Clocks of two brokers agree if they differ by no more, in milliseconds.
+/// The largest difference at which the clocks of two brokers still agree, in milliseconds.
 pub const CLOCK_SKEW_MAX_MS: u64 = 10_000;
-/// A smaller change of the system's clock is followed at once.
+/// A change of the system clock up to this size does not count as a step, and takes effect at once.
 const STEP_MIN_MS: u64 = 2_000;
-/// The shortest time for which a step is disregarded.
+/// The shortest time for which a step of the system clock is ignored.
 const HOLD_MIN: Duration = Duration::from_secs(60);
-/// A step is disregarded for this part of its size, so the more it would delete, the longer an operator has to undo it.
-const HOLD_PARTS: u64 = 100;
-/// No offset has this value.
+/// A clock step is ignored for its size divided by this number. So the more data a step would expire, the longer an operator has to undo
+/// it.
+const HOLD_DIVISOR: u64 = 100;
+/// A sentinel value that is never a real offset.
 const NO_OFFSET: i64 = i64::MIN;
 
 /// The result of comparing the clocks of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterTime {
-    /// No other broker can be asked.
+    /// There is no other broker to compare clocks with.
     Unchecked,
     /// No majority has agreed yet.
     Disputed,
@@ -41,7 +42,7 @@ pub enum ClusterTime {
 /// Adds [`Clock::steady_ms`] and [`Clock::may_expire`] to a clock.
 pub struct SteadyClock {
     system: Arc<dyn Clock>,
-    /// The offset while the system's clock is not contradicted, else [`NO_OFFSET`]. It spares readers the lock.
+    /// The offset of the system clock while nothing contradicts that clock, otherwise [`NO_OFFSET`]. It lets readers skip the lock.
     confirmed_offset: AtomicI64,
     state: Mutex<State>,
 }
@@ -49,7 +50,7 @@ pub struct SteadyClock {
 #[derive(Debug)]
 struct State {
     own_offset: i64,
-    /// The system clock's offset if it differs from `own_offset`, and since when it has had that value.
+    /// A pending step: the system clock's offset while it differs from `own_offset`, and the monotonic time when it took that value.
     step: Option<(i64, Duration)>,
     agreed_offset: Option<i64>,
     is_disputed: bool,
@@ -64,7 +65,7 @@ impl State {
         }
         let known = self.step.filter(|(known, _)| known.abs_diff(offset) <= STEP_MIN_MS);
         let (_, since) = *self.step.insert(known.unwrap_or((offset, now)));
-        if now.saturating_sub(since) >= HOLD_MIN.max(Duration::from_millis(size_ms / HOLD_PARTS)) {
+        if now.saturating_sub(since) >= HOLD_MIN.max(Duration::from_millis(size_ms / HOLD_DIVISOR)) {
             (self.own_offset, self.step) = (offset, None);
         }
     }
@@ -87,12 +88,13 @@ impl SteadyClock {
         Self { system, confirmed_offset: own_offset.into(), state: Mutex::new(state) }
     }
 
-    /// The wall time without recent steps, and without the cluster's correction. It is this broker's vote.
+    /// Returns this broker's vote for the cluster's time: the wall time without recent steps, and without the cluster's correction.
     pub fn own_ms(&self) -> i64 {
         self.update(|state, now_ms| state.own_offset.saturating_add(now_ms))
     }
 
-    /// Records the result of a comparison. A dispute does not undo an agreement: the monotonic clock keeps that one true.
+    /// Records the result of comparing the cluster's clocks. A dispute does not undo an earlier agreement, because the monotonic clock
+    /// keeps the agreed time accurate.
     pub fn set_cluster_time(&self, time: ClusterTime) {
         self.update(|state, now_ms| {
             state.agreed_offset = match time {
@@ -104,7 +106,7 @@ impl SteadyClock {
         });
     }
 
-    /// The result of the comparisons so far.
+    /// Returns the state of the cluster's agreement on the time.
     pub fn cluster_time(&self) -> ClusterTime {
         self.update(|state, now_ms| match state.agreed_offset {
             Some(offset) => ClusterTime::Agreed(offset.saturating_add(now_ms)),
@@ -182,8 +184,8 @@ mod tests {
         }
     }
 
-    /// A clock whose system starts with an error, and a function that sets the elapsed time and the system's error. That function
-    /// returns the steady clock's error.
+    /// Creates a steady clock over a system clock that is off by `error_ms`. Also returns a function that sets the elapsed time and the
+    /// system clock's error, and returns the steady clock's error.
     fn start(error_ms: i64) -> (Arc<SteadyClock>, impl Fn(i64, i64) -> i64) {
         let system = Arc::new(ManualClock { error_ms: error_ms.into(), ..ManualClock::default() });
         let clock = Arc::new(SteadyClock::new(Arc::clone(&system) as _));
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_counts_after_a_hundredth_of_its_size() {
+    fn step_takes_effect_after_a_hundredth_of_its_size() {
         for (step_ms, hold_ms) in [(YEAR_MS, YEAR_MS / 100), (-YEAR_MS, YEAR_MS / 100), (HOUR_MS, 60_000)] {
             let (clock, error_at) = start(0);
             assert_eq!([error_at(0, step_ms), error_at(hold_ms - 1, step_ms)], [0, 0]);

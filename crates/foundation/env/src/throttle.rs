@@ -1,4 +1,4 @@
-//! A limit on bytes a second.
+//! A rate limiter for bytes per second.
 
 use std::{
     sync::{
@@ -13,34 +13,34 @@ use tokio::time::sleep;
 
 use crate::Clock;
 
-/// Bytes pass in slices of so many a second, so that a new rate soon holds for those that wait.
+/// The throttle admits bytes in this many slices per second, so that a new rate soon applies to waiting callers.
 const SLICES_PER_SECOND: u64 = 10;
 
-/// Lets so many bytes a second pass, of all who share it.
+/// Limits the combined rate of all callers that share it, in bytes per second.
 pub struct Throttle {
     clock: Arc<dyn Clock>,
     rate: AtomicU64,
-    /// When the next bytes may pass, by the monotonic clock.
+    /// The monotonic time at which the next slice may be admitted.
     free_at: Mutex<Duration>,
 }
 
 impl Throttle {
-    /// `rate` is in bytes a second; 0 counts as 1.
+    /// Creates a throttle for `rate` bytes per second. A rate of 0 is treated as 1.
     pub fn new(clock: Arc<dyn Clock>, rate: u64) -> Self {
         Self { clock, rate: AtomicU64::new(rate.max(1)), free_at: Mutex::default() }
     }
 
-    /// Changes the rate, also for bytes that wait.
+    /// Changes the rate, also for callers that are already waiting.
     pub fn set_rate(&self, rate: u64) {
         self.rate.store(rate.max(1), Relaxed);
     }
 
-    /// The most bytes that pass at once, at the current rate.
+    /// Returns the maximum number of bytes that are admitted at once at the current rate.
     pub fn slice_bytes(&self) -> usize {
         usize::try_from(self.rate.load(Relaxed).div_ceil(SLICES_PER_SECOND)).unwrap_or(usize::MAX)
     }
 
-    /// Waits until these bytes may pass.
+    /// Waits until the rate limit admits `bytes` bytes.
     pub async fn pass(&self, mut bytes: usize) {
         while bytes > 0 {
             let rate = self.rate.load(Relaxed);
@@ -65,9 +65,9 @@ mod tests {
 
     use super::*;
 
-    struct Tokio(Instant);
+    struct TokioClock(Instant);
 
-    impl Clock for Tokio {
+    impl Clock for TokioClock {
         fn wall_ms(&self) -> i64 {
             0
         }
@@ -78,26 +78,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_pass_at_their_rate() {
+    async fn limits_the_combined_rate_of_callers() {
         pause();
-        let began = Instant::now();
-        let throttle = Throttle::new(Arc::new(Tokio(began)), 1000);
+        let started = Instant::now();
+        let throttle = Throttle::new(Arc::new(TokioClock(started)), 1000);
         let some = async { throttle.pass(500).await };
         tokio::join!(some, throttle.pass(1500), throttle.pass(1));
-        // The last slice does not wait for its own time.
-        assert!((1900..2100).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+        // The last slice is admitted at the start of its interval, so its own duration is not included.
+        assert!((1900..2100).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
     }
 
     #[tokio::test]
-    async fn a_new_rate_holds_for_bytes_that_wait() {
+    async fn new_rate_applies_to_waiting_callers() {
         pause();
-        let began = Instant::now();
-        let throttle = Throttle::new(Arc::new(Tokio(began)), 10);
+        let started = Instant::now();
+        let throttle = Throttle::new(Arc::new(TokioClock(started)), 10);
         let lift = async {
             sleep(Duration::from_secs(3)).await;
             throttle.set_rate(u64::MAX);
         };
         tokio::join!(throttle.pass(1 << 20), lift);
-        assert_eq!(began.elapsed().as_secs(), 3);
+        assert_eq!(started.elapsed().as_secs(), 3);
     }
 }

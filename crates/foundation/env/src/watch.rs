@@ -1,5 +1,5 @@
-//! A value that tasks watch. Like `tokio::sync::watch`, but its receivers wake in the order in which they began to wait: tokio's wake
-//! in a random order, with which the simulator can't replay a seed. Where only one task waits, tokio's does.
+//! A watch channel like `tokio::sync::watch`, except that receivers wake in the order in which they started to wait. Tokio's receivers wake
+//! in random order, so the simulator could not replay a seed. Tokio's channel is fine where only one task waits.
 
 use std::{
     pin::pin,
@@ -12,10 +12,10 @@ use std::{
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
-/// The value. It can't change while this lives.
+/// A read guard for the channel's value. The value can't change while the guard exists.
 pub type Ref<'a, T> = MappedRwLockReadGuard<'a, T>;
 
-/// All senders are gone.
+/// The error that a waiting receiver gets when all senders have been dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("nobody changes the value any more")]
 pub struct Closed;
@@ -32,32 +32,32 @@ struct Versioned<T> {
 }
 
 impl<T> Shared<T> {
-    /// The value and its version if it is as wanted.
-    fn look(&self, wanted: &mut impl FnMut(&Versioned<T>) -> bool) -> Option<(u64, Ref<'_, T>)> {
-        let now = self.value.read();
-        wanted(&now).then(|| (now.version, RwLockReadGuard::map(now, |now| &now.value)))
+    /// Returns the version and the value if they satisfy `predicate`.
+    fn read_if(&self, predicate: &mut impl FnMut(&Versioned<T>) -> bool) -> Option<(u64, Ref<'_, T>)> {
+        let current = self.value.read();
+        predicate(&current).then(|| (current.version, RwLockReadGuard::map(current, |current| &current.value)))
     }
 }
 
-/// Changes the value. The value is closed when the last clone is dropped.
-pub struct Sender<T>(Arc<Open<T>>);
+/// The sending half of a watch channel. The channel closes when the last clone is dropped.
+pub struct Sender<T>(Arc<CloseOnDrop<T>>);
 
-struct Open<T>(Arc<Shared<T>>);
+struct CloseOnDrop<T>(Arc<Shared<T>>);
 
-impl<T> Drop for Open<T> {
+impl<T> Drop for CloseOnDrop<T> {
     fn drop(&mut self) {
         self.0.closed.store(true, Ordering::Release);
         self.0.changed.notify_waiters();
     }
 }
 
-/// Sees the value.
+/// The receiving half of a watch channel.
 pub struct Receiver<T> {
     shared: Arc<Shared<T>>,
     seen: u64,
 }
 
-/// A value and the first to watch it.
+/// Creates a watch channel with an initial value, and returns its sender and first receiver.
 pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     let sender = Sender::new(value);
     let receiver = sender.subscribe();
@@ -65,31 +65,31 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T> Sender<T> {
-    /// A value that nobody watches yet.
+    /// Creates a channel with an initial value and no receivers.
     pub fn new(value: T) -> Self {
         let value = RwLock::new(Versioned { value, version: 0 });
         let shared = Shared { value, closed: AtomicBool::new(false), changed: Notify::new() };
-        Self(Arc::new(Open(Arc::new(shared))))
+        Self(Arc::new(CloseOnDrop(Arc::new(shared))))
     }
 
-    /// Watches it from now on.
+    /// Creates a receiver that treats the current value as already seen.
     pub fn subscribe(&self) -> Receiver<T> {
         let shared = Arc::clone(&self.0.0);
         let seen = shared.value.read().version;
         Receiver { shared, seen }
     }
 
-    /// The value.
+    /// Borrows the current value.
     pub fn borrow(&self) -> Ref<'_, T> {
         RwLockReadGuard::map(self.0.0.value.read(), |versioned| &versioned.value)
     }
 
-    /// Whether somebody watches it.
+    /// Whether the channel has any receivers.
     pub fn is_watched(&self) -> bool {
         Arc::strong_count(&self.0.0) > 1
     }
 
-    /// Changes the value.
+    /// Modifies the value in place, and notifies the receivers.
     pub fn send_modify(&self, change: impl FnOnce(&mut T)) {
         self.send_if_modified(|value| {
             change(value);
@@ -97,7 +97,7 @@ impl<T> Sender<T> {
         });
     }
 
-    /// Changes the value, and tells only if `change` says so. Gives what it says.
+    /// Modifies the value in place, and notifies the receivers only if `change` returns true. Returns the result of `change`.
     pub fn send_if_modified(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
         let is_changed = {
             let mut versioned = self.0.0.value.write();
@@ -111,19 +111,19 @@ impl<T> Sender<T> {
         is_changed
     }
 
-    /// Replaces the value.
+    /// Replaces the value, and notifies the receivers.
     pub fn send_replace(&self, value: T) {
-        self.send_modify(|now| *now = value);
+        self.send_modify(|current| *current = value);
     }
 }
 
 impl<T> Receiver<T> {
-    /// The value.
+    /// Borrows the current value without marking it as seen.
     pub fn borrow(&self) -> Ref<'_, T> {
         RwLockReadGuard::map(self.shared.value.read(), |versioned| &versioned.value)
     }
 
-    /// The value, which this receiver has seen then.
+    /// Borrows the current value, and marks it as seen.
     pub fn borrow_and_see(&mut self) -> Ref<'_, T> {
         let value = self.shared.value.read();
         self.seen = value.version;
@@ -133,28 +133,28 @@ impl<T> Receiver<T> {
     /// Waits for a change that this receiver has not seen.
     ///
     /// # Errors
-    /// There is none, and none will come.
+    /// If all senders have been dropped, and there is no unseen change.
     pub async fn changed(&mut self) -> Result<(), Closed> {
         let seen = self.seen;
-        self.wait(|now| now.version != seen).await.map(drop)
+        self.wait(|current| current.version != seen).await.map(drop)
     }
 
-    /// Waits until the value is as wanted, and gives it.
+    /// Waits until the value satisfies `predicate`, and returns it.
     ///
     /// # Errors
-    /// It is not, and it will not change any more.
-    pub async fn wait_for(&mut self, mut wanted: impl FnMut(&T) -> bool) -> Result<Ref<'_, T>, Closed> {
-        self.wait(|now| wanted(&now.value)).await
+    /// If all senders have been dropped, and the final value does not satisfy `predicate`.
+    pub async fn wait_for(&mut self, mut predicate: impl FnMut(&T) -> bool) -> Result<Ref<'_, T>, Closed> {
+        self.wait(|current| predicate(&current.value)).await
     }
 
-    async fn wait(&mut self, mut wanted: impl FnMut(&Versioned<T>) -> bool) -> Result<Ref<'_, T>, Closed> {
+    async fn wait(&mut self, mut predicate: impl FnMut(&Versioned<T>) -> bool) -> Result<Ref<'_, T>, Closed> {
         let Self { shared, seen } = self;
         loop {
             let mut changed = pin!(shared.changed.notified());
-            // What comes after the look wakes this task.
+            // Register for notifications before checking the value, so that any later change wakes this task.
             changed.as_mut().enable();
             let closed = shared.closed.load(Ordering::Acquire);
-            if let Some((version, value)) = shared.look(&mut wanted) {
+            if let Some((version, value)) = shared.read_if(&mut predicate) {
                 *seen = version;
                 return Ok(value);
             }

@@ -1,4 +1,4 @@
-//! A small ext4 that is full. Not run where mounting is not allowed.
+//! Tests a small ext4 file system that runs out of space. Skipped where mounting is not allowed.
 #![allow(clippy::disallowed_methods, reason = "the test makes a file system")]
 
 use std::{fs::File, path::Path, process::Command};
@@ -20,14 +20,14 @@ fn run(command: &mut Command) -> bool {
 }
 
 #[tokio::test]
-async fn an_allocation_that_fails_takes_nothing() {
+async fn failed_allocation_frees_its_space() {
     let temporary = klamm_testing::TempDir::new();
     let (image, folder) = (temporary.file("image"), temporary.file("disk"));
     File::create(&image).unwrap().set_len(DISK_BYTES).unwrap();
     std::fs::create_dir(&folder).unwrap();
-    let made = run(Command::new("mkfs.ext4").arg("-q").arg(&image))
+    let is_mounted = run(Command::new("mkfs.ext4").arg("-q").arg(&image))
         && run(Command::new("mount").args(["-o", "loop"]).args([&image, &folder]));
-    if !made {
+    if !is_mounted {
         klamm_testing::not_run("an ext4 can't be mounted");
         return;
     }

@@ -1,4 +1,4 @@
-//! What a full table of open files must not break. The one test of this file: the limit is the whole process's.
+//! Tests disk operations when the process has run out of file descriptors. The limit is process-wide, so this file has only one test.
 #![allow(clippy::disallowed_methods, reason = "the test uses up the process's handles")]
 
 use std::fs;
@@ -7,7 +7,7 @@ use klamm_env::{Disk, OpenMode, OsDisk};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 #[tokio::test]
-async fn names_become_durable_without_a_new_handle() {
+async fn syncs_directories_without_a_free_file_descriptor() {
     let temporary = klamm_testing::TempDir::new();
     let folder = temporary.file("shard");
     let disk = OsDisk::default();
@@ -36,7 +36,7 @@ async fn names_become_durable_without_a_new_handle() {
     assert_eq!(disk.list(&folder).await.unwrap(), [""; 0], "what could not be created is not there");
     disk.remove_folder(&folder).await.unwrap();
 
-    // A folder that was made anew is another one, which the handle of the old one would not make durable.
+    // A recreated directory has a new inode, so syncing the cached handle of the old one would not make it durable.
     disk.create_folder(&folder).await.unwrap();
     drop(disk.open(&from, OpenMode::Create).await.unwrap());
     disk.rename(&from, &to).await.unwrap();

@@ -1,16 +1,16 @@
-//! Conditions, with SQL's three answers: yes, no, and None where something is not there.
+//! Conditions in SQL's three-valued logic: true, false, or `None` (unknown) if a field is NULL.
 
 use klamm_records::Record;
 
 use crate::{field::Field, predicate::Predicate};
 
-/// What is true of a record, or not.
+/// A boolean expression over the fields of a record.
 #[derive(Debug, Clone)]
 #[cfg_attr(test, derive(PartialEq))]
 pub(crate) enum Condition {
-    /// Every one of these.
+    /// The conjunction (AND) of the operands.
     All(Vec<Condition>),
-    /// One of these.
+    /// The disjunction (OR) of the operands.
     Any(Vec<Condition>),
     Not(Box<Condition>),
     Is(Field, Box<Predicate>),
@@ -21,20 +21,20 @@ impl Condition {
         self.evaluate(&mut |field, predicate| compare(field, predicate, record))
     }
 
-    /// Combines the results of the comparisons. It asks for them from left to right, and only for those that it needs.
+    /// Evaluates the expression, and calls `compare` for its comparisons from left to right, with short-circuiting.
     pub(crate) fn evaluate<'a>(
         &'a self,
         compare: &mut impl FnMut(&'a Field, &'a Predicate) -> Option<bool>,
     ) -> Option<bool> {
         match self {
-            Self::All(all) => decide(all.iter().map(|one| one.evaluate(compare)), false),
-            Self::Any(any) => decide(any.iter().map(|one| one.evaluate(compare)), true),
+            Self::All(all) => fold_operands(all.iter().map(|one| one.evaluate(compare)), false),
+            Self::Any(any) => fold_operands(any.iter().map(|one| one.evaluate(compare)), true),
             Self::Not(not) => not.evaluate(compare).map(|holds| !holds),
             Self::Is(field, predicate) => compare(field, predicate),
         }
     }
 
-    /// How often [`Self::may_hold_in`] reads the payload at most.
+    /// Returns the maximum number of times that [`Self::may_hold_in`] scans the payload.
     pub(crate) fn searches(&self) -> usize {
         match self {
             Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::searches).sum(),
@@ -52,7 +52,7 @@ impl Condition {
         }
     }
 
-    /// Whether it can be true of any record of an uncompressed payload, as far as that can be told without reading the records.
+    /// Returns false if a byte search of the uncompressed payload, without parsing its records, shows that no record can match.
     pub(crate) fn may_hold_in(&self, payload: &[u8]) -> bool {
         match self {
             Self::All(all) => all.iter().all(|one| one.may_hold_in(payload)),
@@ -66,14 +66,15 @@ impl Condition {
 /// Evaluates one comparison.
 #[inline]
 pub(crate) fn compare(field: &Field, predicate: &Predicate, record: &Record<'_>) -> Option<bool> {
-    predicate.of(field.values(record))
+    predicate.evaluate(field.values(record))
 }
 
-/// The first answer that decides, None if one is missing, else the other one.
-fn decide(mut answers: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
-    let rest = answers.try_fold(Some(!decisive), |so_far, answer| match answer {
-        Some(answer) if answer == decisive => Err(decisive),
-        answer => Ok(so_far.and(answer)),
+/// Folds the operands of AND or OR. Returns `decisive` as soon as an operand has that value. Otherwise returns `None` if an operand is
+/// unknown, and `!decisive` if none is.
+fn fold_operands(mut operands: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
+    let result = operands.try_fold(Some(!decisive), |so_far, operand| match operand {
+        Some(operand) if operand == decisive => Err(decisive),
+        operand => Ok(so_far.and(operand)),
     });
-    rest.unwrap_or_else(Some)
+    result.unwrap_or_else(Some)
 }

@@ -1,11 +1,11 @@
-//! Which records a reader wants, as an SQL condition: `header.region = 'eu' and key like 'order-%'`. Pure.
+//! Record filters, written as SQL conditions: `header.region = 'eu' and key like 'order-%'`. The crate does no I/O.
 //!
-//! Contract: conditions mean what they mean in SQL, with NULL for a header, key or value that is not there. If a record has several
-//! headers of a name, it is enough that one of them fits. A batch of which nothing is wanted is mostly recognised without a look at its records:
-//! in an uncompressed payload, the bytes that a wanted record must have are searched for.
+//! Contract: conditions have SQL's semantics, and a missing header, key or value is NULL. If a record has several headers with the same
+//! name, it is enough that one of them matches. A batch without matches is usually recognized without parsing its records, by searching the
+//! uncompressed payload for bytes that every matching record must contain.
 //!
-//! Code map: `token` splits the text, `parse` builds a `condition`, which decides; `predicate` compares a `field` with text, `like` with a pattern.
-//! `records` reads a batch, and `steps` filters it in steps.
+//! Code map: `token` splits the text, and `parse` builds a `condition`, which evaluates records. `predicate` compares a `field` with text,
+//! and `like` with a pattern. `records` reads a batch, and `steps` filters it incrementally.
 
 mod condition;
 mod field;
@@ -25,7 +25,7 @@ use winnow::stream::Offset;
 pub use crate::steps::Picking;
 use crate::{condition::Condition, records::Candidates};
 
-/// The longest text of a condition, in bytes.
+/// The maximum length of a condition's text, in bytes.
 pub const TEXT_BYTES_MAX: usize = 4096;
 
 /// A condition on records.
@@ -35,7 +35,7 @@ pub struct Filter {
     condition: Condition,
 }
 
-/// Why a text is no condition.
+/// The reason why a text is not a valid condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}; a condition is like header.region = 'eu' and key like 'order-%'")]
 pub struct FilterError(pub(crate) String);
@@ -48,14 +48,14 @@ impl FilterError {
     }
 }
 
-/// What a batch has for a reader.
+/// The result of filtering a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Picked {
-    /// All of its records are wanted.
+    /// All records of the batch match.
     All,
-    /// None of them.
+    /// No record of the batch matches.
     Nothing,
-    /// Some: a batch with these, at the same offsets.
+    /// Some records match. Holds a new batch with only those records, at their original offsets.
     Some(Bytes),
 }
 
@@ -74,27 +74,29 @@ impl fmt::Display for Filter {
 }
 
 impl Filter {
-    /// Whether a record is wanted.
+    /// Whether a record matches the filter.
     pub fn wants(&self, record: &Record<'_>) -> bool {
         self.condition.holds(record) == Some(true)
     }
 
-    /// How many bytes of records this filter gets through in about a millisecond at worst. A task should not filter more between two
-    /// yields on a thread that does I/O.
+    /// Returns the number of record bytes that this filter processes in about a millisecond in the worst case. A task on an I/O thread
+    /// should not filter more between two yields.
     pub fn inline_bytes_max(&self) -> usize {
         // Each comparison reads a record once at most.
         (256 << 10) / self.condition.comparisons().max(1)
     }
 
-    /// Picks the wanted records of a batch, at this offset and after it. `plain` is what follows its head, uncompressed.
+    /// Selects the matching records of a batch whose offsets are at least `from`. `plain` is the batch's uncompressed payload, after its
+    /// header.
     ///
     /// # Errors
-    /// If the batch is damaged.
+    /// If the batch is corrupt.
     pub fn pick(&self, header: &BatchHeader, plain: &[u8], from: i64) -> Result<Picked, BatchError> {
-        records::keep(header, plain, self.wanted(header, plain, from).collect::<Result<_, _>>()?)
+        records::retain_matching(header, plain, self.match_each(header, plain, from).collect::<Result<_, _>>()?)
     }
 
-    /// [`Self::pick`] in short steps, for batches that may take long. With `whole_batches`, one wanted record gives [`Picked::All`].
+    /// Works like [`Self::pick`], but in short steps, for batches that may take long. With `whole_batches`, a single match yields
+    /// [`Picked::All`].
     pub fn pick_in_steps<'a>(
         &'a self,
         header: &'a BatchHeader,
@@ -105,17 +107,17 @@ impl Filter {
         Picking::new(&self.condition, (header, plain), from, whole_batches, steps::STEP_BYTES)
     }
 
-    /// Whether a batch has a wanted record.
+    /// Whether a batch has a matching record at offset `from` or later.
     ///
     /// # Errors
     /// As [`Self::pick`].
     pub fn is_in(&self, header: &BatchHeader, plain: &[u8], from: i64) -> Result<bool, BatchError> {
-        let mut wanted = self.wanted(header, plain, from);
+        let mut wanted = self.match_each(header, plain, from);
         wanted.find(|wanted| *wanted != Ok(false)).unwrap_or(Ok(false))
     }
 
-    /// Of each record whether it is wanted; nothing if none can be.
-    fn wanted<'a>(
+    /// Yields for each record whether it matches. Yields nothing if a search of the payload rules out any match.
+    fn match_each<'a>(
         &'a self,
         header: &BatchHeader,
         plain: &'a [u8],

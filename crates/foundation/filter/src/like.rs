@@ -7,10 +7,10 @@ use std::{array, collections::BTreeMap};
 
 use memchr::memmem::Finder;
 
-/// The longest pattern, in bytes without its escaping backslashes.
-pub(crate) const PARTS_MAX: usize = 256;
+/// The maximum length of a pattern, in bytes without its escaping backslashes.
+pub(crate) const PATTERN_BYTES_MAX: usize = 256;
 
-const WORDS: usize = PARTS_MAX / 64 + 1;
+const WORDS: usize = PATTERN_BYTES_MAX / 64 + 1;
 
 /// A set of states. State N means that the pattern's first N characters have matched; `%` does not count.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -19,17 +19,18 @@ struct States([u64; WORDS]);
 /// A compiled pattern.
 #[derive(Debug, Clone)]
 pub(crate) struct Like {
-    /// For each class of characters, the states in which the pattern accepts it. Class 0 has all characters that the pattern does not name.
+    /// For each character class, the states in which the pattern accepts that class. Class 0 has all characters that do not occur in the
+    /// pattern.
     accepting: Vec<States>,
     /// The class of each ASCII character.
     ascii_classes: [u16; 128],
-    /// The classes of the pattern's other characters, sorted by their encoding.
+    /// The classes of the pattern's non-ASCII characters, sorted by their encoding.
     other_classes: Vec<(String, u16)>,
-    /// The states that `%` follows.
+    /// The states that are followed by `%`, and so stay active on any character.
     looping: States,
     /// The state in which the whole pattern has matched.
     end: usize,
-    /// The longest text that each match contains.
+    /// A searcher for the pattern's longest literal, which every match must contain.
     literal: Finder<'static>,
 }
 
@@ -50,7 +51,7 @@ impl States {
         self.0[state / 64] & (1 << (state % 64)) != 0
     }
 
-    /// The states after a character: those that accept it advance, and those that loop stay.
+    /// Returns the states after one character: the states in `accepting` advance, and the states in `looping` stay active.
     fn step(self, accepting: Self, looping: Self) -> Self {
         let advancing = |word: usize| self.0[word] & accepting.0[word];
         Self(array::from_fn(|word| {
@@ -61,7 +62,7 @@ impl States {
 }
 
 impl Like {
-    /// Compiles a pattern. None if it is too long.
+    /// Compiles a pattern. Returns `None` if it is too long.
     pub(crate) fn new(pattern: &str) -> Option<Self> {
         let (mut wildcards, mut looping, mut end) = (States::default(), States::default(), 0);
         let mut named = BTreeMap::<char, States>::new();
@@ -70,7 +71,7 @@ impl Like {
         while let Some(written) = characters.next() {
             let character = if written == '\\' { characters.next().unwrap_or('\\') } else { written };
             bytes += character.len_utf8();
-            if bytes > PARTS_MAX {
+            if bytes > PATTERN_BYTES_MAX {
                 return None;
             }
             match written {
@@ -99,7 +100,7 @@ impl Like {
         Some(Self { accepting, ascii_classes, other_classes, looping, end, literal })
     }
 
-    /// False if no part of these bytes matches. It is much faster than [`Self::matches`].
+    /// Returns false if no substring of `bytes` can match. This check is much faster than [`Self::matches`].
     pub(crate) fn may_match_in(&self, bytes: &[u8]) -> bool {
         self.literal.find(bytes).is_some()
     }
@@ -154,7 +155,7 @@ impl PartialEq for Like {
     }
 }
 
-/// The length of the first character of UTF-8. A byte that begins none counts as one.
+/// Returns the length in bytes of the first UTF-8 character. A byte that starts no valid character counts as one character.
 fn character_bytes(text: &[u8]) -> usize {
     let announced = text[0].leading_ones().clamp(1, 4) as usize;
     1 + text[1..].iter().take(announced - 1).take_while(|byte| byte.leading_ones() == 1).count()
@@ -170,7 +171,7 @@ mod tests {
         Like::new(pattern).unwrap().matches(text.as_ref())
     }
 
-    /// The definition of LIKE, without escapes.
+    /// A reference implementation of LIKE, without escapes.
     fn by_backtracking(pattern: &[char], text: &[char]) -> bool {
         match pattern {
             [] => text.is_empty(),
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns() {
+    fn matches_wildcards_escapes_and_multibyte_characters() {
         for (pattern, text) in [
             ("", ""),
             ("%", ""),
@@ -205,10 +206,10 @@ mod tests {
 
     #[test]
     fn the_longest_pattern_uses_all_states() {
-        let longest = "a_".repeat(PARTS_MAX / 2);
+        let longest = "a_".repeat(PATTERN_BYTES_MAX / 2);
         let results = [255, 256, 257].map(|length| matches(&longest, "a".repeat(length)));
         assert_eq!(results, [false, true, false]);
-        assert!(Like::new(&"_".repeat(PARTS_MAX + 1)).is_none());
+        assert!(Like::new(&"_".repeat(PATTERN_BYTES_MAX + 1)).is_none());
     }
 
     proptest! {

@@ -18,7 +18,7 @@ use crate::{
     FilterError, TEXT_BYTES_MAX,
     condition::Condition,
     field::Field,
-    like::PARTS_MAX,
+    like::PATTERN_BYTES_MAX,
     predicate::{Exact, Predicate},
     token::{Kind, Token, tokenize},
 };
@@ -98,7 +98,7 @@ impl<'a> Parser<'a> {
         } else if self.accept("like") {
             let token = self.peek();
             Predicate::like(&self.literal()?)
-                .ok_or_else(|| self.error(token, &format!("a pattern has more than {PARTS_MAX} bytes")))?
+                .ok_or_else(|| self.error(token, &format!("a pattern has more than {PATTERN_BYTES_MAX} bytes")))?
         } else if negated {
             self.expect("null", "IN, LIKE or NULL")?;
             Predicate::Null
@@ -188,7 +188,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Joins several operands with `operator`; a single one stands for itself.
+/// Joins several operands with `operator`, or returns a single operand unchanged.
 fn combine(mut operands: Vec<Condition>, operator: fn(Vec<Condition>) -> Condition) -> Condition {
     if operands.len() == 1 { operands.remove(0) } else { operator(operands) }
 }

@@ -5,22 +5,22 @@ use memchr::memmem::Finder;
 
 use crate::{field::Field, like::Like};
 
-/// What a field must be.
+/// A test of one field's value.
 #[derive(Debug, Clone)]
 pub(crate) enum Predicate {
-    /// Not there.
+    /// The field is missing or null (`IS NULL`).
     Null,
-    /// One of these texts.
+    /// The field equals one of these strings (`=` or `IN`).
     OneOf(Vec<Exact>),
-    /// Of this pattern.
+    /// The field matches this pattern (`LIKE`).
     Like(Box<Like>),
 }
 
-/// A text, and how a record with it looks in a payload.
+/// A string for an exact comparison, with a searcher for its encoded form in a batch's payload.
 #[derive(Debug, Clone)]
 pub(crate) struct Exact {
     text: Vec<u8>,
-    written: Finder<'static>,
+    encoded: Finder<'static>,
 }
 
 impl Exact {
@@ -30,43 +30,43 @@ impl Exact {
             put_varint(&mut written, text.len() as i64);
             written.extend_from_slice(text.as_bytes());
         };
-        // A header's value follows its name.
+        // In the encoding, a header's value directly follows its name, so search for both together.
         if let Field::Header(name) = field {
             put(name);
         }
         put(text);
-        Self { text: text.into(), written: Finder::new(&written).into_owned() }
+        Self { text: text.into(), encoded: Finder::new(&written).into_owned() }
     }
 }
 
 impl Predicate {
-    /// Of SQL's pattern. None if that is too long.
+    /// Compiles a `LIKE` pattern. Returns `None` if the pattern is too long.
     pub(crate) fn like(pattern: &str) -> Option<Self> {
         Some(Self::Like(Box::new(Like::new(pattern)?)))
     }
 
-    /// Whether one of a record's fields passes; None if there is none.
-    pub(crate) fn of<'a>(&self, fields: impl Iterator<Item = &'a [u8]>) -> Option<bool> {
-        let (mut answer, is_null) = (None, matches!(self, Self::Null));
-        for field in fields {
+    /// Returns whether any of a field's values passes the test. Without values, the result is `None` (unknown), except for `IS NULL`.
+    pub(crate) fn evaluate<'a>(&self, values: impl Iterator<Item = &'a [u8]>) -> Option<bool> {
+        let (mut result, is_null) = (None, matches!(self, Self::Null));
+        for value in values {
             let passes = match self {
                 Self::Null => false,
-                Self::OneOf(texts) => texts.iter().any(|exact| exact.text == field),
-                Self::Like(like) => like.matches(field),
+                Self::OneOf(texts) => texts.iter().any(|exact| exact.text == value),
+                Self::Like(like) => like.matches(value),
             };
-            answer = Some(passes);
+            result = Some(passes);
             if passes {
                 break;
             }
         }
-        if is_null { Some(answer.is_none()) } else { answer }
+        if is_null { Some(result.is_none()) } else { result }
     }
 
-    /// Whether a record of the payload can pass.
+    /// Returns false if a byte search of the payload shows that no record in it can pass the test.
     pub(crate) fn may_pass_in(&self, payload: &[u8]) -> bool {
         match self {
             Self::Null => true,
-            Self::OneOf(texts) => texts.iter().any(|exact| exact.written.find(payload).is_some()),
+            Self::OneOf(texts) => texts.iter().any(|exact| exact.encoded.find(payload).is_some()),
             Self::Like(like) => like.may_match_in(payload),
         }
     }

@@ -1,13 +1,13 @@
-//! Reads the records of a batch for a filter, and builds the batch of those that are wanted.
+//! Reads the records of a batch for a filter, and builds a batch of the matching records.
 
 use klamm_records::{BatchError, BatchHeader, Record, RecordFault, RecordIter, without_in};
 
 use crate::{Picked, condition::Condition};
 
-/// The search for the bytes that a wanted record must have is skipped if it would read more than this.
+/// The preliminary byte search of a payload is skipped if it would scan more than this many bytes.
 const SEARCH_BYTES_MAX: usize = 16 << 20;
 
-/// The records of a batch, each with its size. There are none if a search of the payload shows that none can be wanted.
+/// An iterator over the records of a batch, each with its size. It is empty if a search of the payload rules out any match.
 pub(crate) struct Candidates<'a> {
     records: RecordIter<'a>,
     index: u32,
@@ -44,8 +44,8 @@ impl<'a> Iterator for Candidates<'a> {
     }
 }
 
-/// The result for a batch, given whether each of its records is wanted.
-pub(crate) fn keep(header: &BatchHeader, plain: &[u8], wanted: Vec<bool>) -> Result<Picked, BatchError> {
+/// Builds the filter's result for a batch. `wanted` has one flag for each record, which is true if the record matches.
+pub(crate) fn retain_matching(header: &BatchHeader, plain: &[u8], wanted: Vec<bool>) -> Result<Picked, BatchError> {
     if !wanted.contains(&true) {
         return Ok(Picked::Nothing);
     }

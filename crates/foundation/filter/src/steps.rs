@@ -16,13 +16,13 @@ use crate::{
     condition::{Condition, compare},
     field::Field,
     predicate::Predicate,
-    records::{Candidates, keep},
+    records::{Candidates, retain_matching},
 };
 
-/// The bytes that the comparisons of one step read together. `like` takes some tens of milliseconds for them at worst.
+/// The total number of bytes that the comparisons of one step read. `like` needs some tens of milliseconds for them at worst.
 pub(crate) const STEP_BYTES: usize = 1 << 20;
 
-/// The filtering of one batch, from [`crate::Filter::pick_in_steps`].
+/// The incremental filtering of one batch, created by [`crate::Filter::pick_in_steps`].
 pub struct Picking<'a>(Pin<Box<dyn Future<Output = Result<Picked, BatchError>> + Send + 'a>>);
 
 /// Counts the work of the current step.
@@ -58,7 +58,7 @@ impl<'a> Picking<'a> {
                 }
                 wanted.push(holds == Some(true));
             }
-            keep(header, plain, wanted)
+            retain_matching(header, plain, wanted)
         }))
     }
 
@@ -72,7 +72,8 @@ impl<'a> Picking<'a> {
 }
 
 impl Budget {
-    /// Counts work that is about to be done. If the current step is full, it ends first.
+    /// Charges `bytes` of upcoming work to the budget. If the current step's budget is used up, the future first yields, which ends the
+    /// step.
     #[inline]
     fn spend(&mut self, bytes: usize) -> impl Future<Output = ()> + use<> {
         let mut must_pause = self.spent_bytes >= self.step_bytes;
@@ -81,7 +82,8 @@ impl Budget {
     }
 }
 
-/// Evaluates the condition with the results that are known so far, which shows the comparison that it needs next.
+/// Evaluates the condition for one large record over several steps. Each round evaluates it with the comparison results known so far, to
+/// find the next comparison that is needed.
 async fn holds_in_steps(
     condition: &Condition,
     record: &Record<'_>,

@@ -1,4 +1,4 @@
-//! Conditions against batches as brokers have them.
+//! Tests of filters on encoded record batches.
 
 use klamm_records::{
     BatchBuilder, Codec, Compression, DecompressCap, HEAD_BYTES, HeaderRef, Limits, RecordIter, decompress,
@@ -8,21 +8,21 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Key, value and headers.
-type Parts<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, Vec<HeaderRef<'a>>);
+/// A record's key, value and headers.
+type RecordFields<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, Vec<HeaderRef<'a>>);
 
-fn batch(codec: Codec, records: &[Parts<'_>]) -> Bytes {
+fn batch(codec: Codec, records: &[RecordFields<'_>]) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::of(codec)).base_offset(100);
     records.iter().for_each(|(key, value, headers)| builder.push(1000, *key, *value, headers));
     builder.build().unwrap()
 }
 
-/// The offsets of the records that are picked.
+/// Returns the offsets of the records that the filter `text` selects, and checks that all ways of filtering agree.
 fn picked(text: &str, bytes: &Bytes) -> Vec<i64> {
     let filter: Filter = text.parse().unwrap();
     let offsets = |bytes: &Bytes| {
         let batch = validate(single(bytes).unwrap(), &Limits::broker()).unwrap();
-        assert_eq!((batch.header().base_offset, batch.header().last_offset()), (100, whole_end(bytes)));
+        assert_eq!((batch.header().base_offset, batch.header().last_offset()), (100, batch_last_offset(bytes)));
         let plain = decompress(batch.codec(), &batch.payload(), DecompressCap::default()).unwrap();
         RecordIter::new(&plain, batch.header().record_count)
             .map(|record| record.unwrap().offset(batch.header()))
@@ -50,7 +50,7 @@ fn picked(text: &str, bytes: &Bytes) -> Vec<i64> {
     }
 }
 
-/// The result, and the number of steps.
+/// Runs all steps, and returns the result and the number of steps.
 fn finish(mut picking: Picking<'_>) -> (Picked, usize) {
     (1..).find_map(|steps| Some((picking.step()?.unwrap(), steps))).unwrap()
 }
@@ -71,13 +71,13 @@ fn steps_end_inside_a_record_and_between_records() {
     }
 }
 
-fn whole_end(bytes: &Bytes) -> i64 {
+fn batch_last_offset(bytes: &Bytes) -> i64 {
     single(bytes).unwrap().header().last_offset()
 }
 
 #[test]
-fn conditions_mean_what_they_mean_in_sql() {
-    let records: &[Parts<'_>] = &[
+fn conditions_have_sql_semantics() {
+    let records: &[RecordFields<'_>] = &[
         (Some(b"order-1"), Some(b"a"), vec![(b"region", Some(b"eu")), (b"x-y", None)]),
         (Some(b"order-2"), None, vec![(b"region", Some(b"us"))]),
         (None, Some(b"5%"), vec![]),
@@ -86,13 +86,13 @@ fn conditions_mean_what_they_mean_in_sql() {
     for codec in [Codec::None, Codec::Lz4] {
         let bytes = batch(codec, records);
         let check = |text: &str, expected: &[i64]| {
-            let expected: Vec<_> = expected.iter().map(|place| 100 + place).collect();
+            let expected: Vec<_> = expected.iter().map(|index| 100 + index).collect();
             assert_eq!(picked(text, &bytes), expected, "{text}");
         };
         check("header.region = 'eu'", &[0, 3]);
         check("HEADER.region = 'eu' AND key LIKE 'order-%'", &[0]);
         check("header.region = 'mars'", &[]);
-        // Without a region it is not known whether it is another one.
+        // A comparison with a missing header is unknown, so its negation does not match either.
         check("header.region <> 'eu'", &[1]);
         check("not (header.region = 'eu')", &[1]);
         check("header.region is null", &[2]);
@@ -111,10 +111,10 @@ fn conditions_mean_what_they_mean_in_sql() {
 }
 
 #[test]
-fn what_is_no_condition_is_explained() {
-    let check = |text: &str, why: &str| {
-        let told = text.parse::<Filter>().unwrap_err().to_string();
-        assert!(told.starts_with(why), "{text}: {told}");
+fn invalid_conditions_have_descriptive_errors() {
+    let check = |text: &str, expected_prefix: &str| {
+        let message = text.parse::<Filter>().unwrap_err().to_string();
+        assert!(message.starts_with(expected_prefix), "{text}: {message}");
     };
     check("", "expected a record field, but the condition ends");
     check("key = 'a' b", "expected AND, OR or the end of the condition, but found b");
@@ -128,14 +128,14 @@ fn what_is_no_condition_is_explained() {
     check(&("not ".repeat(150) + "key is null"), "parentheses and NOT are nested more than 20 deep");
     check(&"(".repeat(100), "parentheses and NOT are nested more than 20 deep");
     check(&"key='' or ".repeat(1000), "the condition has more than 4096 bytes");
-    // As deep as it can be.
+    // The longest chain of comparisons within the limit on tokens.
     let longest = "key=''or ".repeat(49) + "key=''";
     assert!(longest.parse::<Filter>().is_ok());
 }
 
 #[test]
-fn records_before_an_offset_and_odd_ones() {
-    let record: Parts<'_> = (Some(b"a"), None, vec![]);
+fn skips_records_before_the_start_offset_and_refuses_invalid_deltas() {
+    let record: RecordFields<'_> = (Some(b"a"), None, vec![]);
     let bytes = batch(Codec::None, &[record.clone(), record.clone(), record]);
     let (header, plain) = (*single(&bytes).unwrap().header(), bytes.slice(HEAD_BYTES..));
     let filter: Filter = "key = 'a'".parse().unwrap();
@@ -147,14 +147,14 @@ fn records_before_an_offset_and_odd_ones() {
 }
 
 proptest! {
-    /// The quick look never misses a record.
+    /// The preliminary byte search never discards a matching record.
     #[test]
-    fn picking_is_looking_at_each(
+    fn pick_agrees_with_testing_each_record(
         keys in prop::collection::vec(prop::option::of("[ab]{0,3}"), 1..20),
         key in "[ab%_]{0,3}",
         headers in prop::collection::vec("[ab]{0,2}", 20),
     ) {
-        let records: Vec<Parts<'_>> = keys.iter().zip(&headers).map(|(key, header)| {
+        let records: Vec<RecordFields<'_>> = keys.iter().zip(&headers).map(|(key, header)| {
             (key.as_ref().map(|key| key.as_bytes()), None, vec![("h".as_bytes(), Some(header.as_bytes()))])
         }).collect();
         let bytes = batch(Codec::None, &records);

@@ -12,7 +12,7 @@ use winnow::{
 
 use crate::FilterError;
 
-/// The most tokens in a condition. It bounds the work for each record.
+/// The maximum number of tokens in a condition. It bounds the work for each record.
 const TOKENS_MAX: usize = 200;
 
 type Lexed<T> = Result<T, EmptyError>;
@@ -60,7 +60,7 @@ impl Token<'_> {
     }
 }
 
-/// The tokens of a condition. The last one is always [`Kind::End`].
+/// Splits a condition into tokens. The last token is always [`Kind::End`].
 pub(crate) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, FilterError> {
     let mut tokens = Vec::new();
     push_tokens(text, text, true, &mut tokens)?;

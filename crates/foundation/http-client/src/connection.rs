@@ -27,7 +27,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects to `server`. `tls` is given exactly if its scheme is `https`.
+    /// Connects to `server`. `tls` must be `Some` if and only if the server's scheme is `https`.
     pub(crate) async fn open(
         net: &dyn Net,
         server: &Url,

@@ -45,7 +45,7 @@ pub enum Error {
     /// The response's body exceeds the limit.
     #[error("its response has more than {bytes_max} bytes")]
     ResponseTooLarge {
-        /// The limit.
+        /// The size limit that was exceeded.
         bytes_max: usize,
     },
     /// The response to [`Client::get`](crate::Client::get) is neither a success nor a usable redirect.

@@ -7,13 +7,13 @@ use url::{Origin, Url};
 
 use crate::connection::Connection;
 
-/// Firewalls drop idle connections silently, so older ones are not reused.
+/// The maximum idle time of a reused connection. Firewalls drop idle connections silently, so older ones are discarded.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Idle {
     origin: Origin,
     connection: Connection,
-    /// The monotonic time of its last use.
+    /// The monotonic time of the connection's last use.
     since: Duration,
 }
 

@@ -21,7 +21,7 @@ pub struct Proxies {
 
 /// The proxy of one connection.
 pub(crate) struct Proxy {
-    /// Its `host:port`.
+    /// The proxy's `host:port`.
     pub(crate) address: String,
     /// The value of `Proxy-Authorization`.
     pub(crate) authorization: Option<HeaderValue>,

@@ -10,7 +10,7 @@ pub const NEWER: &str = "written by a newer Klamm";
 pub struct FormatLevel(pub i16);
 
 impl FormatLevel {
-    /// Its name among Kafka's features (KIP-584).
+    /// The name of the format level as a Kafka feature (KIP-584).
     pub const FEATURE: &'static str = "klamm.format.level";
 
     /// The formats of commit d0f5763, and the level of every cluster that has recorded none.
@@ -34,7 +34,7 @@ impl FormatLevel {
     pub const KAFKA_4_4_TOPIC_CONFIGS: Self = Self(2);
     /// The calls between a shard's owner and its read replicas.
     pub const FOLLOWER_FETCH: Self = Self(2);
-    /// Segments of several stored values with one index (`docs/adr/0036`).
+    /// Segments that consist of several blobs with one index (`docs/adr/0036`).
     pub const MULTIPART_SEGMENTS: Self = Self(2);
     /// Consumer groups (KIP-848), and the configurations of groups.
     pub const CONSUMER_GROUPS: Self = Self(2);
@@ -53,7 +53,7 @@ impl FormatLevel {
     /// The entry of a group's configuration that names the owner of its dead letters.
     pub const DEAD_LETTER_OWNERS: Self = Self(3);
 
-    /// Lets a feature demand a level of a cluster that is at this one.
+    /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///
     /// # Errors
     /// If the cluster's level is lower. The error names the feature, and the command that raises the level.
@@ -79,7 +79,7 @@ impl fmt::Display for FormatLevel {
 pub struct LevelTooLow {
     /// The feature, as users know it.
     pub feature: &'static str,
-    /// The level that it needs.
+    /// The level that the feature needs.
     pub needed: FormatLevel,
     /// The cluster's level.
     pub current: FormatLevel,

@@ -1,45 +1,46 @@
-//! The ids of homed shards (`docs/adr/0040`). Such an id says how many replicas its shard has, and which broker has one of them.
+//! The ids of homed shards (`docs/adr/0040`). Such an id encodes the shard's number of replicas and its home, a broker that holds one of
+//! them.
 //!
 //! ```text
-//! 5 0002 0017    five replicas; serial number 2; at home on broker 17
+//! 5 0002 0017    five replicas; serial number 2; the home is broker 17
 //! ```
 //!
-//! All other shards count from 0, and have three replicas where there are any. The layout is persisted, and never changes.
+//! All other shards are numbered from 0, and have three replicas if they are replicated. The layout is persisted, and never changes.
 
 use crate::{BrokerId, ShardId};
 
 const REPLICAS_UNIT: u32 = 100_000_000;
 const SERIAL_UNIT: u32 = 10_000;
-/// An id has a broker's id modulo this. It is prime, so that ids like 10001 and 20001 stay apart.
-const HOMES: u32 = 9973;
+/// A shard id contains its home broker's id modulo this number. It is prime, so that broker ids like 10001 and 20001 stay distinct.
+const HOME_MODULUS: u32 = 9973;
 
 impl ShardId {
-    /// The replicas of a shard that is not homed.
+    /// The number of replicas of a shard that is not homed.
     pub const REPLICAS_DEFAULT: usize = 3;
-    /// The most replicas of a homed shard.
+    /// The maximum number of replicas of a homed shard.
     pub const REPLICAS_MAX: usize = 9;
 
-    /// All ids for shards with so many replicas and this home, by serial number.
+    /// Returns all shard ids with this number of replicas and this home broker, in the order of their serial numbers.
     ///
     /// # Panics
     /// Unless `replicas` is from 1 to [`Self::REPLICAS_MAX`].
     pub fn homed(replicas: usize, home: BrokerId) -> impl Iterator<Item = Self> {
         assert!((1..=Self::REPLICAS_MAX).contains(&replicas), "the count has one digit");
-        let first = replicas as u32 * REPLICAS_UNIT + home.unsigned_abs() % HOMES;
+        let first = replicas as u32 * REPLICAS_UNIT + home.unsigned_abs() % HOME_MODULUS;
         (0..REPLICAS_UNIT / SERIAL_UNIT).map(move |serial| Self(first + serial * SERIAL_UNIT))
     }
 
-    /// Whether this is one of [`Self::homed`].
+    /// Whether this is the id of a homed shard, as [`Self::homed`] produces them.
     pub fn is_homed(self) -> bool {
         (1..=Self::REPLICAS_MAX).contains(&((self.0 / REPLICAS_UNIT) as usize))
     }
 
-    /// Whether the shard is at home on this broker.
+    /// Whether `broker` is this shard's home.
     pub fn has_home(self, broker: BrokerId) -> bool {
-        self.is_homed() && self.0 % SERIAL_UNIT == broker.unsigned_abs() % HOMES
+        self.is_homed() && self.0 % SERIAL_UNIT == broker.unsigned_abs() % HOME_MODULUS
     }
 
-    /// How many replicas the shard has on the brokers' own disks, if there are so many disks.
+    /// Returns the shard's target number of replicas on the brokers' own disks. A cluster with fewer disks has fewer replicas.
     pub fn replicas(self) -> usize {
         if self.is_homed() { (self.0 / REPLICAS_UNIT) as usize } else { Self::REPLICAS_DEFAULT }
     }
@@ -51,7 +52,7 @@ impl ShardId {
 }
 
 #[test]
-fn an_id_has_replicas_and_a_home() {
+fn id_encodes_replica_count_and_home() {
     let id = ShardId::homed(5, 17).nth(2).unwrap();
     assert_eq!((id, id.replicas()), (ShardId(500_020_017), 5));
     assert!(id.has_home(17) && !id.has_home(18) && !id.has_home(10_017) && !id.is_single());

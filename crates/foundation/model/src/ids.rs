@@ -1,4 +1,4 @@
-//! Identifiers and positions. Each is a newtype, so that a slot is never taken for an offset's cousin.
+//! Identifiers and positions. Klamm's own are newtypes, so that a slot, for example, can't be mistaken for an offset.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use std::fmt;
 pub type Offset = i64;
 /// The id of an idempotent or transactional producer.
 pub type ProducerId = i64;
-/// The epoch of a producer id; rises when the producer starts anew.
+/// The epoch of a producer id. It increases when the producer is initialized again.
 pub type ProducerEpoch = i16;
 /// A broker's id (Kafka's `node.id`).
 pub type BrokerId = i32;
@@ -28,7 +28,7 @@ impl fmt::Display for Slot {
     }
 }
 
-/// An owner's reign over a shard; also the leader epoch of the shard's partitions. 0 is before the first owner.
+/// The number of an owner's term over a shard, which is also the leader epoch of the shard's partitions. Epoch 0 precedes the first owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Epoch(pub u32);
 
@@ -38,7 +38,7 @@ impl Epoch {
         Self(self.0 + 1)
     }
 
-    /// As Kafka's leader epoch.
+    /// Returns this epoch as a Kafka leader epoch.
     pub fn leader_epoch(self) -> i32 {
         i32::try_from(self.0).expect("epochs rise by one a takeover and stay below 2^31")
     }
@@ -50,7 +50,7 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// One journal with the machines that replay it. Shard 0 is the cluster's metadata.
+/// The id of a shard: one journal and the state machine that replays it. Shard 0 holds the cluster's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ShardId(pub u32);
 
@@ -65,7 +65,7 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// A topic's id (KIP-516): a name that was deleted and made again has another.
+/// A topic's id (KIP-516). A topic that is deleted and recreated under the same name gets a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct TopicId(pub [u8; 16]);
 
@@ -95,7 +95,7 @@ pub struct PartitionId {
 }
 
 impl PartitionId {
-    /// How many bytes [`PartitionId::to_bytes`] gives.
+    /// The length of the encoding that [`PartitionId::to_bytes`] returns.
     pub const BYTES: usize = 20;
 
     /// The persisted form: the topic's id, then the index in big-endian order, so that bytes sort as ids do.

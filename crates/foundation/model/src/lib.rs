@@ -1,4 +1,4 @@
-//! The words everyone shares: offsets, epochs, slots, ids, names and limits. No I/O, no dependencies.
+//! The basic types that all crates share: offsets, epochs, slots, ids, names and limits. No I/O, no dependencies.
 
 mod format_level;
 mod homed;
@@ -17,14 +17,14 @@ pub use planted::{
 pub use planted::{combine_early, plant, repeat_calls};
 pub use replica::Replica;
 
-/// Where a topic's records are kept, and so what an `acks=all` answer means (topic config `klamm.storage.class`).
+/// Where a topic's records are stored, which determines the guarantee of `acks=all` (topic config `klamm.storage.class`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum StorageClass {
-    /// In the owner's memory; gone with the process, offsets are not reused.
+    /// In the owner's memory. The records are lost when the process exits, but their offsets are not reused.
     Memory,
     /// On the local disk, synced.
     Disk,
-    /// On the disks of most brokers of the cluster, synced.
+    /// Synced to the brokers' own disks, on a majority of the shard's replicas.
     Replicated,
     /// In an object store: S3, Google Cloud Storage, Azure.
     Object,
@@ -32,7 +32,8 @@ pub enum StorageClass {
     Postgres,
     /// In Redis, written to its append-only file.
     Redis,
-    /// As [`Self::Replicated`]; complete segments are also in an object store, and leave the disks by `local.retention.*`.
+    /// Like [`Self::Replicated`], but complete segments are also copied to an object store, and `local.retention.*` removes them from the
+    /// disks.
     Tiered,
     /// In TiKV, committed.
     Tikv,
@@ -54,12 +55,12 @@ impl StorageClass {
     pub const NAMES: [&'static str; 8] =
         ["disk", "memory", "object", "postgres", "redis", "replicated", "tiered", "tikv"];
 
-    /// Reads the value of `klamm.storage.class`.
+    /// Parses a value of `klamm.storage.class`.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|class| class.name() == name)
     }
 
-    /// The value of `klamm.storage.class`.
+    /// Returns this class as a value of `klamm.storage.class`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -73,19 +74,19 @@ impl StorageClass {
         }
     }
 
-    /// Whether records outlive the process that took them.
+    /// Whether records of this class survive a restart of the broker.
     pub fn is_durable(self) -> bool {
         self != Self::Memory
     }
 
-    /// Whether its shards are replicated on the brokers' own disks.
+    /// Whether shards of this class are replicated on the brokers' own disks.
     pub fn has_replicas(self) -> bool {
         matches!(self, Self::Replicated | Self::Tiered)
     }
 }
 
 #[test]
-fn classes_have_their_names() {
+fn storage_class_names_round_trip() {
     assert_eq!(StorageClass::ALL.map(StorageClass::name), StorageClass::NAMES);
     assert_eq!(StorageClass::ALL.map(|class| StorageClass::parse(class.name())), StorageClass::ALL.map(Some));
 }

@@ -2,23 +2,23 @@
 
 use std::{fmt, sync::Arc};
 
-/// The longest topic name.
+/// The maximum length of a topic name.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// A legal topic name, cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TopicName(Arc<str>);
 
-/// Why a name is not a topic's name. The text is meant for the person who chose it.
+/// The reason why a topic name is invalid. The message is meant for users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InvalidTopicName {
-    /// No characters at all.
+    /// The name is empty.
     Empty,
-    /// `.` or `..`.
+    /// The name is `.` or `..`.
     Dots,
-    /// Longer than [`TOPIC_NAME_BYTES_MAX`].
+    /// The name is longer than [`TOPIC_NAME_BYTES_MAX`].
     TooLong,
-    /// A character outside `[a-zA-Z0-9._-]`.
+    /// The name contains this character, which is outside `[a-zA-Z0-9._-]`.
     Character(char),
 }
 
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn validates_names_by_kafka_rules() {
         let check =
             |name: &str, want: Option<InvalidTopicName>| assert_eq!(TopicName::parse(name).err(), want);
         check("orders.v1_a-B", None);

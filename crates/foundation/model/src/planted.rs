@@ -1,111 +1,111 @@
-//! Bugs on purpose, so that tests can show that they are found. Without the feature `planted` none is there: the
-//! compiler sees `false`. With it, at most one is, for the whole process.
+//! Deliberate bugs, which prove that the tests can detect them. Without the feature `planted`, every check is the constant `false`, and the
+//! bugs are compiled out. With the feature, at most one bug is active, for the whole process.
 
 use std::fmt;
 
 use crate::FormatLevel;
 
-/// A mistake that a programmer could make.
+/// A realistic programming mistake that the simulator can enable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Bug {
-    /// Written is taken for durable.
+    /// Written data is treated as durable without a sync.
     SkipSync = 1,
-    /// Replies do not wait for their entry.
+    /// Replies are sent before their journal entry is durable.
     AnswerEarly,
-    /// Duplicates of a producer are not known.
+    /// Duplicate batches of an idempotent producer are not detected.
     ForgetProducerWindow,
-    /// A snapshot's end of a log is one too low.
+    /// A snapshot stores a log end offset that is one too low.
     ReuseOffset,
-    /// An entry counts whatever its hashes say: of the one before it, and of its payload.
+    /// A journal entry is accepted without checking the hash of the previous entry or the checksum of its payload.
     IgnoreHashChain,
-    /// A commit of several offsets stores the first.
+    /// A commit of several offsets stores only the first.
     LoseCommit,
-    /// Commits of earlier generations are taken.
+    /// Offset commits from earlier generations of a group are accepted.
     SkipGenerationCheck,
-    /// Readers see what is not durable.
+    /// Readers see records that are not durable yet.
     ServePastHighWatermark,
-    /// Of the journal behind a checkpoint nothing is replayed.
+    /// The journal entries after a checkpoint are not replayed.
     DropTailOnCheckpoint,
-    /// Entries go before the head marker that replaces them is there.
+    /// Journal entries are deleted before the head marker that replaces them is written.
     DeleteBeforeHead,
-    /// A fetch session takes partitions whose log start is as it was for unchanged.
+    /// A fetch session treats a partition as unchanged whenever its log start offset is unchanged.
     SessionForgetsChange,
-    /// Topics in memory begin at offset 0 after a restart.
+    /// In-memory topics start at offset 0 again after a restart.
     MemoryReusesOffsets,
-    /// What a member says when it joins again is not heard.
+    /// The new subscription of a member that rejoins its group is ignored.
     KeepSubscription,
-    /// A put that finds its name taken counts as done.
+    /// A conditional put whose key already exists is treated as successful.
     AcceptOccupied,
-    /// A put without an answer counts as done.
+    /// A put that got no response is treated as successful.
     UnknownIsDone,
-    /// A checkpoint names a segment whose bytes are still on their way.
+    /// A checkpoint refers to a segment that is still being written.
     NameBeforeDurable,
-    /// A new owner removes segments of earlier owners that its checkpoint names.
+    /// A new owner deletes segments of earlier owners although its checkpoint refers to them.
     SweepWhatIsNamed,
-    /// The inputs of a merge are deleted while the head still names them.
+    /// The input segments of a merge are deleted while the head still refers to them.
     DeleteMergedEarly,
-    /// A partition that moves to another shard leaves its producers behind.
+    /// A partition that moves to another shard loses its producer state.
     MoveForgetsProducers,
-    /// A partition that moves takes records of producers while the last ones are copied.
+    /// A moving partition still accepts produce requests while its last records are copied.
     MoveTakesMore,
-    /// What came while a partition was copied stays behind.
+    /// Records that arrived while a moving partition was being copied are lost.
     MoveForgetsRest,
-    /// A replaced owner refuses producers by what it knew.
+    /// A replaced owner refuses producers based on its stale state.
     JudgeOnOldState,
-    /// A broker that does not hear of the controller tells offsets as before.
+    /// A broker that has lost contact with the controller keeps reporting offsets, which may be stale.
     AnswerCutOff,
-    /// A broker goes on with a shard that was another's meanwhile.
+    /// A broker keeps running a shard although another broker has owned it in the meantime.
     KeepAfterHandover,
-    /// A broker that missed entries of the metadata goes on behind them.
+    /// A broker that missed entries of the metadata journal continues after the gap.
     FollowOverGap,
-    /// A step of a partition's move is done again after a later move.
+    /// A delayed step of a partition's move is applied again after a later move.
     RepeatLateStep,
-    /// A controller that was replaced answers about topics by what it knew.
+    /// A replaced controller responds to topic requests from its stale state.
     AnswerOldTopics,
-    /// A broker that does not hear the controller takes its place, though the metadata shows that there is one.
+    /// A broker that has lost contact with the controller takes over, although the metadata journal shows that the controller is active.
     SeizeMetadata,
-    /// A leader of replicas that starts again goes on in its term.
+    /// A Raft leader that restarts resumes leadership in its old term.
     LeadAgain,
-    /// A replica counts as having an entry before its disk has it.
+    /// A replica counts as having an entry before the entry is synced to its disk.
     CountUnsynced,
-    /// A replica that copies a value leaves its end out.
+    /// A replica that copies a value omits the value's last bytes.
     LoseTail,
-    /// A segment that is copied to the far store lacks its end there.
+    /// A segment is copied to the remote tier without its last bytes.
     CopyWithoutTail,
-    /// A producer that loses its transactional id keeps its epoch.
+    /// A producer whose transaction is aborted by the coordinator keeps its epoch, and so is not fenced.
     KeepEpoch,
-    /// Consumers that want committed records get those of open transactions.
+    /// `read_committed` consumers receive the records of open transactions.
     ShowUndecided,
-    /// A snapshot of a partition leaves out which transactions are open.
+    /// A partition's snapshot omits the open transactions.
     ForgetOpen,
-    /// The end of an earlier transaction ends the one that is open.
+    /// A repeated end marker of an earlier transaction ends the transaction that is open now.
     EndAgain,
-    /// A snapshot of a partition leaves out which transactions were aborted.
+    /// A partition's snapshot omits the aborted transactions.
     ForgetAborted,
-    /// Compaction lets deletions go before readers heard of them.
+    /// Compaction removes tombstones before their delete horizon, so consumers can miss them.
     DropTombstones,
-    /// One of several partitions is not told that a transaction ended.
+    /// One of a transaction's partitions does not get the end marker.
     LoseMarker,
     /// The offsets of an aborted transaction are committed.
     CommitAbortedOffsets,
-    /// A member of a consumer group gets a partition that another has not revoked yet.
+    /// A member of a consumer group is assigned a partition that another member has not revoked yet.
     AssignBeforeRevoke,
-    /// A share group delivers a record again that was accepted at its second delivery.
+    /// A share group redelivers a record that was accepted at its second delivery.
     ForgetAcceptance,
-    /// A share group never delivers a record again that was released, or whose lock ran out.
+    /// A share group never redelivers a record that was released, or whose lock expired.
     ReleaseDropsRecord,
-    /// A shard takes records until no byte of the disk is left.
+    /// A shard accepts records until the disk is completely full.
     IgnoreFreeSpace,
     /// A replica copies a value without verifying it.
     CopyUnverified,
-    /// Retention goes by the system's wall clock.
+    /// Retention uses the system's wall clock instead of the steady clock.
     TrustWallClock,
 }
 
 impl Bug {
-    /// All that show themselves in one whole broker.
-    pub const ALL: [Self; 16] = [
+    /// The bugs that the simulation of a single broker detects.
+    pub const SINGLE_BROKER: [Self; 16] = [
         Self::SkipSync,
         Self::AnswerEarly,
         Self::ForgetProducerWindow,
@@ -124,7 +124,7 @@ impl Bug {
         Self::MoveForgetsRest,
     ];
 
-    /// Those that show themselves where several owners compete for shards in an object store.
+    /// The bugs that appear when several owners compete for shards in an object store.
     pub const OBJECTS: [Self; 12] = [
         Self::AnswerEarly,
         Self::ForgetProducerWindow,
@@ -140,7 +140,7 @@ impl Bug {
         Self::CopyWithoutTail,
     ];
 
-    /// Those that show themselves where several whole brokers share a store.
+    /// The bugs that appear when several brokers share a store.
     pub const CLUSTER: [Self; 7] = [
         Self::JudgeOnOldState,
         Self::AnswerCutOff,
@@ -151,10 +151,10 @@ impl Bug {
         Self::SeizeMetadata,
     ];
 
-    /// Those that show themselves where several whole brokers replicate to each other's disks.
+    /// The bugs that appear when several brokers replicate to each other's disks.
     pub const DISKS: [Self; 3] = [Self::LeadAgain, Self::CountUnsynced, Self::LoseTail];
 
-    /// Those of transactions and compaction, which show themselves in the same clusters.
+    /// The bugs in transactions and compaction, which appear in the same simulated clusters as `CLUSTER`.
     pub const TRANSACTIONS: [Self; 8] = [
         Self::KeepEpoch,
         Self::ShowUndecided,
@@ -166,19 +166,19 @@ impl Bug {
         Self::DropTombstones,
     ];
 
-    /// Those of consumer groups (KIP-848).
+    /// The bugs in consumer groups (KIP-848).
     pub const CONSUMER_GROUPS: [Self; 1] = [Self::AssignBeforeRevoke];
 
-    /// Those of share groups (KIP-932).
+    /// The bugs in share groups (KIP-932).
     pub const SHARE_GROUPS: [Self; 2] = [Self::ForgetAcceptance, Self::ReleaseDropsRecord];
 
-    /// Those that need full disks, damaged files and wrong clocks, in this order.
+    /// The bugs that appear only with full disks, corrupt files and wrong clocks, respectively.
     pub const MACHINES: [Self; 3] = [Self::IgnoreFreeSpace, Self::CopyUnverified, Self::TrustWallClock];
 
     /// Looks a bug up by the name of its variant.
     pub fn named(name: &str) -> Result<Self, UnknownBug> {
         let all = [
-            &Self::ALL[..],
+            &Self::SINGLE_BROKER[..],
             &Self::OBJECTS,
             &Self::CLUSTER,
             &Self::DISKS,
@@ -211,19 +211,19 @@ impl std::error::Error for UnknownBug {}
 #[cfg(feature = "planted")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
-/// Plants a bug in this process.
+/// Activates `bug` for the whole process.
 #[cfg(feature = "planted")]
 pub fn plant(bug: Bug) {
     PLANTED.store(bug as u8, std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether the bug is there.
+/// Whether `bug` is active.
 #[cfg(feature = "planted")]
 pub fn planted(bug: Bug) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
 }
 
-/// Whether the bug is there.
+/// Whether the bug is active, which it never is without the feature `planted`.
 #[cfg(not(feature = "planted"))]
 pub const fn planted(_: Bug) -> bool {
     false
@@ -232,19 +232,19 @@ pub const fn planted(_: Bug) -> bool {
 #[cfg(feature = "planted")]
 static REPEATING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
-/// Has calls between brokers that are tried until they are answered come again later, as if a network had kept them.
+/// Makes retried calls between brokers arrive again later, as if the network had delayed a duplicate.
 #[cfg(feature = "planted")]
 pub fn repeat_calls() {
     REPEATING.store(true, std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether calls come again later.
+/// Whether delayed duplicates of calls between brokers are simulated.
 #[cfg(feature = "planted")]
 pub fn repeats_calls() -> bool {
     REPEATING.load(std::sync::atomic::Ordering::Relaxed)
 }
 
-/// Whether calls come again later.
+/// Whether delayed duplicates of calls between brokers are simulated. Always false without the feature `planted`.
 #[cfg(not(feature = "planted"))]
 pub const fn repeats_calls() -> bool {
     false
@@ -253,7 +253,7 @@ pub const fn repeats_calls() -> bool {
 #[cfg(feature = "planted")]
 static COMBINING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
-/// Has remote shards of any size combine their segments, a few at a time. A simulated shard is too small for it otherwise.
+/// Makes remote shards of any size combine their segments, a few at a time. Simulated shards are otherwise too small to do so.
 #[cfg(feature = "planted")]
 pub fn combine_early() {
     COMBINING.store(true, std::sync::atomic::Ordering::Relaxed);
@@ -274,13 +274,14 @@ pub const fn combines_early() -> bool {
 #[cfg(feature = "planted")]
 static LEVEL_USED: std::sync::atomic::AtomicI16 = std::sync::atomic::AtomicI16::new(FormatLevel::FIRST.0);
 
-/// Notes for the simulator that bytes of this format level are encoded. Each encoder of a format above the first level calls it.
+/// Records for the simulator that data of this format level was encoded. Every encoder of a format above the first level calls it.
 #[cfg(feature = "planted")]
 pub fn use_format_level(level: FormatLevel) {
     LEVEL_USED.fetch_max(level.0, std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Notes for the simulator that bytes of this format level are encoded. Each encoder of a format above the first level calls it.
+/// Does nothing without the feature `planted`. With the feature, it records for the simulator that data of this format level was encoded.
+/// Every encoder of a format above the first level calls it.
 #[cfg(not(feature = "planted"))]
 pub const fn use_format_level(_: FormatLevel) {}
 
@@ -290,7 +291,7 @@ pub fn format_level_used() -> FormatLevel {
     FormatLevel(LEVEL_USED.load(std::sync::atomic::Ordering::Relaxed))
 }
 
-/// The highest format level that this process has encoded; without the feature `planted`, nothing is noted.
+/// Returns the first level, because the levels in use are recorded only with the feature `planted`.
 #[cfg(not(feature = "planted"))]
 pub const fn format_level_used() -> FormatLevel {
     FormatLevel::FIRST

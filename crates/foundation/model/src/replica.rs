@@ -1,12 +1,12 @@
-//! Copies of a shard.
+//! The replicas of a shard.
 
 use crate::BrokerId;
 
-/// A broker's copy of a shard, on its own disk.
+/// A replica of a shard on one broker's own disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replica {
-    /// The broker.
+    /// The broker that holds the replica.
     pub broker: BrokerId,
-    /// Whether the copy keeps up with the leader's.
+    /// Whether the replica keeps up with the leader.
     pub is_in_sync: bool,
 }

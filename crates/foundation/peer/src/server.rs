@@ -69,7 +69,7 @@ impl PeerServer {
     ) -> io::Result<Self> {
         let local = listener.local_address()?;
         let (clock, entropy) = (Arc::clone(&env.clock), Arc::clone(&env.entropy));
-        let shared = Shared { me, clock, handler, entropy, refused_lines: LogLimit::of_clients(), port };
+        let shared = Shared { me, clock, handler, entropy, refused_lines: LogLimit::for_client_events(), port };
         Ok(Self { accepting: tokio::spawn(accept(listener, Arc::new(shared))), local })
     }
 

@@ -127,7 +127,7 @@ pub(crate) struct RefusalLog {
 
 impl RefusalLog {
     pub(crate) fn new() -> Self {
-        Self { clock: OsClock::new(), certificates: LogLimit::of_clients(), others: LogLimit::of_clients() }
+        Self { clock: OsClock::new(), certificates: LogLimit::for_client_events(), others: LogLimit::for_client_events() }
     }
 
     /// Logs the error, and returns it with its remedy.

@@ -68,9 +68,9 @@ impl Cleaner {
             any_replaced: true,
             sweeps: Sweeps::NotYet,
             work: None,
-            merged_lines: LogLimit::each_minute(),
-            combined_lines: LogLimit::each_minute(),
-            failed_lines: LogLimit::each_minute(),
+            merged_lines: LogLimit::once_per_minute(),
+            combined_lines: LogLimit::once_per_minute(),
+            failed_lines: LogLimit::once_per_minute(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_env::{Counted, Times, watch};
+use klamm_env::{Counted, LatencyHistogram, watch};
 use klamm_machine::Machine;
 use klamm_model::{Epoch, Slot};
 use parking_lot::Mutex;
@@ -116,7 +116,7 @@ pub struct Progress {
     /// When the last checkpoint was made, as `waits_since`.
     checkpointed: AtomicU64,
     appended_bytes: AtomicU64,
-    appends: Times,
+    appends: LatencyHistogram,
     /// Callers of [`Shard::checkpoint`] for whom the journal has not rolled yet.
     pub(crate) checkpoint_requests: Mutex<Vec<oneshot::Sender<()>>>,
 }

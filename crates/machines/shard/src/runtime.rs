@@ -303,8 +303,8 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             checkpoint_waiters: Vec::new(),
             background_job: Some(sweep.map(Ok).boxed()),
             cleaner: Cleaner::new(context.config.shard, &context.store, &context.progress),
-            checkpoint_log_limit: LogLimit::each_minute(),
-            seal_log_limit: LogLimit::each_minute(),
+            checkpoint_log_limit: LogLimit::once_per_minute(),
+            seal_log_limit: LogLimit::once_per_minute(),
         }
     }
 

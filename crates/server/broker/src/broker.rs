@@ -184,9 +184,9 @@ impl Broker {
             followers: Followers::default(),
             freshness: Freshness::default(),
             departed: Departed::default(),
-            empty_name_lines: LogLimit::of_clients(),
+            empty_name_lines: LogLimit::for_client_events(),
             audit_repeats: Mutex::default(),
-            unreserved_lines: LogLimit::each_minute(),
+            unreserved_lines: LogLimit::once_per_minute(),
         }
     }
 

@@ -94,7 +94,7 @@ impl Controller {
             balancer,
             balanced,
             clocks: Mutex::default(),
-            skew_lines: LogLimit::each_minute(),
+            skew_lines: LogLimit::once_per_minute(),
             has_followers: AtomicBool::new(false),
             may_be_replaced: AtomicBool::new(false),
         }

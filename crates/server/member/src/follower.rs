@@ -42,7 +42,7 @@ pub(crate) async fn run(
 ) -> Result<Shard<Cluster>, FatalError> {
     let mut heard = common.env.clock.monotonic();
     let mut seen = follower.next();
-    let (mut next_election, lines) = (heard, LogLimit::each_minute());
+    let (mut next_election, lines) = (heard, LogLimit::once_per_minute());
     loop {
         let controller = follower.machine().controller().filter(|id| *id != common.id);
         let sent = common.env.clock.monotonic();

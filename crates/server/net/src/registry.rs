@@ -68,8 +68,8 @@ impl Shared {
             limits,
             clock,
             counters: Counters::default(),
-            refused_lines: LogLimit::of_clients(),
-            closed_lines: LogLimit::of_clients(),
+            refused_lines: LogLimit::for_client_events(),
+            closed_lines: LogLimit::for_client_events(),
             open: Mutex::default(),
             all_closed: Notify::new(),
         }

@@ -74,10 +74,10 @@ impl Server {
 
     /// Logs how many lines about refused and closed connections were left out until now, if any. To be called now and then.
     pub fn log_left_out(&self, now: Duration) {
-        if let Some(count) = self.shared.refused_lines.left_out(now) {
+        if let Some(count) = self.shared.refused_lines.take_suppressed(now) {
             info!(count, "more connections were refused, not logged one by one");
         }
-        if let Some(count) = self.shared.closed_lines.left_out(now) {
+        if let Some(count) = self.shared.closed_lines.take_suppressed(now) {
             info!(count, "more connections were closed, not logged one by one");
         }
     }

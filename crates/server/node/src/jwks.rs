@@ -4,7 +4,7 @@ use std::{fmt, io, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, Keys, Rules};
+use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, KeySet, TokenRules};
 use klamm_broker::Tokens;
 use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
@@ -37,8 +37,8 @@ pub(crate) enum IssuerError {
 
 struct Known {
     env: Env,
-    rules: Rules,
-    keys: ArcSwapOption<Keys>,
+    rules: TokenRules,
+    keys: ArcSwapOption<KeySet>,
     /// There is a token with another key.
     stale: Notify,
 }
@@ -125,7 +125,7 @@ async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
     loop {
         let fetched = timeout(FETCH_TIMEOUT, fetch(&known.env, &url)).await;
         let fetched = fetched.unwrap_or_else(|late| Err(io::Error::other(late)));
-        let parse = if url.scheme() == "file" { Keys::read_private } else { Keys::read };
+        let parse = if url.scheme() == "file" { KeySet::read_private } else { KeySet::read };
         let delay = match fetched.and_then(|text| parse(&text).map_err(io::Error::other)) {
             Ok(keys) => {
                 if known.keys.load().as_ref().is_none_or(|before| before.problems() != keys.problems()) {

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hyper::{Request, header};
-use klamm_bearer::{BadToken, Bearer, Keys, Rules};
+use klamm_bearer::{BadToken, Bearer, KeySet, TokenRules};
 use klamm_env::Env;
 use klamm_http::{IdentityProvider, LoginAttempt, SignOnError};
 use oauth2::{
@@ -75,7 +75,7 @@ pub(crate) struct Provider {
     env: Env,
     settings: OidcSettings,
     /// The issuer is left to [`Metadata::issuer`], which may differ from the configured one by a final slash.
-    rules: Rules,
+    rules: TokenRules,
     /// With the time at which it was read, by the monotonic clock.
     metadata: Mutex<Option<(Duration, Arc<Metadata>)>>,
     calls: Semaphore,
@@ -165,8 +165,8 @@ impl Provider {
         let keys = http_client::get(&self.env, &metadata.jwks_uri)
             .await
             .map_err(|error| provider_error("keys", error))?;
-        let keys = Keys::read(&keys).map_err(|error| provider_error("keys", error))?;
-        let rules = Rules { issuer: Some(metadata.issuer.clone()), ..self.rules.clone() };
+        let keys = KeySet::read(&keys).map_err(|error| provider_error("keys", error))?;
+        let rules = TokenRules { issuer: Some(metadata.issuer.clone()), ..self.rules.clone() };
         let now_ms = self.env.clock.wall_ms();
         let mut claims = keys
             .id_token_claims(&id_token, &rules, (&self.settings.client_id, &attempt.nonce), now_ms)

@@ -51,7 +51,7 @@ impl Watch {
         Self(tokio::spawn(async move {
             let mut folders: Vec<_> =
                 folders.into_iter().map(|folder| (folder, Fullness::default(), Trend::default())).collect();
-            let clock_lines = LogLimit::each_minute();
+            let clock_lines = LogLimit::once_per_minute();
             let mut could_expire = true;
             while let (Some(server), Some(broker)) = (server.upgrade(), broker.upgrade()) {
                 log_left_out(&server, &broker, clock.monotonic());

@@ -1,4 +1,4 @@
-//! The forms of key sets, and the audience rules for each way of verifying.
+//! Tests of key set encodings, and of the audience check in both verifiers (jsonwebtoken and ES512).
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ use ring::{hmac, rand::SystemRandom, rsa, signature::RSA_PKCS1_SHA256};
 use serde_json::{Value, json};
 
 use super::NOW_MS;
-use crate::{Keys, Rules};
+use crate::{KeySet, TokenRules};
 
 const CLAIMS: &str = r#"{"sub":"alice","iss":"me","exp":1000500}"#;
 
@@ -26,13 +26,13 @@ fn token(algorithm: &str, claims: &str, sign: impl Fn(&[u8]) -> Vec<u8>) -> Stri
     format!("{message}.{}", encode(&sign(message.as_bytes())))
 }
 
-fn published(keys: Value) -> Keys {
-    Keys::read(json!({"keys": keys}).to_string().as_bytes()).unwrap()
+fn published(keys: Value) -> KeySet {
+    KeySet::read(json!({"keys": keys}).to_string().as_bytes()).unwrap()
 }
 
-fn accepts(keys: &Keys, token: &str, audiences: &str) -> bool {
+fn accepts(keys: &KeySet, token: &str, audiences: &str) -> bool {
     let audiences = audiences.split_whitespace().map(str::to_owned).collect();
-    let rules = Rules {
+    let rules = TokenRules {
         issuer: Some("me".to_owned()),
         audiences,
         user_claim: "sub".to_owned(),
@@ -42,7 +42,7 @@ fn accepts(keys: &Keys, token: &str, audiences: &str) -> bool {
     keys.check(token, &rules, NOW_MS).is_ok()
 }
 
-fn check_audiences(keys: &Keys, issue: impl Fn(&str) -> String) {
+fn check_audiences(keys: &KeySet, issue: impl Fn(&str) -> String) {
     for (claim, accepted) in [
         ("", [true, false, true]),
         (r#""aud":"mail","#, [false, false, true]),
@@ -59,9 +59,9 @@ fn check_audiences(keys: &Keys, issue: impl Fn(&str) -> String) {
 }
 
 #[test]
-fn an_audience_must_be_expected() {
+fn checks_the_audience_against_the_configured_list() {
     let issuer = Issuer::default();
-    check_audiences(&Keys::read(issuer.keys().as_bytes()).unwrap(), |claims| issuer.token(claims));
+    check_audiences(&KeySet::read(issuer.keys().as_bytes()).unwrap(), |claims| issuer.token(claims));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn only_private_secrets_verify_hmac() {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
         token("HS256", CLAIMS, |message| hmac::sign(&key, message).as_ref().to_vec())
     };
-    let private = |key: Value| Keys::read_private(json!({"keys": [key]}).to_string().as_bytes()).unwrap();
+    let private = |key: Value| KeySet::read_private(json!({"keys": [key]}).to_string().as_bytes()).unwrap();
     let secret = |bytes: &[u8]| json!({"kty": "oct", "k": encode(bytes)});
     let bytes = [7_u8; 32];
     assert!(accepts(&private(secret(&bytes)), &issue(&bytes), ""));

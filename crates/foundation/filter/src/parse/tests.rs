@@ -1,4 +1,4 @@
-//! The released spellings of the language, its limits, and the messages of refusals.
+//! Tests of the released syntax, its limits and its error messages.
 
 use super::*;
 

@@ -111,7 +111,7 @@ impl Server {
     }
 }
 
-/// Both ends of TLS, with a new CA.
+/// Creates a new CA, and returns a TLS acceptor with a certificate from it and a connector that trusts it.
 pub(crate) fn certificates() -> (Acceptor, Connector) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -185,7 +185,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let (slots, machine, epoch, store) =
             (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.context.store.clone());
         let (shard, clock, log_limit) =
-            (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::each_minute());
+            (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::once_per_minute());
         let (before, hashes) = (self.checkpoint.clone(), self.chunk_hashes.clone());
         let mut batches = (!boundary.sealed).then(|| self.view.batches(&slots));
         // A remote segment is a copy of the listed batches. A local one is the journal file itself.
@@ -225,7 +225,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         self.checkpoint = Some(checkpoint.clone());
         let store = self.context.store.clone();
         let (shard, clock, log_limit) =
-            (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::each_minute());
+            (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::once_per_minute());
         let head = Head { slot: checkpoint.slot, key_epoch, hash, checkpoint: checkpoint.encode() };
         self.background_job = Some(
             async move {

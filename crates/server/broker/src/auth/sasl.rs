@@ -259,7 +259,7 @@ impl State {
                 Ok((token, None))
             }
             Exchange::Chosen(Sasl::Token) => {
-                let token = klamm_bearer::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
+                let token = klamm_bearer::extract_token(token).map_err(|why| Refused::Failed(why.to_string()))?;
                 match broker.check_token(listener.tokens.as_deref(), token) {
                     Ok((principal, expires_ms)) => {
                         Ok((Vec::new(), Some(Known { principal, until_ms: Some(expires_ms) })))

@@ -51,7 +51,7 @@ impl Mover {
             under_way: BTreeSet::new(),
             failed: BTreeSet::new(),
             topics: BTreeMap::new(),
-            lines: LogLimit::each_minute(),
+            lines: LogLimit::once_per_minute(),
         };
         let task = tokio::spawn(mover.run(Arc::clone(&wake)));
         Self { wake, task }

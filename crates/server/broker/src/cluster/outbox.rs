@@ -103,7 +103,7 @@ impl Outbox {
             revived: BTreeMap::new(),
             progress: tell,
             clock,
-            lines: LogLimit::each_minute(),
+            lines: LogLimit::once_per_minute(),
         };
         let task = tokio::spawn(marker_sender.run(Arc::clone(&wake)));
         let mut outbox = Self { wake, progress, task };

@@ -46,7 +46,7 @@ struct Requests {
 
 impl ReplicaSelector {
     pub(crate) fn new() -> Self {
-        Self { serving: Mutex::default(), requests: Mutex::default(), warnings: LogLimit::each_minute() }
+        Self { serving: Mutex::default(), requests: Mutex::default(), warnings: LogLimit::once_per_minute() }
     }
 
     /// The first of the candidates whose read replica serves.

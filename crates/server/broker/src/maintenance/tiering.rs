@@ -17,7 +17,7 @@ impl Tiering {
     /// Starts the task; its first walk comes after an interval.
     pub fn start(broker: Arc<Broker>, interval: Duration) -> Self {
         Self(tokio::spawn(async move {
-            let lines = LogLimit::each_minute();
+            let lines = LogLimit::once_per_minute();
             loop {
                 tokio::time::sleep(interval).await;
                 broker.tier(&lines).await;

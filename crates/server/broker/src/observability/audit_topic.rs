@@ -80,7 +80,7 @@ impl Broker {
 
     #[klamm_env::boxed]
     async fn write_audit_events(self: Arc<Self>, name: TopicName) {
-        let (warnings, mut failures) = (LogLimit::each_minute(), 0_u32);
+        let (warnings, mut failures) = (LogLimit::once_per_minute(), 0_u32);
         loop {
             match self.write_audit_batch(&name).await {
                 Ok(()) => failures = 0,

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_env::{Counted, Times};
+use klamm_env::{Counted, LatencyHistogram};
 use klamm_group::{Group, GroupState, GroupType};
 use klamm_model::{BrokerId, PartitionId, ShardId};
 use klamm_protocol::{ApiKey, Uuid};
@@ -21,7 +21,7 @@ use crate::{Broker, request::apis::served};
 #[derive(Debug, Default)]
 struct OfApi {
     errors: AtomicU64,
-    times: Times,
+    times: LatencyHistogram,
 }
 
 /// Counts of all requests.

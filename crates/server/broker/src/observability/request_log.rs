@@ -32,12 +32,12 @@ impl RequestLog {
     pub(crate) const fn new(slow: Duration) -> Self {
         Self {
             slow,
-            slow_lines: LogLimit::of_clients(),
-            refused_lines: LogLimit::of_clients(),
-            closed_lines: LogLimit::of_clients(),
-            batch_lines: LogLimit::of_clients(),
-            retriable_end_txn_lines: LogLimit::of_clients(),
-            fatal_end_txn_lines: LogLimit::of_clients(),
+            slow_lines: LogLimit::for_client_events(),
+            refused_lines: LogLimit::for_client_events(),
+            closed_lines: LogLimit::for_client_events(),
+            batch_lines: LogLimit::for_client_events(),
+            retriable_end_txn_lines: LogLimit::for_client_events(),
+            fatal_end_txn_lines: LogLimit::for_client_events(),
         }
     }
 
@@ -121,16 +121,16 @@ impl RequestLog {
 
     /// Logs how many lines were left out until now, if any.
     pub(crate) fn log_left_out(&self, now: Duration) {
-        if let Some(count) = self.slow_lines.left_out(now) {
+        if let Some(count) = self.slow_lines.take_suppressed(now) {
             info!(target: TARGET, count, "more requests were slow, not logged one by one");
         }
-        if let Some(count) = self.refused_lines.left_out(now) {
+        if let Some(count) = self.refused_lines.take_suppressed(now) {
             info!(target: TARGET, count, "more requests were refused, not logged one by one");
         }
-        if let Some(count) = self.closed_lines.left_out(now) {
+        if let Some(count) = self.closed_lines.take_suppressed(now) {
             info!(target: TARGET, count, "more requests were refused and their connections closed, not logged one by one");
         }
-        if let Some(count) = self.batch_lines.left_out(now) {
+        if let Some(count) = self.batch_lines.take_suppressed(now) {
             info!(target: TARGET, count, "more batches were refused, not logged one by one");
         }
     }

@@ -74,7 +74,7 @@ pub(crate) struct ConnectionSessions(Mutex<Vec<(Arc<Broker>, Weak<ShareSession>)
 
 impl ShareSessions {
     pub(crate) fn new() -> Self {
-        Self { sessions: Mutex::default(), cursors: Mutex::default(), lines: LogLimit::of_clients() }
+        Self { sessions: Mutex::default(), cursors: Mutex::default(), lines: LogLimit::for_client_events() }
     }
 
     /// The session for a request that continues or closes it.

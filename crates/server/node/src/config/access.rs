@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_bearer::Rules;
+use klamm_bearer::TokenRules;
 use klamm_model::TopicName;
 use url::Url;
 
@@ -31,8 +31,8 @@ fn non_empty(text: &str) -> Option<String> {
 
 impl Config {
     /// The rules for the tokens of an issuer. OAUTHBEARER and single sign-on read the same claims, so a user has one principal.
-    pub(crate) fn token_rules(&self, issuer: Option<String>, audiences: Vec<String>) -> Rules {
-        Rules {
+    pub(crate) fn token_rules(&self, issuer: Option<String>, audiences: Vec<String>) -> TokenRules {
+        TokenRules {
             issuer,
             audiences,
             user_claim: self.sasl_oauthbearer_sub_claim_name.clone(),

@@ -235,7 +235,7 @@ impl Klamm {
             allowed_hosts: config.allowed_hosts(&config.http),
             trusted_proxies,
             has_tls: config.http_ssl,
-            refusal_log_limit: Arc::new(LogLimit::of_clients()),
+            refusal_log_limit: Arc::new(LogLimit::for_client_events()),
             metrics_partitions_max: config.klamm_metrics_partitions_max,
             console,
             env: env.clone(),
