@@ -108,7 +108,7 @@ impl Controller {
     /// Fences the newest broker. Returns how many shards moved.
     pub(super) fn fence_last(&mut self) -> usize {
         let (id, standing) = (self.last_broker, Standing::Fenced);
-        self.apply(Command::SetStanding { id, incarnation: INCARNATION, standing });
+        self.apply(Command::SetBrokerState { id, incarnation: INCARNATION, standing });
         self.settle()
     }
 
@@ -146,7 +146,7 @@ impl Controller {
         let policy = Policy::default();
         let mut changes = self.balancer.place(&self.cluster, &policy, self.now);
         if changes.is_empty() {
-            changes = self.balancer.relieve(&self.cluster, &policy, self.now);
+            changes = self.balancer.plan_load_moves(&self.cluster, &policy, self.now);
         }
         if !changes.is_empty() {
             self.apply(Command::Assign(changes.clone()));
@@ -161,7 +161,7 @@ impl Controller {
     fn add_shards(&mut self, class: StorageClass, per_broker: usize) {
         let wanted = self.cluster.shards_needed(class) * per_broker;
         for _ in self.cluster.shards_for(class).count()..wanted {
-            self.apply(Command::HaveShards(class, wanted));
+            self.apply(Command::EnsureShards(class, wanted));
         }
         if class == StorageClass::Replicated {
             self.place_replicas();
@@ -174,7 +174,7 @@ impl Controller {
         for (number, shard) in self.cluster.shards_for(self.class).enumerate() {
             if self.cluster.replicas(shard).is_empty() {
                 let first = FIRST_BROKER + (number % self.size.brokers as usize) as BrokerId;
-                let brokers = self.cluster.live_from(first).take(3);
+                let brokers = self.cluster.live_brokers_from(first).take(3);
                 let replicas: Vec<_> = brokers.map(|broker| Replica { broker, is_in_sync: true }).collect();
                 placed.push((shard, replicas));
             }

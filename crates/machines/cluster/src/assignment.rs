@@ -1,14 +1,14 @@
-//! Which broker owns which shard: the controller's rules. Pure: the same cluster gives the same answer.
+//! The controller's rules for assigning shards to brokers. They are pure: the same cluster always gives the same assignment.
 //!
-//! - A shard whose owner is gone or leaves gets another one at once.
-//! - Apart from that, a shard moves only for a better balance: if its broker is clearly fuller than another one, even without
-//!   it. So a balanced cluster is left alone, and repeated calls come to an end.
-//! - Among brokers that are about as full, the emptier rack is preferred, so that a few shards lie in as many racks. A shard
-//!   also moves for this, if that makes no broker fuller than its old one was.
-//! - A shard's preference decides between places that are about as good. It never causes a move.
-//! - [`Place::OneOf`] is a constraint: the shard goes to one of those brokers and stays among them, as long as one of them takes shards.
+//! - A shard whose owner is gone or is leaving gets a new owner immediately.
+//! - Otherwise a shard moves only to improve the balance: its broker must have clearly more load than another broker, even without this
+//!   shard. So a balanced cluster does not change, and repeated calls converge.
+//! - Among brokers with about the same load, one in a less loaded rack is preferred, so that even a few shards are spread over the racks. A
+//!   shard also moves to balance the racks, if its new broker ends up with no more load than its old broker had.
+//! - A shard's preference breaks ties between brokers that are about equally good. It never causes a move.
+//! - [`Place::OneOf`] is a constraint: the shard is assigned only to those brokers, as long as one of them accepts shards.
 //!
-//! Loads should be averages over minutes: a load that jumps moves shards.
+//! Loads should be averages over minutes, because a fluctuating load moves shards.
 
 #[cfg(test)]
 mod tests;
@@ -17,68 +17,68 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use klamm_model::{BrokerId, ShardId};
 
-/// Brokers count as equally full if they differ by less than a tenth of the mean.
-const TOLERANCE: i128 = 10;
-/// An idle shard counts as a quarter of the mean shard: it may become busy.
-const IDLE: i128 = 4;
-/// A larger load counts as this one; sums and products stay small enough.
+/// Brokers count as equally loaded if their loads differ by less than the mean load divided by this number.
+const TOLERANCE_DIVISOR: i128 = 10;
+/// A shard weighs at least the mean shard load divided by this number, because an idle shard may become busy.
+const IDLE_WEIGHT_DIVISOR: i128 = 4;
+/// Loads are capped at this value, so that their sums and products can't overflow.
 const LOAD_MAX: u64 = 1 << 40;
 
 /// A live broker.
 #[derive(Debug, Clone)]
 pub struct Broker {
-    /// Its id.
+    /// The broker's id.
     pub id: BrokerId,
-    /// Where it stands (`broker.rack`).
+    /// The broker's rack (`broker.rack`).
     pub rack: Option<Arc<str>>,
-    /// Whether it gives its shards away.
+    /// True if the broker is handing its shards over to other brokers.
     pub is_leaving: bool,
 }
 
-/// A shard. [`ShardId::CLUSTER`] counts for the load of its owner, but is never assigned here.
+/// A shard to assign. [`ShardId::CLUSTER`] counts toward the load of its owner, but is never assigned here.
 #[derive(Debug, Clone)]
 pub struct Shard {
-    /// Its id.
+    /// The shard's id.
     pub id: ShardId,
-    /// How much work it is, in any unit.
+    /// The shard's load, in any unit that is the same for all shards.
     pub load: u64,
-    /// Its owner, live or not.
+    /// The shard's current owner, which may no longer be live.
     pub owner: Option<BrokerId>,
-    /// Where it would rather be.
+    /// The rack or brokers that the shard prefers.
     pub prefers: Option<Place>,
 }
 
-/// Where a shard would rather be.
+/// A shard's preference for, or constraint on, its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// On a broker of this rack.
+    /// Prefers any broker in this rack.
     Rack(Arc<str>),
-    /// On this broker, which owned it before.
+    /// Prefers this broker, which owned the shard before.
     Broker(BrokerId),
-    /// Only on these brokers, unless none of them takes shards.
+    /// Allows only these brokers, unless none of them accepts shards.
     OneOf(Vec<BrokerId>),
 }
 
-/// The shards that get another owner, by id. At most `moves_max` of them move for the balance alone.
+/// Returns the shards that get a new owner, sorted by id. At most `moves_max` of them move only to improve the balance.
 ///
-/// If all brokers are leaving, they keep what they have. The time grows with shards * brokers * moves: 1,000 shards on 100
-/// brokers take about half a millisecond for each move, and 2 ms in all if none has an owner.
+/// If all brokers are leaving, they keep their shards. The running time is proportional to shards * brokers * moves: 1,000 shards on 100
+/// brokers take about half a millisecond for each move, and 2 ms in total if no shard has an owner.
 pub fn assign(brokers: &[Broker], shards: &[Shard], moves_max: usize) -> Vec<(ShardId, BrokerId)> {
-    let all_leave = brokers.iter().all(|broker| broker.is_leaving);
-    let seats: Vec<_> = brokers.iter().filter(|broker| all_leave || !broker.is_leaving).collect();
-    if seats.is_empty() {
+    let all_leaving = brokers.iter().all(|broker| broker.is_leaving);
+    let nodes: Vec<_> = brokers.iter().filter(|broker| all_leaving || !broker.is_leaving).collect();
+    if nodes.is_empty() {
         return Vec::new();
     }
-    let mut plan = Plan::new(seats, shards);
-    plan.give_owners();
-    if !all_leave {
+    let mut plan = Plan::new(nodes, shards);
+    plan.assign_unowned();
+    if !all_leaving {
         plan.balance(moves_max);
     }
     plan.changes()
 }
 
-/// A broker that can own shards.
-struct Seat<'a> {
+/// A broker that can own shards, with the index of its rack and its load in the plan.
+struct Node<'a> {
     broker: &'a Broker,
     rack: usize,
     load: i128,
@@ -90,79 +90,79 @@ struct Rack {
     load: i128,
 }
 
-struct Item<'a> {
+struct WeightedShard<'a> {
     shard: &'a Shard,
     weight: i128,
-    seat: Option<usize>,
-    /// The seats that it may have; all if this is empty.
+    node: Option<usize>,
+    /// The indexes of the nodes that may own the shard. Empty if any node may.
     allowed: Vec<usize>,
 }
 
-impl Item<'_> {
-    fn allows(&self, seat: usize) -> bool {
-        self.allowed.is_empty() || self.allowed.contains(&seat)
+impl WeightedShard<'_> {
+    fn allows(&self, node: usize) -> bool {
+        self.allowed.is_empty() || self.allowed.contains(&node)
     }
 }
 
 struct Plan<'a> {
-    seats: Vec<Seat<'a>>,
+    nodes: Vec<Node<'a>>,
     racks: Vec<Rack>,
-    items: Vec<Item<'a>>,
-    /// A smaller difference between two brokers does not matter.
+    items: Vec<WeightedShard<'a>>,
+    /// The largest difference in load at which two brokers still count as equally loaded.
     slack: i128,
 }
 
 impl<'a> Plan<'a> {
     fn new(mut brokers: Vec<&'a Broker>, shards: &'a [Shard]) -> Self {
         brokers.sort_by_key(|broker| broker.id);
-        let mut names = BTreeMap::new();
+        let mut rack_indexes = BTreeMap::new();
         let mut racks = Vec::new();
-        let mut seats: Vec<Seat<'a>> = Vec::new();
+        let mut nodes: Vec<Node<'a>> = Vec::new();
         for broker in brokers {
-            let rack = *names.entry(&broker.rack).or_insert_with(|| {
+            let rack = *rack_indexes.entry(&broker.rack).or_insert_with(|| {
                 racks.push(Rack::default());
                 racks.len() - 1
             });
             racks[rack].brokers += 1;
-            seats.push(Seat { broker, rack, load: 0 });
+            nodes.push(Node { broker, rack, load: 0 });
         }
         let load = |shard: &Shard| i128::from(shard.load.min(LOAD_MAX));
-        let least = shards.iter().map(load).sum::<i128>() / (shards.len().max(1) as i128 * IDLE);
+        let weight_min = shards.iter().map(load).sum::<i128>() / (shards.len().max(1) as i128 * IDLE_WEIGHT_DIVISOR);
         let item = |shard: &'a Shard| {
             let allowed = match &shard.prefers {
                 Some(Place::OneOf(ids)) if !ids.is_empty() => {
-                    (0..seats.len()).filter(|seat| ids.contains(&seats[*seat].broker.id)).collect()
+                    (0..nodes.len()).filter(|node| ids.contains(&nodes[*node].broker.id)).collect()
                 }
                 _ => Vec::new(),
             };
-            Item { shard, weight: load(shard).max(least).max(1), seat: None, allowed }
+            WeightedShard { shard, weight: load(shard).max(weight_min).max(1), node: None, allowed }
         };
         let mut items: Vec<_> = shards.iter().map(item).collect();
         items.sort_by_key(|item| item.shard.id);
-        let slack = items.iter().map(|item| item.weight).sum::<i128>() / (seats.len() as i128 * TOLERANCE);
-        let mut plan = Self { seats, racks, items, slack };
+        let slack = items.iter().map(|item| item.weight).sum::<i128>() / (nodes.len() as i128 * TOLERANCE_DIVISOR);
+        let mut plan = Self { nodes, racks, items, slack };
         for item in 0..plan.items.len() {
             let owner = plan.items[item].shard.owner;
-            let seat = plan.seats.binary_search_by_key(&owner, |seat| Some(seat.broker.id)).ok();
-            if let Some(seat) = seat.filter(|seat| plan.items[item].allows(*seat)) {
-                plan.put(item, seat);
+            let node = plan.nodes.binary_search_by_key(&owner, |node| Some(node.broker.id)).ok();
+            if let Some(node) = node.filter(|node| plan.items[item].allows(*node)) {
+                plan.assign_to(item, node);
             }
         }
         plan
     }
 
-    fn put(&mut self, item: usize, to: usize) {
+    fn assign_to(&mut self, item: usize, to: usize) {
         let weight = self.items[item].weight;
-        let from = self.items[item].seat.replace(to);
-        for (seat, weight) in from.map(|from| (from, -weight)).into_iter().chain([(to, weight)]) {
-            self.seats[seat].load += weight;
-            self.racks[self.seats[seat].rack].load += weight;
+        let from = self.items[item].node.replace(to);
+        for (node, weight) in from.map(|from| (from, -weight)).into_iter().chain([(to, weight)]) {
+            self.nodes[node].load += weight;
+            self.racks[self.nodes[node].rack].load += weight;
         }
     }
 
-    /// Whether the shard would rather be there.
-    fn prefers(&self, item: usize, seat: usize) -> bool {
-        let broker = self.seats[seat].broker;
+    /// Returns true if the shard prefers this node's broker or rack.
+    fn prefers(&self, item: usize, node: usize) -> bool {
+        let broker = self.nodes[node].broker;
         match &self.items[item].shard.prefers {
             Some(Place::Rack(rack)) => broker.rack.as_ref() == Some(rack),
             Some(Place::Broker(id)) => broker.id == *id,
@@ -170,24 +170,25 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Shards without an owner go to one of the emptiest brokers: first those without a choice, then the largest.
-    fn give_owners(&mut self) {
-        let is_free = |item: &usize| self.items[*item].seat.is_none() && self.may_move(*item);
-        let mut free: Vec<_> = (0..self.items.len()).filter(is_free).collect();
-        free.sort_by_key(|item| (self.items[*item].allowed.len() != 1, Reverse(self.items[*item].weight)));
-        for item in free {
+    /// Assigns each shard without an owner to one of the least loaded brokers. Shards with only one allowed broker go first, then the
+    /// others by descending weight.
+    fn assign_unowned(&mut self) {
+        let is_unowned = |item: &usize| self.items[*item].node.is_none() && self.may_move(*item);
+        let mut unowned: Vec<_> = (0..self.items.len()).filter(is_unowned).collect();
+        unowned.sort_by_key(|item| (self.items[*item].allowed.len() != 1, Reverse(self.items[*item].weight)));
+        for item in unowned {
             let allowed: Vec<_> =
-                (0..self.seats.len()).filter(|seat| self.items[item].allows(*seat)).collect();
-            let emptiest =
-                allowed.iter().map(|seat| self.seats[*seat].load).min().expect("there are brokers");
-            let good = |seat: &usize| self.seats[*seat].load <= emptiest + self.slack;
-            let rank = |seat: &usize| {
-                let Seat { rack, load, .. } = self.seats[*seat];
+                (0..self.nodes.len()).filter(|node| self.items[item].allows(*node)).collect();
+            let load_min =
+                allowed.iter().map(|node| self.nodes[*node].load).min().expect("there are brokers");
+            let is_near_min = |node: &usize| self.nodes[*node].load <= load_min + self.slack;
+            let rank = |node: &usize| {
+                let Node { rack, load, .. } = self.nodes[*node];
                 let Rack { brokers, load: rack_load } = self.racks[rack];
-                (!self.prefers(item, *seat), rack_load / brokers, load)
+                (!self.prefers(item, *node), rack_load / brokers, load)
             };
-            let best = allowed.into_iter().filter(good).min_by_key(rank);
-            self.put(item, best.expect("the emptiest is good"));
+            let best = allowed.into_iter().filter(is_near_min).min_by_key(rank);
+            self.assign_to(item, best.expect("the emptiest is good"));
         }
     }
 
@@ -195,20 +196,20 @@ impl<'a> Plan<'a> {
         self.items[item].shard.id != ShardId::CLUSTER
     }
 
-    /// Makes the best move, as long as there is a good one.
+    /// Applies the best move repeatedly, until no move is worthwhile or `moves_max` is reached.
     fn balance(&mut self, moves_max: usize) {
         for _ in 0..moves_max {
             let Some((item, to)) = self.best_move() else { return };
-            self.put(item, to);
+            self.assign_to(item, to);
         }
     }
 
     fn best_move(&self) -> Option<(usize, usize)> {
         let mut best = None;
         for item in (0..self.items.len()).filter(|item| self.may_move(*item)) {
-            for to in 0..self.seats.len() {
+            for to in 0..self.nodes.len() {
                 let gain = self.gain(item, to);
-                if gain.is_some() && best.is_none_or(|(most, _)| gain > most) {
+                if gain.is_some() && best.is_none_or(|(best_gain, _)| gain > best_gain) {
                     best = Some((gain, (item, to)));
                 }
             }
@@ -216,30 +217,30 @@ impl<'a> Plan<'a> {
         best.map(|(_, best)| best)
     }
 
-    /// What a move is worth; None if it is not good enough. First come moves that make brokers more equal, then those that only
-    /// make racks more equal. The sums of the squares of the loads fall with each move, in this order: so there is an end.
+    /// Returns the rank of a move, or None if the move is not worthwhile. Moves that balance brokers (`true`) rank above those that only
+    /// balance racks. Each move lowers the sum of the squared loads, of the brokers or else of the racks, so balancing terminates.
     fn gain(&self, item: usize, to: usize) -> Option<(bool, i128)> {
-        let Item { weight, seat, .. } = self.items[item];
-        let from = seat?;
-        let [a, b] = [from, to].map(|seat| &self.seats[seat]);
+        let WeightedShard { weight, node, .. } = self.items[item];
+        let from = node?;
+        let [a, b] = [from, to].map(|node| &self.nodes[node]);
         let difference = a.load - b.load - weight;
         if difference < 0 || from == to || !self.items[item].allows(to) {
             return None;
         }
-        let liking = 2 + i128::from(self.prefers(item, to)) - i128::from(self.prefers(item, from));
+        let preference_factor = 2 + i128::from(self.prefers(item, to)) - i128::from(self.prefers(item, from));
         if difference > self.slack {
-            return Some((true, difference * weight * liking));
+            return Some((true, difference * weight * preference_factor));
         }
-        let [a, b] = [a, b].map(|seat| &self.racks[seat.rack]);
-        let both = a.brokers * b.brokers;
-        // The load of a broker in the mean, there and here, with half of the move done.
+        let [a, b] = [a, b].map(|node| &self.racks[node.rack]);
+        let broker_product = a.brokers * b.brokers;
+        // Compare the mean load per broker in the two racks, as if half of the shard had already moved.
         let difference = 2 * (a.load * b.brokers - b.load * a.brokers) - weight * (a.brokers + b.brokers);
-        (difference > 2 * both * self.slack).then(|| (false, difference / both * weight * liking))
+        (difference > 2 * broker_product * self.slack).then(|| (false, difference / broker_product * weight * preference_factor))
     }
 
     fn changes(&self) -> Vec<(ShardId, BrokerId)> {
         let owners = self.items.iter().filter_map(|item| {
-            let owner = self.seats[item.seat?].broker.id;
+            let owner = self.nodes[item.node?].broker.id;
             (item.shard.owner != Some(owner)).then_some((item.shard.id, owner))
         });
         owners.collect()

@@ -1,13 +1,14 @@
-//! When shards get other owners (`docs/adr/0030`). Pure: the controller passes the cluster, the brokers' reports and the time.
+//! Decides when shards move to other brokers (`docs/adr/0030`). It is pure: the controller passes in the cluster, the brokers' reports and
+//! the time.
 //!
-//! A shard of durable partitions moves for one of three reasons, and for no other:
-//! - Its owner may not keep it: that broker is gone, leaves, or has no replica; or the shard is pinned to another one.
+//! A shard of durable partitions moves for only three reasons:
+//! - Its owner may not keep it: that broker is gone, is leaving or has no replica, or the shard is pinned to another broker.
 //! - The cluster has gained a broker or an in-sync replica, or a broker is left without a shard. Then [`assign`] spreads the shards.
-//! - Its owner has been clearly busier than another broker in each of the last windows ([`Balancer::relieve`]).
+//! - Its owner has been clearly busier than another broker in each of the last measurement windows ([`Balancer::plan_load_moves`]).
 //!
-//! So neither the end of the load nor a new controller, which has measured nothing, undoes a move.
+//! So a move is not undone when the load stops, nor by a new controller that has no measurements yet.
 //!
-//! A homed shard follows none of this. It is with its home broker whenever that can serve it (`docs/adr/0040`).
+//! These rules do not apply to a homed shard, which is assigned to its home broker whenever that broker can serve it (`docs/adr/0040`).
 
 mod meter;
 mod relief;
@@ -23,20 +24,20 @@ use crate::{
     assignment::{self, Place, assign},
 };
 
-/// A move must pay in so many windows in a row.
+/// The number of consecutive measurement windows in which a move must be worthwhile.
 const WINDOWS: usize = 4;
 
-/// The bytes per second that were written to a shard or a broker, in each window; the newest is last.
-type Loads = [u64; WINDOWS];
+/// The write rate of a shard or a broker in each window, in bytes per second. The newest window is last.
+type WindowRates = [u64; WINDOWS];
 
-/// How shards move for load.
+/// The settings of load-based balancing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// Whether they do (`auto.leader.rebalance.enable`).
+    /// Whether shards move because of load (`auto.leader.rebalance.enable`).
     pub is_enabled: bool,
-    /// The length of a window (`klamm.balance.interval.ms`).
+    /// The length of a measurement window (`klamm.balance.interval.ms`).
     pub interval: Duration,
-    /// A broker that is written less to keeps its shards (`klamm.balance.min.bytes`).
+    /// The write rate below which a broker keeps its shards (`klamm.balance.min.bytes`).
     pub bytes_per_s_min: u64,
 }
 
@@ -46,25 +47,26 @@ impl Default for Policy {
     }
 }
 
-/// A reason to spread the shards, when it is new.
+/// A unit of the cluster's capacity for shards. When a new one appears, the shards are spread again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Capacity {
-    /// A broker takes shards.
+    /// A broker that accepts shards.
     Broker(BrokerId),
-    /// It has none with durable partitions.
+    /// A broker that accepts shards, but owns no shard of durable partitions.
     Idle(BrokerId),
-    /// It could take this replicated one.
+    /// A broker that is eligible to own this replicated shard.
     Replica(ShardId, BrokerId),
 }
 
-/// What a controller remembers between two looks at the cluster.
+/// The state that the controller keeps between two balancing rounds.
 #[derive(Debug, Default)]
 pub struct Balancer {
     meter: Meter,
-    /// As of the last look; None before the first.
+    /// The cluster's capacity in the previous round. None before the first round.
     capacity: Option<BTreeSet<Capacity>>,
     is_spreading: bool,
-    /// After a move for load, replicas seem to fall behind and to return while the new leader meets them.
+    /// Until this time, a replica that becomes in-sync does not count as new capacity. After a move for load, replicas appear to fall
+    /// behind and catch up again while the new leader first contacts them.
     ignores_replicas_until: Duration,
 }
 
@@ -78,7 +80,7 @@ fn capacity(cluster: &Cluster) -> BTreeSet<Capacity> {
         owners.insert(shard.owner);
         capacity.extend(cluster.eligible_owners(id).into_iter().map(|broker| Capacity::Replica(id, broker)));
     }
-    for broker in takers(cluster) {
+    for broker in accepting_brokers(cluster) {
         capacity.insert(Capacity::Broker(broker));
         if !owners.contains(&Some(broker)) {
             capacity.insert(Capacity::Idle(broker));
@@ -87,22 +89,22 @@ fn capacity(cluster: &Cluster) -> BTreeSet<Capacity> {
     capacity
 }
 
-/// The brokers that take shards.
-fn takers(cluster: &Cluster) -> Vec<BrokerId> {
-    cluster.brokers().map(|broker| broker.registration.id).filter(|id| cluster.takes_shards(*id)).collect()
+/// Returns the brokers that accept shards.
+fn accepting_brokers(cluster: &Cluster) -> Vec<BrokerId> {
+    cluster.brokers().map(|broker| broker.registration.id).filter(|id| cluster.accepts_shards(*id)).collect()
 }
 
 impl Balancer {
-    /// Takes in a broker's report of a shard. One of an earlier ownership is ignored.
+    /// Records a broker's report of a shard's write counter. Ignores it unless it is from the current owner and epoch.
     pub fn report(&mut self, cluster: &Cluster, from: BrokerId, shard: ShardId, reading: Reading) {
         if cluster.owner(shard) == Some((from, reading.epoch)) {
             self.meter.report(shard, reading);
         }
     }
 
-    /// The shards that need another owner, and the next step of spreading them.
+    /// Returns new owners for the shards that need one, and the next move that spreads the shards over the brokers.
     pub fn place(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
-        self.notice_capacity(cluster, now);
+        self.detect_new_capacity(cluster, now);
         let live = cluster.brokers().filter(|broker| broker.is_live());
         let brokers: Vec<_> = live
             .map(|broker| assignment::Broker {
@@ -125,8 +127,8 @@ impl Balancer {
                 })
                 .collect()
         };
-        // Each kind is spread by itself: partitions are more work than groups. What is in memory is lost with a move, so it moves only
-        // if it must.
+        // Each kind of shard is spread separately, because partitions cause more load than groups. An in-memory shard loses its data when
+        // it moves, so it moves only if it must.
         let durable = of_kind(&is_durable);
         let groups = of_kind(&|role| role == ShardRole::Groups);
         let in_memory = of_kind(&|role| role == ShardRole::Partitions(StorageClass::Memory));
@@ -142,39 +144,40 @@ impl Balancer {
         changes
     }
 
-    fn notice_capacity(&mut self, cluster: &Cluster, now: Duration) {
+    fn detect_new_capacity(&mut self, cluster: &Cluster, now: Duration) {
         let current = capacity(cluster);
         let counts_replicas = now >= self.ignores_replicas_until;
-        let is_news = |one: &Capacity| match &self.capacity {
-            Some(known) => !known.contains(one) && (counts_replicas || !matches!(one, Capacity::Replica(..))),
-            // The controller before this one has seen the rest.
-            None => matches!(one, Capacity::Idle(_)),
+        let is_new = |unit: &Capacity| match &self.capacity {
+            Some(previous) => !previous.contains(unit) && (counts_replicas || !matches!(unit, Capacity::Replica(..))),
+            // In the first round, only idle brokers count. The previous controller has already reacted to the other capacity.
+            None => matches!(unit, Capacity::Idle(_)),
         };
-        let has_news = current.iter().any(is_news);
-        self.is_spreading |= has_news;
+        let has_new_capacity = current.iter().any(is_new);
+        self.is_spreading |= has_new_capacity;
         self.capacity = Some(current);
     }
 
-    /// The shards that move for load. Call it whenever [`Self::place`] has nothing to do; it ends the windows.
-    pub fn relieve(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
+    /// Returns the shards that should move because of load, with their new owners. Call it whenever [`Self::place`] returns nothing,
+    /// because it also closes the measurement windows.
+    pub fn plan_load_moves(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
         let used = cluster.shards().filter(|(_, shard)| is_durable(shard.role) && shard.partitions > 0);
         let used: Vec<_> = used.map(|(id, _)| id).collect();
-        if !self.meter.end_window(&used, policy.interval, now) {
+        if !self.meter.close_window(&used, policy.interval, now) {
             return Vec::new();
         }
-        // A copy looks like load, and would have to begin again.
+        // The copying of a moving partition looks like load, and would have to restart if its shard changed owners.
         if !policy.is_enabled
             || cluster.format_level() < FormatLevel::SCALE_OUT
             || cluster.moves().next().is_some()
         {
-            self.meter.restart();
+            self.meter.discard_windows();
             return Vec::new();
         }
-        let takers = takers(cluster);
+        let accepting = accepting_brokers(cluster);
         let candidate = |id: &ShardId| {
             let targets = match cluster.allowed_owners(*id) {
                 _ if id.is_homed() => Vec::new(),
-                any if any.is_empty() && cluster.replicas(*id).is_empty() => takers.clone(),
+                any if any.is_empty() && cluster.replicas(*id).is_empty() => accepting.clone(),
                 allowed => allowed,
             };
             Some(Candidate { id: *id, owner: cluster.owner(*id)?.0, loads: self.meter.loads(*id)?, targets })
@@ -182,7 +185,7 @@ impl Balancer {
         let candidates: Option<Vec<_>> = used.iter().map(candidate).collect();
         let moves = relief::plan(&candidates.unwrap_or_default(), policy.bytes_per_s_min);
         if !moves.is_empty() {
-            self.meter.restart();
+            self.meter.discard_windows();
             self.ignores_replicas_until = now + policy.interval;
         }
         moves

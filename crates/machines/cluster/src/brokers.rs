@@ -1,6 +1,7 @@
-//! The brokers of a cluster, which of them is the controller, and which owns each shard.
+//! The cluster's brokers, its controller, and the assigned owner of each shard.
 //!
-//! None of this decides who may write to a shard: the journal does (ADR 0002). It says who should, and tells clients.
+//! Only a shard's journal decides which broker may write to the shard (ADR 0002). This state records which broker should, and is reported
+//! to clients.
 
 use std::sync::Arc;
 
@@ -9,46 +10,46 @@ use klamm_model::{BrokerId, Epoch, ShardId, StorageClass};
 
 use crate::{Cluster, ClusterRecord, Reply, ShardRole, UnregisterError};
 
-/// How a broker stands with the controller.
+/// The state of a registered broker, as the controller records it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// It answers.
+    /// The broker is running and accepts shards.
     Live,
-    /// It gives its shards away, and ends.
+    /// The broker is handing its shards over, because it is shutting down or being drained.
     Leaving,
-    /// The controller has not heard of it for too long, or it has ended.
+    /// The broker has missed its heartbeats for too long, or has stopped.
     Fenced,
 }
 
-/// A broker as it presents itself.
+/// The identity and addresses with which a broker registers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
-    /// Its id.
+    /// The broker's id.
     pub id: BrokerId,
-    /// Random; another one with each start.
+    /// A random id that changes each time the broker starts.
     pub incarnation: [u8; 16],
-    /// Where clients reach it.
+    /// The host that is advertised to clients.
     pub host: String,
-    /// Where clients reach it.
+    /// The port that is advertised to clients.
     pub port: u16,
-    /// Where other brokers reach it (`host:port`).
+    /// The address at which other brokers reach this one (`host:port`).
     pub peer: String,
-    /// Where it stands (`broker.rack`).
+    /// The broker's rack (`broker.rack`).
     pub rack: Option<String>,
-    /// Its software's version, and the [format levels](Self::format_levels) that it supports.
+    /// The broker's software version, followed by the [format levels](Self::format_levels) that it supports.
     pub version: String,
-    /// Where clients of each listener reach it, if it has several.
+    /// The advertised address of each listener, if the broker has several.
     pub listeners: Vec<Endpoint>,
 }
 
-/// Where the clients of a listener reach a broker.
+/// The advertised address of one of a broker's listeners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     /// The listener's name.
     pub listener: String,
-    /// The host.
+    /// The advertised host.
     pub host: String,
-    /// The port.
+    /// The advertised port.
     pub port: u16,
 }
 
@@ -71,22 +72,22 @@ fn port(input: &mut PayloadReader) -> Result<u16, Corrupt> {
     u16::try_from(input.u32()?).map_err(|_| Corrupt::Malformed("a broker's port"))
 }
 
-/// A broker of the cluster.
+/// A registered broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broker {
-    /// What it said of itself.
+    /// The broker's latest registration.
     pub registration: Registration,
-    /// How it stands.
+    /// Whether the broker is live, leaving or fenced.
     pub standing: Standing,
 }
 
 impl Registration {
-    /// Whether clients reach both at the same address.
+    /// Returns true if both registrations advertise the same host and port to clients.
     pub fn has_address_of(&self, other: &Self) -> bool {
         (&self.host, self.port) == (&other.host, other.port)
     }
 
-    /// Where the clients of a listener reach it.
+    /// Returns the advertised address of a listener, or the broker's main address if it has no listener of that name.
     pub fn address(&self, listener: &str) -> (&str, u16) {
         let endpoint = self.listeners.iter().find(|endpoint| endpoint.listener == listener);
         endpoint.map_or((&self.host, self.port), |endpoint| (&endpoint.host, endpoint.port))
@@ -94,16 +95,16 @@ impl Registration {
 }
 
 impl Broker {
-    /// Whether clients are told of it.
+    /// Returns true unless the broker is fenced. Only live brokers are reported to clients.
     pub fn is_live(&self) -> bool {
         self.standing != Standing::Fenced
     }
 }
 
-/// Why a broker was not registered: another one with its id is live.
+/// The error of a registration whose id belongs to another live broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdTaken {
-    /// Where the other one is.
+    /// The peer address of the broker that has the id.
     pub peer: String,
 }
 
@@ -131,7 +132,7 @@ impl Registration {
         })
     }
 
-    /// The bytes that one broker sends to another.
+    /// Encodes the registration for a call between brokers.
     pub fn to_bytes(&self) -> bytes::Bytes {
         let mut out = PayloadWriter::default();
         self.encode(&mut out);
@@ -139,10 +140,10 @@ impl Registration {
         out.finish().concat().into()
     }
 
-    /// Reads [`Self::to_bytes`].
+    /// Decodes the output of [`Self::to_bytes`].
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the bytes are not a valid registration.
     pub fn from_bytes(bytes: bytes::Bytes) -> Result<Self, Corrupt> {
         let mut input = PayloadReader::new(bytes);
         let mut registration = Self::decode(&mut input)?;
@@ -151,7 +152,7 @@ impl Registration {
     }
 }
 
-pub(crate) fn standing_tag(standing: Standing) -> u8 {
+pub(crate) fn broker_state_tag(standing: Standing) -> u8 {
     match standing {
         Standing::Live => 0,
         Standing::Leaving => 1,
@@ -159,7 +160,7 @@ pub(crate) fn standing_tag(standing: Standing) -> u8 {
     }
 }
 
-pub(crate) fn standing_of(tag: u8) -> Result<Standing, Corrupt> {
+pub(crate) fn broker_state_of(tag: u8) -> Result<Standing, Corrupt> {
     match tag {
         0 => Ok(Standing::Live),
         1 => Ok(Standing::Leaving),
@@ -169,106 +170,107 @@ pub(crate) fn standing_of(tag: u8) -> Result<Standing, Corrupt> {
 }
 
 impl Cluster {
-    /// All brokers, by id; fenced ones stay until they are unregistered.
+    /// Returns all brokers, sorted by id. Fenced brokers are included until they are unregistered.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<Broker>> {
         self.brokers.values()
     }
 
-    /// The live brokers in a ring: those from this id on, then those before it.
-    pub fn live_from(&self, first: BrokerId) -> impl Iterator<Item = BrokerId> {
+    /// Returns the ids of the live brokers in ascending order, starting at `first` and wrapping around.
+    pub fn live_brokers_from(&self, first: BrokerId) -> impl Iterator<Item = BrokerId> {
         let before = self.brokers.iter().take_while(move |(id, _)| **id < first);
         self.brokers.range(first..).chain(before).filter(|(_, broker)| broker.is_live()).map(|(id, _)| *id)
     }
 
-    /// A broker.
+    /// Returns the registered broker with this id.
     pub fn broker(&self, id: BrokerId) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)
     }
 
-    /// The broker that was the last to take shard 0 over.
+    /// Returns the controller: the last broker that took over shard 0.
     pub fn controller(&self) -> Option<BrokerId> {
         self.controller
     }
 
-    /// What only the brokers know, who read it in the store.
+    /// Returns the cluster's secret. Only the brokers know it, because they read it from the store.
     pub fn secret(&self) -> Option<[u8; 32]> {
         self.secret
     }
 
-    /// The broker that serves a shard, with its epoch; None while nobody does.
+    /// Returns the live broker that serves a shard, with its epoch. None while no broker serves it.
     pub fn owner(&self, shard: ShardId) -> Option<(BrokerId, Epoch)> {
         let shard = self.shards.get(&shard)?;
         let owner = shard.owner.filter(|_| shard.epoch > Epoch(0))?;
         self.broker(owner).filter(|broker| broker.is_live()).map(|_| (owner, shard.epoch))
     }
 
-    /// The brokers that should own a replicated shard: those with an in-sync replica, and its owner if that has any replica and serves
-    /// it. An owner that lags can't load the shard until it has caught up. None of them is leaving. If there are none, any broker will do.
+    /// Returns the brokers that should own a replicated shard: those with an in-sync replica, and the owner if it has any replica and
+    /// already serves the shard. A lagging owner can't load the shard until it has caught up. Leaving brokers are excluded. An empty result
+    /// means that any broker may own the shard.
     pub fn eligible_owners(&self, shard: ShardId) -> Vec<BrokerId> {
         let owner = self.owner(shard).map(|(owner, _)| owner);
         let ready =
             self.replicas(shard).iter().filter(|replica| replica.is_in_sync || Some(replica.broker) == owner);
-        ready.map(|replica| replica.broker).filter(|id| self.takes_shards(*id)).collect()
+        ready.map(|replica| replica.broker).filter(|id| self.accepts_shards(*id)).collect()
     }
 
-    /// Whether a broker is live, and not leaving.
-    pub fn takes_shards(&self, id: BrokerId) -> bool {
+    /// Returns true if a broker is live and is not leaving.
+    pub fn accepts_shards(&self, id: BrokerId) -> bool {
         self.broker(id).is_some_and(|broker| broker.standing == Standing::Live)
     }
 
-    /// An id that nobody has. No broker gets one that another address had: a client may still have a connection to that address
-    /// under the id, and Java's keeps it as long as somebody answers there.
-    fn free_id(&self, new: &Registration) -> BrokerId {
-        // Without others, it is the only one that ever was.
+    /// Returns an unused broker id. An id that another address had is never reused: a client may still be connected to that address under
+    /// the id, and the Java client keeps such a connection as long as a broker responds there.
+    fn unused_broker_id(&self, new: &Registration) -> BrokerId {
+        // A broker without a peer address is the only broker that the cluster ever had, so it can reuse any id.
         let above = if new.peer.is_empty() { 0 } else { self.last_id };
         let ids = (above..BrokerId::MAX).map(|id| id + 1).chain(1..);
         let free = ids.into_iter().find(|id| self.broker(*id).is_none());
         free.expect("there are more ids than brokers")
     }
 
-    /// The id of the broker that clients knew last at this one's address. It may not have been fenced yet.
-    pub fn id_at(&self, new: &Registration) -> Option<BrokerId> {
-        let here = self.brokers().filter(|known| known.registration.has_address_of(new));
-        here.max_by_key(|known| known.is_live()).map(|known| known.registration.id)
+    /// Returns the id of the broker that clients last knew at this registration's address. That broker may not have been fenced yet.
+    pub fn id_at_address(&self, new: &Registration) -> Option<BrokerId> {
+        let same_address = self.brokers().filter(|existing| existing.registration.has_address_of(new));
+        same_address.max_by_key(|existing| existing.is_live()).map(|existing| existing.registration.id)
     }
 
-    /// The id that a broker without one had when it ran last, or a new one.
-    fn id_for(&self, new: &Registration, is_next: impl Fn(&&Arc<Broker>) -> bool) -> BrokerId {
-        let was_here = |known: &&Arc<Broker>| !known.is_live() && known.registration.has_address_of(new);
-        let last = self.brokers().filter(|known| known.is_live()).find(is_next);
-        let last = last.or_else(|| self.brokers().find(was_here));
-        last.map_or_else(|| self.free_id(new), |last| last.registration.id)
+    /// Chooses the id of a broker that has none configured: the id that it had in its last run, or else a new one.
+    fn choose_broker_id(&self, new: &Registration, is_predecessor: impl Fn(&&Arc<Broker>) -> bool) -> BrokerId {
+        let had_address = |existing: &&Arc<Broker>| !existing.is_live() && existing.registration.has_address_of(new);
+        let previous = self.brokers().filter(|existing| existing.is_live()).find(is_predecessor);
+        let previous = previous.or_else(|| self.brokers().find(had_address));
+        previous.map_or_else(|| self.unused_broker_id(new), |previous| previous.registration.id)
     }
 
-    pub(crate) fn register(&self, mut new: Registration) -> Decision<ClusterRecord, Reply> {
+    pub(crate) fn decide_register(&self, mut new: Registration) -> Decision<ClusterRecord, Reply> {
         if let Err(unsupported) = self.check_support(&new) {
             return Decision::reply(Reply::Unsupported(unsupported));
         }
-        // Nobody else can listen where a live broker does: that one has ended, and this is its next start.
-        let is_next = |known: &&Arc<Broker>| !new.peer.is_empty() && known.registration.peer == new.peer;
+        // Two brokers can't listen on the same address. If a live broker has this peer address, it has stopped and is now restarting.
+        let is_predecessor = |existing: &&Arc<Broker>| !new.peer.is_empty() && existing.registration.peer == new.peer;
         if new.id < 0 {
-            new.id = self.id_for(&new, is_next);
+            new.id = self.choose_broker_id(&new, is_predecessor);
         }
-        let known = self.broker(new.id).filter(|known| known.is_live());
-        if known.is_some_and(|known| known.registration != new && is_next(&known)) {
+        let existing = self.broker(new.id).filter(|existing| existing.is_live());
+        if existing.is_some_and(|existing| existing.registration != new && is_predecessor(&existing)) {
             let id = new.id;
             return Decision::record(ClusterRecord::Registered(new), Reply::Registered(Ok(id)));
         }
-        if let Some(known) = known.filter(|known| known.registration.incarnation != new.incarnation) {
-            let peer = known.registration.peer.clone();
+        if let Some(existing) = existing.filter(|existing| existing.registration.incarnation != new.incarnation) {
+            let peer = existing.registration.peer.clone();
             return Decision::reply(Reply::Registered(Err(IdTaken { peer })));
         }
         let id = new.id;
-        if known.is_some_and(|known| known.registration == new) {
+        if existing.is_some_and(|existing| existing.registration == new) {
             return Decision::reply(Reply::Registered(Ok(id)));
         }
         Decision::record(ClusterRecord::Registered(new), Reply::Registered(Ok(id)))
     }
 
-    pub(crate) fn unregister(&self, id: BrokerId) -> Decision<ClusterRecord, Reply> {
+    pub(crate) fn decide_unregister(&self, id: BrokerId) -> Decision<ClusterRecord, Reply> {
         let result = match self.broker(id) {
             None => Err(UnregisterError::Unknown),
-            Some(known) if known.is_live() => Err(UnregisterError::Live),
+            Some(existing) if existing.is_live() => Err(UnregisterError::Live),
             Some(_) => Ok(()),
         };
         match result {
@@ -283,17 +285,17 @@ impl Cluster {
         self.brokers.insert(new.id, Arc::new(broker));
     }
 
-    pub(crate) fn replay_standing(&mut self, id: BrokerId, standing: Standing) {
-        if let Some(known) = self.brokers.get_mut(&id) {
-            Arc::make_mut(known).standing = standing;
+    pub(crate) fn replay_broker_state(&mut self, id: BrokerId, standing: Standing) {
+        if let Some(existing) = self.brokers.get_mut(&id) {
+            Arc::make_mut(existing).standing = standing;
         }
     }
 
-    /// Gives shards to brokers. Nobody serves them until the new owner says so.
+    /// Assigns shards to brokers. Each shard counts as unserved (epoch 0) until its new owner reports that it serves it.
     pub(crate) fn replay_owners(&mut self, owners: &[(ShardId, BrokerId)]) {
         for (id, owner) in owners {
             if let Some(shard) = self.shards.get_mut(id) {
-                // A journal in memory forgets its epochs; the next one's are above them.
+                // An in-memory journal does not persist its epochs, so record the highest one here. The next owner starts above it.
                 if shard.role == ShardRole::Partitions(StorageClass::Memory) {
                     self.memory_epoch = self.memory_epoch.max(shard.epoch);
                 }

@@ -11,246 +11,245 @@ use crate::{
     topic_config::{Configs, InvalidConfigs},
 };
 
-/// A topic to be made.
+/// A topic to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// Its id, random.
+    /// The topic's random id.
     pub id: TopicId,
-    /// How many partitions it has; at least one.
+    /// The number of partitions; at least one.
     pub partitions: i32,
-    /// Its storage class.
+    /// The topic's storage class.
     pub class: StorageClass,
-    /// Its own configurations, in their canonical form.
+    /// The topic's configuration overrides, in their canonical form.
     pub configs: Configs,
 }
 
 /// A change of a topic's configurations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigsChange {
-    /// These replace all that the topic has (AlterConfigs).
+    /// Replaces all existing overrides with these (AlterConfigs).
     Replace(Configs),
-    /// These change one by one, the others stay (IncrementalAlterConfigs).
-    Each(Vec<(String, ConfigChange)>),
+    /// Changes the named configurations, and keeps the others (IncrementalAlterConfigs).
+    Incremental(Vec<(String, ConfigChange)>),
 }
 
 /// A change of one configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// It gets this value.
+    /// Sets the configuration to this value.
     Set(String),
-    /// It gets the default again.
+    /// Resets the configuration to its default.
     Delete,
-    /// These items are added to a list, after those that it has.
+    /// Appends these items to a list configuration.
     Append(ListItems),
-    /// These items are removed from a list.
+    /// Removes these items from a list configuration.
     Subtract(ListItems),
 }
 
-/// Items of a list and what the list is where the topic does not set it.
+/// Items to append to or subtract from a list configuration, with the list's value if it has no override.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListItems {
-    /// The items, between commas.
+    /// The items, separated by commas.
     pub items: String,
-    /// The default of the list: the broker's, else Kafka's.
+    /// The list's default value: the broker's if it has one, otherwise Kafka's.
     pub default: String,
 }
 
-/// What the machine is asked.
+/// A command to the cluster machine.
 #[derive(Debug)]
 pub enum Command {
-    /// Begin the cluster, if it has not begun.
+    /// Initializes the cluster, unless it is initialized already.
     Begin {
-        /// The cluster's id, random.
+        /// The cluster's random id.
         id: [u8; 16],
-        /// The storage classes of its topics; the first shards are for these, in this order.
+        /// The storage classes for topics. Each gets one of the first shards, in this order.
         classes: Vec<StorageClass>,
-        /// How many shards consumer groups are spread over. Never changed afterwards.
+        /// The number of shards that consumer groups are spread over. It never changes afterwards.
         groups: usize,
     },
-    /// Raise the format level, if all brokers support that one.
+    /// Raises the format level, if all brokers support the new level.
     RaiseFormatLevel(FormatLevel),
-    /// Have so many shards for topics of this storage class.
-    HaveShards(StorageClass, usize),
-    /// Have a shard of this pool that is at home on this broker. It has no effect below format level 2.
-    HaveHomedShard(Pool, BrokerId),
-    /// Forget a shard with a single replica, if it is empty or lost.
+    /// Adds one shard for this storage class, if the class has fewer than this number of shards.
+    EnsureShards(StorageClass, usize),
+    /// Adds a homed shard of this pool on this broker, unless it has one. It has no effect below format level 2.
+    EnsureHomedShard(Pool, BrokerId),
+    /// Removes a shard with a single replica, if it is empty or lost.
     RemoveShard {
         /// The shard.
         shard: ShardId,
-        /// Its records are gone for good: its partitions begin again in a new shard.
+        /// True if the shard's records are permanently lost. Its partitions are then recreated empty in a new shard.
         is_lost: bool,
     },
-    /// Take a broker in; one with the id -1 gets the one that it had, or a new one.
+    /// Registers a broker. A broker with the id -1 gets its previous id, or a new one.
     Register(Registration),
-    /// This broker has taken shard 0 over.
-    Lead {
-        /// Its id. It is registered.
+    /// Records that a broker has taken over shard 0, and so is the controller.
+    SetController {
+        /// The id of the new controller, which is a registered broker.
         controller: BrokerId,
-        /// The cluster's secret, if it has none yet.
+        /// The secret to store if the cluster has none yet.
         secret: [u8; 32],
     },
-    /// A broker stands otherwise.
-    SetStanding {
+    /// Marks a broker as live, leaving or fenced.
+    SetBrokerState {
         /// The broker.
         id: BrokerId,
-        /// Which start of it is meant.
+        /// The incarnation of the broker. The command is ignored if another incarnation is registered.
         incarnation: [u8; 16],
-        /// How it stands now.
+        /// The broker's new state.
         standing: Standing,
     },
-    /// Forget a broker that is fenced.
+    /// Unregisters a fenced broker.
     Unregister(BrokerId),
-    /// Give shards to brokers.
+    /// Assigns shards to brokers.
     Assign(Vec<(ShardId, BrokerId)>),
-    /// A shard's owner serves it.
+    /// Records that a shard's owner has started to serve it.
     Serving {
         /// The shard.
         shard: ShardId,
-        /// Its owner.
+        /// The broker that serves the shard.
         owner: BrokerId,
-        /// The epoch.
+        /// The epoch in which the broker serves the shard.
         epoch: Epoch,
-        /// See [`crate::Shard::handovers`]. If the shard was another's meanwhile, this is late news.
+        /// The [`crate::Shard::handovers`] that the owner saw. If the shard has changed owners since, the command is stale and is ignored.
         handovers: u32,
     },
-    /// Copies of shards are on these brokers.
+    /// Records which brokers hold the replicas of these shards.
     SetReplicas(Vec<(ShardId, Vec<Replica>)>),
-    /// Change what users may do, or how they log in.
-    Secure(Vec<SecurityChange>),
-    /// The same, unless there is a user already.
+    /// Changes ACLs, credentials, delegation tokens, quotas, roles or sessions.
+    AlterSecurity(Vec<SecurityChange>),
+    /// Applies these security changes only if the cluster has no user yet.
     AddFirstUser(Vec<SecurityChange>),
-    /// Change the schema registry.
+    /// Changes the schema registry.
     Registry(klamm_registry::Command),
-    /// Change the mirror of this name.
+    /// Changes the mirror with this name.
     Mirror(String, MirrorChange),
-    /// Write something, so that those who see only the store know that there is a controller.
+    /// Writes a record without effect, so that brokers that only read the store can see that the controller is alive.
     Beat,
-    /// Make a topic.
+    /// Creates a topic.
     CreateTopic(NewTopic),
-    /// Make a topic whose replicas the client has assigned.
+    /// Creates a topic whose replicas the client has assigned.
     CreateAssigned {
         /// The topic.
         new: NewTopic,
-        /// The shard of each partition; None for any.
+        /// The shard of each partition; None lets the machine choose.
         shards: Vec<Option<ShardId>>,
     },
-    /// Make a topic that begins with another one's records.
+    /// Creates a fork: a topic that starts with the records of another topic.
     ForkTopic {
-        /// The topic that has the records.
+        /// The topic to fork.
         source: TopicId,
-        /// The new one; its number of partitions is its source's.
+        /// The new topic. It gets as many partitions as its source has.
         new: NewTopic,
-        /// The first offset of its own, for each partition.
+        /// For each partition, the end of the inherited records, which is the first offset that the fork writes itself.
         ends: Vec<Offset>,
     },
-    /// Begin moves of a topic's partitions to where they belong, and give up those that are not needed any more: some at a
-    /// time, as long as the topic is [misplaced](crate::Cluster::misplaced).
+    /// Starts moves of a topic's partitions into the topic's pool, and cancels moves that are no longer needed. One command handles a
+    /// limited number of partitions, so repeat it as long as the topic is [misplaced](crate::Cluster::misplaced).
     Place(TopicId),
-    /// Move partitions of a topic to other shards of its pool. One that is given its own shard stays there, also if it
-    /// was about to move.
+    /// Moves partitions of a topic to other shards of its pool. Assigning a partition to its current shard cancels its pending move.
     Reassign {
         /// The topic.
         topic: TopicId,
-        /// The partitions and their shards.
+        /// The index and the target shard of each partition.
         places: Vec<(i32, ShardId)>,
     },
-    /// Keep shards on these brokers, or bring them there. It has no effect on a shard that can't be pinned there.
+    /// Pins shards to these brokers, which moves them there if necessary. It has no effect on a shard that can't be pinned there.
     PinShards(Vec<(ShardId, BrokerId)>),
-    /// List the replicas of partitions in these orders. It has no effect below format level 2.
+    /// Sets the order in which the replicas of these partitions are listed. It has no effect below format level 2.
     OrderReplicas(Vec<(PartitionId, Vec<BrokerId>)>),
-    /// Forget the pins that [have lapsed](crate::Cluster::has_lapsed_pins).
-    EndPins,
-    /// A broker tries to move a partition: the move gets a new number, so that the shards refuse what is late of earlier tries.
-    TryMove(PartitionId),
-    /// A partition's new shard serves it.
+    /// Removes the pins that [have lapsed](crate::Cluster::has_lapsed_pins).
+    RemoveLapsedPins,
+    /// Starts an attempt to move a partition. The move gets a new number, so that the shards reject late steps of earlier attempts.
+    StartMoveAttempt(PartitionId),
+    /// Completes a move: the partition's new shard now serves it.
     Moved {
         /// The partition.
         partition: PartitionId,
-        /// The number of the try.
+        /// The number of the move attempt.
         number: u64,
-        /// Offsets below are reserved (storage class `memory`; elsewhere `i64::MAX`).
+        /// The exclusive end of the reserved offsets for the storage class `memory`; `i64::MAX` for the other classes.
         reserved_end: Offset,
         /// The partition's leader epoch in the new shard.
         leader_epoch: Epoch,
-        /// How far that is above the epoch in which the new shard took the partition over.
+        /// The amount by which `leader_epoch` exceeds the epoch in which the new shard took the partition over.
         epoch_lead: u32,
     },
-    /// Forget a topic.
+    /// Deletes a topic.
     DeleteTopic(TopicId),
-    /// Give a topic more partitions.
+    /// Adds partitions to a topic.
     AddPartitions {
         /// The topic.
         topic: TopicId,
-        /// How many it has afterwards; more than before.
+        /// The new total number of partitions, which must exceed the current number.
         total: i32,
-        /// If the client has assigned replicas, the shard for each of its lists; None in it for any.
+        /// If the client has assigned replicas, the shard for each of its replica lists. A None in the list lets the machine choose.
         assigned: Option<Vec<Option<ShardId>>>,
     },
-    /// Change a topic's own configurations.
+    /// Changes a topic's configuration overrides.
     AlterConfigs {
         /// The topic.
         topic: TopicId,
         /// The change.
         change: ConfigsChange,
     },
-    /// Change what is configured for a broker, a group, or clients.
+    /// Changes the dynamic configuration of brokers, a group, a client metrics subscription, or the features.
     Configure {
-        /// Whose configuration it is.
+        /// The resource whose configuration changes.
         owner: ConfigOwner,
-        /// The change. Its names and values were checked.
+        /// The change. The caller has validated its names and values.
         change: ConfigsChange,
     },
-    /// Set producer ids aside for a broker.
+    /// Reserves a block of producer ids for a broker.
     ReserveProducerIds {
-        /// How many.
+        /// The number of ids to reserve.
         count: i64,
     },
-    /// Set offsets of a partition in memory aside.
+    /// Reserves offsets for an in-memory partition.
     ReserveOffsets {
         /// The partition.
         partition: PartitionId,
-        /// The reservation's end, at least.
+        /// The new exclusive end of the reservation. The command is ignored if the reservation already reaches that far.
         end: Offset,
     },
-    /// An effect was carried out.
+    /// Removes an effect from the outbox, after its shard has applied it.
     EffectDone {
-        /// Its number.
+        /// The effect's sequence number.
         sequence: u64,
     },
 }
 
-/// Why a topic was not created.
+/// The reason that a topic was not created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CreateError {
-    /// There is a topic of this name.
+    /// A topic with this name already exists.
     Exists,
-    /// There is a topic whose name differs only in `.` and `_`; Kafka's metrics could not tell them apart.
+    /// The name differs from this existing topic's only in `.` and `_`, so Kafka's metrics could not tell them apart.
     Collides(TopicName),
-    /// The topic to fork is gone, or has another number of partitions.
+    /// The topic to fork was deleted, or its number of partitions has changed.
     SourceChanged,
-    /// No shard holds topics of this storage class: no such store is configured.
+    /// No shard holds topics of this storage class, because no such store is configured.
     NoStore(StorageClass),
 }
 
-/// Why a topic did not get more partitions.
+/// The reason that partitions were not added to a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GrowError {
+pub enum AddPartitionsError {
     /// The topic does not exist.
     UnknownTopic,
-    /// The topic already has this many partitions, which is as many or more.
-    Has(i32),
-    /// The client chose the replicas of another number of partitions than are added.
-    Assigned {
-        /// How many partitions are added.
+    /// The topic already has this number of partitions, which is at least the requested number.
+    AlreadyHas(i32),
+    /// The number of the client's replica assignments differs from the number of added partitions.
+    AssignmentMismatch {
+        /// The number of added partitions.
         added: i32,
-        /// For how many the replicas were chosen.
+        /// The number of partitions for which the client assigned replicas.
         assigned: usize,
     },
 }
 
-/// Why a topic's configurations were not changed.
+/// The reason that a configuration change was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigError {
     /// The topic does not exist.
@@ -259,48 +258,49 @@ pub enum ConfigError {
     Invalid(InvalidConfigs),
 }
 
-/// Why a broker is not forgotten.
+/// The reason that a broker was not unregistered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnregisterError {
-    /// There is none with this id.
+    /// No broker with this id is registered.
     Unknown,
-    /// It is live.
+    /// The broker is still live.
     Live,
 }
 
-/// What the machine answers.
+/// The cluster machine's reply to a command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Command::CreateTopic`], [`Command::CreateAssigned`] and [`Command::ForkTopic`].
+    /// The reply to [`Command::CreateTopic`], [`Command::CreateAssigned`] and [`Command::ForkTopic`].
     Created(Result<(), CreateError>),
-    /// To [`Command::DeleteTopic`]: whether the topic was there.
+    /// The reply to [`Command::DeleteTopic`]: whether the topic existed.
     Deleted(bool),
-    /// To [`Command::AddPartitions`].
-    Grown(Result<(), GrowError>),
-    /// To [`Command::AlterConfigs`] and [`Command::Configure`].
+    /// The reply to [`Command::AddPartitions`].
+    PartitionsAdded(Result<(), AddPartitionsError>),
+    /// The reply to [`Command::AlterConfigs`] and [`Command::Configure`].
     Configured(Result<(), ConfigError>),
-    /// To [`Command::Register`]: the broker's id.
+    /// The reply to [`Command::Register`], with the broker's id.
     Registered(Result<BrokerId, IdTaken>),
-    /// To [`Command::Register`], of a broker that does not support the cluster's format level.
+    /// The reply to [`Command::Register`] if the broker does not support the cluster's format level.
     Unsupported(UnsupportedLevel),
-    /// To [`Command::RaiseFormatLevel`].
-    Raised(Result<(), RaiseError>),
-    /// To [`Command::Unregister`].
+    /// The reply to [`Command::RaiseFormatLevel`].
+    FormatLevelRaised(Result<(), RaiseError>),
+    /// The reply to [`Command::Unregister`].
     Unregistered(Result<(), UnregisterError>),
-    /// To [`Command::ReserveProducerIds`]: the first.
+    /// The reply to [`Command::ReserveProducerIds`]: the first reserved id.
     ProducerIds(ProducerId),
-    /// To [`Command::Registry`].
+    /// The reply to [`Command::Registry`].
     Registry {
-        /// What came of it.
+        /// The result of the registry command.
         outcome: klamm_registry::Outcome,
-        /// The registry's revision afterwards. An image with this revision has the change, or the state that refused it.
+        /// The registry's revision after the command. An image with this revision contains the change, or the state that caused its
+        /// rejection.
         revision: u64,
     },
-    /// To [`Command::Mirror`]: whether the change fits the mirror, and was made.
+    /// The reply to [`Command::Mirror`]: whether the change was valid in the mirror's state, and so was applied.
     Mirrored(bool),
-    /// To [`Command::Registry`] and [`Command::Mirror`], in a cluster whose format level lacks them.
+    /// The reply to a registry, mirror or security command that needs a higher format level than the cluster has.
     LevelTooLow(LevelTooLow),
-    /// To the others.
+    /// The reply to all other commands.
     Done,
     /// The disk is full, and the command needs space.
     Full,

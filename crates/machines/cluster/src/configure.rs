@@ -11,17 +11,17 @@ use crate::{
 };
 
 impl Cluster {
-    /// The configurations and the storage class of a topic after a change.
+    /// Returns the configurations and the storage class that a topic would have after a change.
     ///
     /// # Errors
     /// If the topic does not exist, or the configurations would be invalid.
-    pub fn configured(
+    pub fn topic_configs_after(
         &self,
         id: TopicId,
         change: &ConfigsChange,
     ) -> Result<(Configs, StorageClass), ConfigError> {
         let topic = self.topics.get(&id).ok_or(ConfigError::UnknownTopic)?;
-        let (configs, class) = apply(topic, change).map_err(ConfigError::Invalid)?;
+        let (configs, class) = apply_to_topic(topic, change).map_err(ConfigError::Invalid)?;
         let allowed = self.check_config_levels(&topic.configs, &configs);
         allowed.map_err(|error| ConfigError::Invalid(error.into()))?;
         if class != topic.class && self.shard_for(class).is_none() {
@@ -30,18 +30,18 @@ impl Cluster {
         Ok((configs, class))
     }
 
-    pub(crate) fn alter_configs(
+    pub(crate) fn decide_alter_configs(
         &self,
         id: TopicId,
         change: &ConfigsChange,
     ) -> Decision<ClusterRecord, Reply> {
-        match self.configured(id, change) {
+        match self.topic_configs_after(id, change) {
             Ok((configs, class)) => {
-                let known = &self.topics[&id];
-                if (&configs, class) == (&known.configs, known.class) {
+                let existing = &self.topics[&id];
+                if (&configs, class) == (&existing.configs, existing.class) {
                     return Decision::reply(Reply::Configured(Ok(())));
                 }
-                let class = Some(class).filter(|class| *class != known.class);
+                let class = Some(class).filter(|class| *class != existing.class);
                 let record = ClusterRecord::ConfigsSet { topic: id, class, configs };
                 Decision::record(record, Reply::Configured(Ok(())))
             }
@@ -50,12 +50,12 @@ impl Cluster {
     }
 }
 
-fn apply(topic: &Topic, change: &ConfigsChange) -> Result<(Configs, StorageClass), InvalidConfigs> {
+fn apply_to_topic(topic: &Topic, change: &ConfigsChange) -> Result<(Configs, StorageClass), InvalidConfigs> {
     let old_class = topic.configs.get(STORAGE_CLASS);
     let configs = match change {
         ConfigsChange::Replace(configs) => {
             let mut configs = configs.clone();
-            // A replacement that does not name these keeps them: nobody moves a topic by leaving a word out.
+            // A replacement that omits these two keeps their values, so that an omission never moves a topic's data.
             for name in [STORAGE_CLASS, REPLICATION_FACTOR] {
                 if let (false, Some(value)) = (configs.contains_key(name), topic.configs.get(name)) {
                     configs.insert(name.to_owned(), value.clone());
@@ -63,7 +63,7 @@ fn apply(topic: &Topic, change: &ConfigsChange) -> Result<(Configs, StorageClass
             }
             configs
         }
-        ConfigsChange::Each(_) => changed(&topic.configs, change),
+        ConfigsChange::Incremental(_) => apply_change(&topic.configs, change),
     };
     if old_class.is_some() && !configs.contains_key(STORAGE_CLASS) {
         return Err(InvalidConfigs::StorageClassDeleted(topic.class));
@@ -71,17 +71,17 @@ fn apply(topic: &Topic, change: &ConfigsChange) -> Result<(Configs, StorageClass
     let mut configs = topic_config::check(&configs)?;
     let class = configs.get(STORAGE_CLASS).and_then(|name| StorageClass::parse(name)).unwrap_or(topic.class);
     if old_class.is_none() && class == topic.class {
-        // The topic has it by the broker's default; to repeat it changes nothing.
+        // The topic got its class from the broker's default. Setting the same class explicitly is not a change.
         configs.remove(STORAGE_CLASS);
     }
     Ok((configs, class))
 }
 
-/// Configurations after a change.
-pub(crate) fn changed(before: &Configs, change: &ConfigsChange) -> Configs {
+/// Returns the configurations after a change, without validating them.
+pub(crate) fn apply_change(before: &Configs, change: &ConfigsChange) -> Configs {
     let changes = match change {
         ConfigsChange::Replace(configs) => return configs.clone(),
-        ConfigsChange::Each(changes) => changes,
+        ConfigsChange::Incremental(changes) => changes,
     };
     let mut configs = before.clone();
     for (name, change) in changes {
@@ -93,7 +93,7 @@ pub(crate) fn changed(before: &Configs, change: &ConfigsChange) -> Configs {
     configs
 }
 
-/// The value of one configuration after its change; None for the default.
+/// Returns the value of one configuration after its change, or None if it is reset to the default.
 fn value_after(value: Option<&String>, change: &ConfigChange) -> Option<String> {
     match change {
         ConfigChange::Set(value) => Some(value.clone()),

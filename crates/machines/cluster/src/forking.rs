@@ -1,4 +1,4 @@
-//! Forks of topics: new topics that begin with the records of another one, without a copy.
+//! Forks of topics: new topics that start with the records of another topic, without copying them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::{
 };
 
 impl Cluster {
-    /// A fork begins in the shards of its source. If its storage class is another one, its partitions move afterwards.
+    /// Decides the creation of a fork, which starts in the shards of its source. If it has a different storage class, its partitions move
+    /// afterwards.
     pub(crate) fn decide_fork(
         &self,
         source: TopicId,
@@ -24,11 +25,11 @@ impl Cluster {
         if self.shard_for(new.class).is_none() {
             return refuse(CreateError::NoStore(new.class));
         }
-        let Some(known) = self.topics.get(&source).filter(|known| known.partitions.len() == ends.len())
+        let Some(existing) = self.topics.get(&source).filter(|existing| existing.partitions.len() == ends.len())
         else {
             return refuse(CreateError::SourceChanged);
         };
-        let partitions = known.partitions.clone();
+        let partitions = existing.partitions.clone();
         let topic = Topic { name: new.name, id: new.id, class: new.class, partitions, configs: new.configs };
         Decision::record(ClusterRecord::TopicForked { topic, source, ends }, Reply::Created(Ok(())))
     }

@@ -1,7 +1,7 @@
 //! The cluster's format level, and the levels that its brokers support (`docs/adr/0025`).
 //!
-//! Invariant: every registered broker supports the cluster's level. One machine decides both a raise and a registration, so whichever
-//! comes second is refused.
+//! Invariant: every registered broker supports the cluster's level. The same machine decides raises and registrations, so if a raise and a
+//! registration conflict, the later one is rejected.
 
 use std::{fmt, ops::RangeInclusive};
 
@@ -10,12 +10,14 @@ use klamm_model::{BrokerId, FormatLevel, LevelTooLow, NEWER, ShardId};
 
 use crate::{Cluster, ClusterRecord, Registration, Reply, topic_config::Configs};
 
-/// A broker's levels follow its version, as in `0.1.0+levels.1-2`. Controllers of level 1 store that text without reading it.
-const LEVELS: &str = "+levels.";
-/// An error names so many brokers at most.
-const NAMED_MAX: usize = 20;
-/// Topic configurations that a controller of a lower level refuses, along with every later change of their topic.
-const TOPIC_CONFIGS: [(&str, FormatLevel); 10] = [
+/// Separates a broker's version from its format levels, as in `0.1.0+levels.1-2`. Controllers of level 1 store that text without parsing
+/// it.
+const LEVELS_SEPARATOR: &str = "+levels.";
+/// The most brokers that an error message lists.
+const BLOCKERS_LISTED_MAX: usize = 20;
+/// Topic configurations with the format level that each needs. A controller of a lower level would reject such a configuration, and every
+/// later change of a topic that has it.
+const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 10] = [
     ("klamm.replication.factor", FormatLevel::REPLICATION_FACTORS),
     ("klamm.validate.compressed", FormatLevel::VALIDATE_COMPRESSED),
     ("klamm.key.schema.validation", FormatLevel::SCHEMA_REGISTRY),
@@ -28,31 +30,31 @@ const TOPIC_CONFIGS: [(&str, FormatLevel); 10] = [
     ("remote.copy.lag.ms", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
 ];
 
-/// The [`Registration::version`] of a broker that supports these levels.
+/// Returns the [`Registration::version`] of a broker that supports these levels.
 pub fn version_with_levels(version: &str, levels: RangeInclusive<FormatLevel>) -> String {
     match levels.into_inner() {
         (FormatLevel::FIRST, FormatLevel::FIRST) => version.to_owned(),
-        (min, max) => format!("{version}{LEVELS}{min}-{max}"),
+        (min, max) => format!("{version}{LEVELS_SEPARATOR}{min}-{max}"),
     }
 }
 
 impl Registration {
-    /// The format levels that this broker supports. One that names none supports only the first.
+    /// Returns the format levels that this broker supports. A broker whose version lists none supports only the first level.
     pub fn format_levels(&self) -> RangeInclusive<FormatLevel> {
-        let named = self.version.rsplit_once(LEVELS).and_then(|(_, levels)| {
+        let parsed = self.version.rsplit_once(LEVELS_SEPARATOR).and_then(|(_, levels)| {
             let (min, max) = levels.split_once('-')?;
             Some(FormatLevel(min.parse().ok()?)..=FormatLevel(max.parse().ok()?))
         });
-        named.unwrap_or(FormatLevel::FIRST..=FormatLevel::FIRST)
+        parsed.unwrap_or(FormatLevel::FIRST..=FormatLevel::FIRST)
     }
 }
 
-/// A broker does not support its cluster's format level.
+/// The error of a broker that does not support its cluster's format level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsupportedLevel {
     /// The cluster's level.
     pub level: FormatLevel,
-    /// The broker's levels.
+    /// The levels that the broker supports.
     pub supported: RangeInclusive<FormatLevel>,
 }
 
@@ -74,14 +76,14 @@ impl fmt::Display for UnsupportedLevel {
     }
 }
 
-/// A broker that keeps the level from being raised.
+/// A broker that prevents the format level from being raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocker {
-    /// Its id.
+    /// The broker's id.
     pub broker: BrokerId,
-    /// Whether it is live.
+    /// Whether the broker is live.
     pub is_live: bool,
-    /// The highest level that it supports; None if it has a replica of the metadata, and is not registered.
+    /// The highest level that the broker supports. None if it holds a replica of the metadata but is not registered.
     pub level_max: Option<FormatLevel>,
 }
 
@@ -96,14 +98,14 @@ impl fmt::Display for Blocker {
     }
 }
 
-/// Why the level is not raised.
+/// The reason that the format level was not raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RaiseError {
-    /// The cluster is at this higher level.
+    /// The requested level is lower than the cluster's current level, which is given here.
     Lower(FormatLevel),
-    /// This release does not know the level.
+    /// This release does not know the requested level.
     Unknown,
-    /// These brokers may not support it.
+    /// These brokers do not support the requested level, or are not known to.
     Blocked(Vec<Blocker>),
 }
 
@@ -117,15 +119,15 @@ impl fmt::Display for RaiseError {
                 write!(f, "The controller supports format levels up to {}.", FormatLevel::NEWEST)
             }
             Self::Blocked(blockers) => {
-                let mut named: Vec<_> = blockers.iter().take(NAMED_MAX).map(Blocker::to_string).collect();
-                if blockers.len() > NAMED_MAX {
-                    named.push(format!("and {} more", blockers.len() - NAMED_MAX));
+                let mut listed: Vec<_> = blockers.iter().take(BLOCKERS_LISTED_MAX).map(Blocker::to_string).collect();
+                if blockers.len() > BLOCKERS_LISTED_MAX {
+                    listed.push(format!("and {} more", blockers.len() - BLOCKERS_LISTED_MAX));
                 }
                 write!(
                     f,
                     "Not all brokers support it: {}. Start them with a newer release, or remove those that will not return \
                      (docs/operate/upgrading.md).",
-                    named.join("; ")
+                    listed.join("; ")
                 )
             }
         }
@@ -136,7 +138,7 @@ pub(crate) fn encode(out: &mut PayloadWriter, level: FormatLevel) {
     out.i32(level.0.into());
 }
 
-/// Every reader of shard 0 stops here if the level is a later release's.
+/// Decodes a format level. It fails for a level of a later release, which stops every reader of shard 0 at this point.
 pub(crate) fn decode(input: &mut PayloadReader) -> Result<FormatLevel, Corrupt> {
     match i16::try_from(input.i32()?).map(FormatLevel) {
         Ok(level) if level > FormatLevel::NEWEST => Err(Corrupt::Unknown("the cluster has an unknown format level")),
@@ -146,24 +148,24 @@ pub(crate) fn decode(input: &mut PayloadReader) -> Result<FormatLevel, Corrupt> 
 }
 
 impl Cluster {
-    /// The format level. A feature demands one with [`FormatLevel::require`].
+    /// Returns the cluster's format level. A feature checks for the level that it needs with [`FormatLevel::require`].
     pub fn format_level(&self) -> FormatLevel {
         self.format_level
     }
 
-    /// Checks that a broker may be in this cluster.
+    /// Checks that a broker supports the cluster's format level.
     ///
     /// # Errors
-    /// If it does not support the cluster's level.
+    /// If the level is outside the broker's range.
     pub fn check_support(&self, broker: &Registration) -> Result<(), UnsupportedLevel> {
         let (level, supported) = (self.format_level, broker.format_levels());
         if supported.contains(&level) { Ok(()) } else { Err(UnsupportedLevel { level, supported }) }
     }
 
-    /// Checks that the cluster may be at this level from now on.
+    /// Checks that the cluster's format level can be raised to `level`.
     ///
     /// # Errors
-    /// If the level is lower than the cluster's, or a broker may not support it.
+    /// If the level is unknown or lower than the cluster's, or a broker is not known to support it.
     pub fn check_raise(&self, level: FormatLevel) -> Result<(), RaiseError> {
         if level <= self.format_level {
             return if level == self.format_level {
@@ -175,37 +177,38 @@ impl Cluster {
         if level > FormatLevel::NEWEST {
             return Err(RaiseError::Unknown);
         }
-        let behind = self.brokers().filter(|known| !known.registration.format_levels().contains(&level));
-        let behind = behind.map(|known| Blocker {
-            broker: known.registration.id,
-            is_live: known.is_live(),
-            level_max: Some(*known.registration.format_levels().end()),
+        let outdated = self.brokers().filter(|existing| !existing.registration.format_levels().contains(&level));
+        let outdated = outdated.map(|existing| Blocker {
+            broker: existing.registration.id,
+            is_live: existing.is_live(),
+            level_max: Some(*existing.registration.format_levels().end()),
         });
-        // A controller of level 1 unregisters a broker that stops, although the cluster still counts on its disk.
+        // Unregistered voters block the raise too: a controller of level 1 unregisters a broker that stops, although the cluster still
+        // depends on its disk.
         let voters = self.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker);
-        let absent = voters.filter(|broker| self.broker(*broker).is_none());
-        let absent = absent.map(|broker| Blocker { broker, is_live: false, level_max: None });
-        let blockers: Vec<_> = behind.chain(absent).collect();
+        let unregistered = voters.filter(|broker| self.broker(*broker).is_none());
+        let unregistered = unregistered.map(|broker| Blocker { broker, is_live: false, level_max: None });
+        let blockers: Vec<_> = outdated.chain(unregistered).collect();
         if blockers.is_empty() { Ok(()) } else { Err(RaiseError::Blocked(blockers)) }
     }
 
-    /// Checks that the level allows the configurations that a topic gains.
+    /// Checks that the cluster's format level allows the configurations that are new in `after`.
     ///
     /// # Errors
     /// If one of them needs a higher level.
     pub fn check_config_levels(&self, before: &Configs, after: &Configs) -> Result<(), LevelTooLow> {
-        let mut gained = TOPIC_CONFIGS
+        let mut gained = TOPIC_CONFIG_LEVELS
             .into_iter()
             .filter(|(name, _)| after.contains_key(*name) && !before.contains_key(*name));
         gained.try_for_each(|(name, needed)| self.format_level.require(needed, name))
     }
 
-    pub(crate) fn raise(&self, level: FormatLevel) -> Decision<ClusterRecord, Reply> {
+    pub(crate) fn decide_raise(&self, level: FormatLevel) -> Decision<ClusterRecord, Reply> {
         match self.check_raise(level) {
             Ok(()) if level > self.format_level => {
-                Decision::record(ClusterRecord::FormatLevelRaised(level), Reply::Raised(Ok(())))
+                Decision::record(ClusterRecord::FormatLevelRaised(level), Reply::FormatLevelRaised(Ok(())))
             }
-            result => Decision::reply(Reply::Raised(result)),
+            result => Decision::reply(Reply::FormatLevelRaised(result)),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Chooses the shards of new partitions whose leaders a client has named. The caller pins them, which brings each to its leader.
+//! Chooses the shards for new partitions whose leaders a client has specified. The caller pins these shards, which moves each to its
+//! leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,13 +8,13 @@ use klamm_model::{BrokerId, ShardId};
 use crate::{Cluster, Pool};
 
 impl Cluster {
-    /// The broker of a list that is to lead. As in Kafka, one that is down or leaving is passed over.
+    /// Returns the broker of a replica list that should lead: as in Kafka, the first one that is neither down nor leaving.
     pub fn leader_among(&self, brokers: &[BrokerId]) -> Option<BrokerId> {
-        brokers.iter().copied().find(|broker| self.takes_shards(*broker))
+        brokers.iter().copied().find(|broker| self.accepts_shards(*broker))
     }
 
-    /// A shard for each of these brokers: the emptiest of its own, or else the emptiest that can be pinned to it. A broker that can
-    /// have neither is left out.
+    /// Chooses a shard for each of these brokers: the one with the fewest partitions among those that it owns, or else among those that can
+    /// be pinned to it. A broker that has neither is omitted.
     pub fn shards_of_leaders(&self, pool: Pool, leaders: &BTreeSet<BrokerId>) -> BTreeMap<BrokerId, ShardId> {
         let mut shards: Vec<ShardId> = self.shards_in(pool).collect();
         shards.sort_by_key(|id| self.shards[id].partitions);

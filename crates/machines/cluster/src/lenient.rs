@@ -1,4 +1,4 @@
-//! Replays a journal from which records were lost (`docs/adr/0027`). Without a loss, the result is that of `replay`.
+//! Replays a journal from which records were lost (`docs/adr/0027`). If none were lost, the result is the same as with `replay`.
 
 use klamm_machine::{At, Machine as _};
 use klamm_model::{PartitionId, StorageClass};
@@ -6,11 +6,13 @@ use klamm_model::{PartitionId, StorageClass};
 use crate::{Cluster, ClusterRecord, Shard, ShardRole, Topic, TopicPartition};
 
 impl Cluster {
-    /// Replays a record, after making up for what it presupposes. A record about something that is unknown here is skipped.
+    /// Replays a record, after reconstructing the state that it depends on. Skips a record that refers to an unknown topic, partition or
+    /// move.
     ///
-    /// The caller may begin with a stand-in cluster, in case the real beginning is lost; the real one replaces it.
+    /// The caller may start with a placeholder cluster, in case the record that initialized the cluster is lost. If that record appears, it
+    /// replaces the placeholder.
     pub fn replay_after_loss(&mut self, record: &ClusterRecord, at: At) {
-        let fits = match record {
+        let is_applicable = match record {
             ClusterRecord::Begun { .. } if self.topics.is_empty() => {
                 self.id = None;
                 true
@@ -18,10 +20,10 @@ impl Cluster {
             ClusterRecord::Begun { .. } => false,
             ClusterRecord::ShardAdded(id, _) => !self.shards.contains_key(id),
             ClusterRecord::TopicCreated(topic) | ClusterRecord::TopicForked { topic, .. } => {
-                self.make_room_for(topic, at)
+                self.prepare_topic_creation(topic, at)
             }
             ClusterRecord::PartitionsAdded { topic, partitions } => {
-                let class = self.topic(*topic).map(|known| known.class);
+                let class = self.topic(*topic).map(|existing| existing.class);
                 if let Some(class) = class {
                     self.add_missing_shards(partitions, class);
                 }
@@ -38,17 +40,17 @@ impl Cluster {
             ClusterRecord::ProducerIdsReserved(end) => *end > self.next_producer_id,
             _ => true,
         };
-        if fits {
+        if is_applicable {
             self.replay(record, at);
         }
     }
 
-    /// False if the topic exists already.
-    fn make_room_for(&mut self, topic: &Topic, at: At) -> bool {
+    /// Frees a topic's name and adds its missing shards, so that its creation can be replayed. Returns false if the topic already exists.
+    fn prepare_topic_creation(&mut self, topic: &Topic, at: At) -> bool {
         if self.topics.contains_key(&topic.id) {
             return false;
         }
-        // The name was free, so the deletion of this one was lost.
+        // The name was free when the new topic was created, so the record that deleted the old topic was lost.
         if let Some(old) = self.names.get(&topic.name).copied() {
             self.replay(&ClusterRecord::TopicDeleted(old), at);
         }

@@ -1,8 +1,8 @@
-//! The cluster machine: topics, placement, producer ids, reserved offsets, schemas. It is the state of shard 0. Pure.
+//! The cluster machine, which is the pure state machine of shard 0: topics, placement, producer ids, reserved offsets and schemas.
 //!
-//! Invariants: A topic's name and id map to each other. Every effect that another shard has not yet confirmed is in
-//! the outbox; only a record that says that the effect was done removes it. Cloning shares everything (persistent
-//! maps), so each published state is an immutable image.
+//! Invariants: A topic's name and id map to each other. Every effect that another shard has not yet confirmed is in the outbox, and stays
+//! there until a record confirms it or removes its shard. A clone shares all its data (persistent maps), so each published state is an
+//! immutable image.
 
 pub mod assignment;
 pub mod balancing;
@@ -35,7 +35,7 @@ pub mod topic_config;
 
 pub use brokers::{Broker, Endpoint, IdTaken, Registration, Standing};
 pub use command::{
-    Command, ConfigChange, ConfigError, ConfigsChange, CreateError, GrowError, ListItems, NewTopic, Reply,
+    Command, ConfigChange, ConfigError, ConfigsChange, CreateError, AddPartitionsError, ListItems, NewTopic, Reply,
     UnregisterError,
 };
 pub use format_level::{Blocker, RaiseError, UnsupportedLevel, version_with_levels};

@@ -7,7 +7,7 @@ use klamm_machine::{At, Corrupt, Decision, Machine, NoRoom, Now, Pair, PayloadWr
 use klamm_model::{Offset, PartitionId, ShardId, StorageClass, TopicId};
 
 use crate::{
-    Cluster, ClusterRecord, Command, CreateError, Effect, EffectKind, GrowError, NewTopic, Reply,
+    Cluster, ClusterRecord, Command, CreateError, Effect, EffectKind, AddPartitionsError, NewTopic, Reply,
     SecurityChange, Shard, ShardRole, Topic, TopicPartition,
     moving::PLACED_AT_ONCE,
     replica_order, snapshot,
@@ -97,27 +97,27 @@ impl Cluster {
     /// # Errors
     /// If the topic does not exist, if it has at least `total` partitions already, or if the client assigned replicas
     /// to too many or too few new partitions.
-    pub fn check_growth(&self, id: TopicId, total: i32, assigned: Option<usize>) -> Result<(), GrowError> {
-        let topic = self.topics.get(&id).ok_or(GrowError::UnknownTopic)?;
+    pub fn check_growth(&self, id: TopicId, total: i32, assigned: Option<usize>) -> Result<(), AddPartitionsError> {
+        let topic = self.topics.get(&id).ok_or(AddPartitionsError::UnknownTopic)?;
         let has = topic.partitions.len() as i32;
         if total <= has {
-            return Err(GrowError::Has(has));
+            return Err(AddPartitionsError::AlreadyHas(has));
         }
         let added = total - has;
         match assigned {
-            Some(assigned) if assigned != added as usize => Err(GrowError::Assigned { added, assigned }),
+            Some(assigned) if assigned != added as usize => Err(AddPartitionsError::AssignmentMismatch { added, assigned }),
             _ => Ok(()),
         }
     }
 
     fn add_partitions(&self, id: TopicId, total: i32, assigned: Option<Vec<Option<ShardId>>>) -> Decided {
         if let Err(error) = self.check_growth(id, total, assigned.as_ref().map(Vec::len)) {
-            return Decision::reply(Reply::Grown(Err(error)));
+            return Decision::reply(Reply::PartitionsAdded(Err(error)));
         }
         let topic = &self.topics[&id];
         let added = total - topic.partitions.len() as i32;
         let partitions = self.place_chosen(topic.pool(), added, &assigned.unwrap_or_default());
-        Decision::record(ClusterRecord::PartitionsAdded { topic: id, partitions }, Reply::Grown(Ok(())))
+        Decision::record(ClusterRecord::PartitionsAdded { topic: id, partitions }, Reply::PartitionsAdded(Ok(())))
     }
 
     fn remove(&mut self, id: TopicId) {
@@ -163,23 +163,23 @@ impl Machine for Cluster {
                 let shards = (1..).map(ShardId).zip(roles).collect();
                 Decision::record(ClusterRecord::Begun { id, shards }, Reply::Done)
             }
-            Command::HaveShards(class, count) if self.shards_for(class).count() >= count => {
+            Command::EnsureShards(class, count) if self.shards_for(class).count() >= count => {
                 Decision::reply(Reply::Done)
             }
-            Command::HaveShards(class, _) => {
+            Command::EnsureShards(class, _) => {
                 let next = self.shards.keys().rfind(|id| !id.is_homed()).map_or(1, |last| last.0 + 1);
                 let role = ShardRole::Partitions(class);
                 Decision::record(ClusterRecord::ShardAdded(ShardId(next), role), Reply::Done)
             }
-            Command::HaveHomedShard(pool, home) => self.decide_homed_shard(pool, home),
+            Command::EnsureHomedShard(pool, home) => self.decide_homed_shard(pool, home),
             Command::RemoveShard { shard, is_lost } => self.decide_removal(shard, is_lost),
-            Command::RaiseFormatLevel(level) => self.raise(level),
-            Command::Register(new) => self.register(new),
-            Command::Lead { controller, secret } => {
+            Command::RaiseFormatLevel(level) => self.decide_raise(level),
+            Command::Register(new) => self.decide_register(new),
+            Command::SetController { controller, secret } => {
                 let secret = self.secret.unwrap_or(secret);
                 Decision::record(ClusterRecord::Led { controller, secret }, Reply::Done)
             }
-            Command::SetStanding { id, incarnation, standing } => match self.broker(id) {
+            Command::SetBrokerState { id, incarnation, standing } => match self.broker(id) {
                 Some(known)
                     if known.registration.incarnation == incarnation && known.standing != standing =>
                 {
@@ -187,7 +187,7 @@ impl Machine for Cluster {
                 }
                 _ => Decision::reply(Reply::Done),
             },
-            Command::Unregister(id) => self.unregister(id),
+            Command::Unregister(id) => self.decide_unregister(id),
             Command::Assign(owners) => Decision::record(ClusterRecord::Assigned(owners), Reply::Done),
             Command::Serving { shard, owner, epoch, handovers } => match self.shards.get(&shard) {
                 Some(known)
@@ -204,7 +204,7 @@ impl Machine for Cluster {
                     false => Decision::record(ClusterRecord::ReplicasSet(shards), Reply::Done),
                 }
             }
-            Command::Secure(changes) => self.secure(changes),
+            Command::AlterSecurity(changes) => self.secure(changes),
             Command::AddFirstUser(_) if self.has_users() => Decision::reply(Reply::Done),
             Command::AddFirstUser(changes) => self.secure(changes),
             Command::Registry(command) => self.decide_registry(command),
@@ -217,11 +217,11 @@ impl Machine for Cluster {
             Command::Reassign { topic, places } => self.decide_reassignment(topic, places),
             Command::PinShards(pins) => self.decide_pins(pins),
             Command::OrderReplicas(orders) => self.decide_replica_orders(orders),
-            Command::EndPins => self.decide_end_of_pins(),
-            Command::TryMove(id) if self.moves.contains_key(&id) => {
+            Command::RemoveLapsedPins => self.decide_end_of_pins(),
+            Command::StartMoveAttempt(id) if self.moves.contains_key(&id) => {
                 Decision::record(ClusterRecord::MoveTried(id), Reply::Done)
             }
-            Command::TryMove(_) => Decision::reply(Reply::Done),
+            Command::StartMoveAttempt(_) => Decision::reply(Reply::Done),
             Command::Moved { partition, number, reserved_end, leader_epoch, epoch_lead } => {
                 self.decide_moved(partition, number, reserved_end, leader_epoch, epoch_lead)
             }
@@ -230,7 +230,7 @@ impl Machine for Cluster {
             }
             Command::DeleteTopic(_) => Decision::reply(Reply::Deleted(false)),
             Command::AddPartitions { topic, total, assigned } => self.add_partitions(topic, total, assigned),
-            Command::AlterConfigs { topic, change } => self.alter_configs(topic, &change),
+            Command::AlterConfigs { topic, change } => self.decide_alter_configs(topic, &change),
             Command::Configure { owner, change } => self.configure(owner, &change),
             Command::ReserveProducerIds { count } => {
                 let first = match self.next_producer_id {
@@ -259,15 +259,15 @@ impl Machine for Cluster {
     fn space_bytes(command: &Command) -> Option<u64> {
         match command {
             Command::DeleteTopic(_) | Command::EffectDone { .. } => None,
-            Command::TryMove(_) | Command::Moved { .. } => None,
+            Command::StartMoveAttempt(_) | Command::Moved { .. } => None,
             // A cluster on a full disk still has to find its brokers.
             Command::Register(_) | Command::Assign(_) | Command::Unregister(_) => None,
-            Command::SetStanding { .. } | Command::Lead { .. } => None,
-            Command::SetReplicas(_) | Command::EndPins | Command::RemoveShard { .. } => None,
+            Command::SetBrokerState { .. } | Command::SetController { .. } => None,
+            Command::SetReplicas(_) | Command::RemoveLapsedPins | Command::RemoveShard { .. } => None,
             Command::PinShards(pins) => Some(64 + 8 * pins.len() as u64),
             Command::OrderReplicas(orders) => Some(replica_order::space_bytes(orders)),
-            Command::Secure(changes) if changes.iter().all(SecurityChange::removes) => None,
-            Command::Secure(changes) | Command::AddFirstUser(changes) => {
+            Command::AlterSecurity(changes) if changes.iter().all(SecurityChange::removes) => None,
+            Command::AlterSecurity(changes) | Command::AddFirstUser(changes) => {
                 let mut out = PayloadWriter::default();
                 changes.iter().for_each(|change| change.encode(&mut out));
                 Some(64 + out.len() as u64)
@@ -286,8 +286,8 @@ impl Machine for Cluster {
             Command::AlterConfigs { .. } | Command::Configure { .. } => Some(64 + CONFIGS_BYTES_MAX as u64),
             Command::Begin { .. }
             | Command::RaiseFormatLevel(_)
-            | Command::HaveShards(..)
-            | Command::HaveHomedShard(..)
+            | Command::EnsureShards(..)
+            | Command::EnsureHomedShard(..)
             | Command::Beat
             | Command::Serving { .. }
             | Command::ReserveProducerIds { .. }
@@ -319,7 +319,7 @@ impl Machine for Cluster {
             ClusterRecord::Led { controller, secret } => {
                 (self.controller, self.secret) = (Some(*controller), Some(*secret));
             }
-            ClusterRecord::StandingSet(id, standing) => self.replay_standing(*id, *standing),
+            ClusterRecord::StandingSet(id, standing) => self.replay_broker_state(*id, *standing),
             ClusterRecord::Unregistered(id) => drop(self.brokers.remove(id)),
             ClusterRecord::Assigned(owners) => self.replay_owners(owners),
             ClusterRecord::Serving(shard, epoch) => {

@@ -8,7 +8,7 @@ use klamm_model::{BrokerId, FormatLevel, use_format_level};
 
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, Reply,
-    configure::changed,
+    configure::apply_change,
     topic_config::{CONFIGS_BYTES_MAX, Configs, InvalidConfigs, configs_bytes},
 };
 
@@ -75,7 +75,7 @@ impl Cluster {
     /// a crash between the two leaves no cluster without them.
     pub fn initial_features(&self) -> Option<Command> {
         let change =
-            ConfigsChange::Each(vec![(AUDIENCE_CHECK.to_owned(), ConfigChange::Set("1".to_owned()))]);
+            ConfigsChange::Incremental(vec![(AUDIENCE_CHECK.to_owned(), ConfigChange::Set("1".to_owned()))]);
         self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
@@ -106,7 +106,7 @@ impl Cluster {
         if matches!(owner, ConfigOwner::Group(_)) {
             self.format_level().require(FormatLevel::CONSUMER_GROUPS, "a group configuration")?;
         }
-        let configs = changed(&self.configs_of(owner), change);
+        let configs = apply_change(&self.configs_of(owner), change);
         if configs_bytes(&configs) > CONFIGS_BYTES_MAX {
             return Err(InvalidConfigs::OwnerTooLarge);
         }

@@ -31,7 +31,7 @@ impl Cluster {
         self.pins.get(&shard).copied().filter(|broker| self.may_pin(shard, *broker))
     }
 
-    /// Whether [`Command::EndPins`](crate::Command::EndPins) has something to do.
+    /// Whether [`Command::RemoveLapsedPins`](crate::Command::RemoveLapsedPins) has something to do.
     pub fn has_lapsed_pins(&self) -> bool {
         self.pins.keys().any(|shard| self.pin_of(*shard).is_none())
     }
@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     pub(crate) fn may_own(&self, shard: ShardId, broker: BrokerId) -> bool {
-        self.takes_shards(broker)
+        self.accepts_shards(broker)
             && (self.replicas(shard).is_empty() || self.eligible_owners(shard).contains(&broker))
     }
 

@@ -81,12 +81,12 @@ impl Cluster {
         }
         let shards: Vec<ShardId> = self.shards_in(pool).collect();
         let lacks = |broker: &BrokerId| {
-            self.takes_shards(*broker) && !shards.iter().any(|shard| self.is_based_at(*shard, *broker))
+            self.accepts_shards(*broker) && !shards.iter().any(|shard| self.is_based_at(*shard, *broker))
         };
         let mut brokers: Vec<BrokerId> = self.brokers.keys().copied().filter(lacks).collect();
         if brokers.is_empty() && shards.is_empty() {
             // All brokers are drained.
-            brokers.extend(self.live_from(0).next());
+            brokers.extend(self.live_brokers_from(0).next());
         }
         brokers
     }
@@ -98,7 +98,7 @@ impl Cluster {
         let mut commands = Vec::new();
         for pool in pools {
             let brokers = self.brokers_without_shard(pool);
-            commands.extend(brokers.into_iter().map(|broker| Command::HaveHomedShard(pool, broker)));
+            commands.extend(brokers.into_iter().map(|broker| Command::EnsureHomedShard(pool, broker)));
         }
         commands
     }
@@ -128,8 +128,8 @@ impl Cluster {
             return true;
         }
         match self.shard(id).and_then(|shard| shard.owner) {
-            Some(owner) => self.takes_shards(owner) && !self.lacks_quorum(id),
-            None => self.brokers.keys().any(|broker| id.has_home(*broker) && self.takes_shards(*broker)),
+            Some(owner) => self.accepts_shards(owner) && !self.lacks_quorum(id),
+            None => self.brokers.keys().any(|broker| id.has_home(*broker) && self.accepts_shards(*broker)),
         }
     }
 

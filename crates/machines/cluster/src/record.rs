@@ -344,7 +344,7 @@ impl Record for ClusterRecord {
             Self::StandingSet(id, standing) => {
                 out.u8(STANDING_SET);
                 out.i32(*id);
-                out.u8(brokers::standing_tag(*standing));
+                out.u8(brokers::broker_state_tag(*standing));
             }
             Self::Unregistered(id) => {
                 out.u8(UNREGISTERED);
@@ -475,7 +475,7 @@ impl Record for ClusterRecord {
                 Ok(Self::Secured(changes.collect::<Result<_, _>>()?))
             }
             LED => Ok(Self::Led { controller: input.i32()?, secret: input.array()? }),
-            STANDING_SET => Ok(Self::StandingSet(input.i32()?, brokers::standing_of(input.u8()?)?)),
+            STANDING_SET => Ok(Self::StandingSet(input.i32()?, brokers::broker_state_of(input.u8()?)?)),
             UNREGISTERED => Ok(Self::Unregistered(input.i32()?)),
             ASSIGNED => {
                 let count = input.count(8)?;

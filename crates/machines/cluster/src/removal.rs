@@ -64,7 +64,7 @@ impl Cluster {
             Some(_) if is_lost => {
                 // Another broker if there is one: the one that lost its disk may never return.
                 let holder = self.replicas(id).first().map_or(0, |replica| replica.broker);
-                let home = self.live_from(holder.saturating_add(1)).find(|broker| self.takes_shards(*broker));
+                let home = self.live_brokers_from(holder.saturating_add(1)).find(|broker| self.accepts_shards(*broker));
                 match home.and_then(|home| self.free_homed_id(1, home)) {
                     Some(successor) => removed(Some(successor)),
                     None => Decision::reply(Reply::Done),

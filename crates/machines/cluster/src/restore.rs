@@ -33,7 +33,7 @@ impl Cluster {
         let kept: BTreeSet<String> = others.map(|topic| topic_key(topic.id)).collect();
         let features = self.configs_of(&ConfigOwner::Features);
         let keys = features.keys().filter(|key| key.starts_with(RESTORING_TOPIC) && !kept.contains(*key));
-        let change = ConfigsChange::Each(keys.map(|key| (key.clone(), ConfigChange::Delete)).collect());
+        let change = ConfigsChange::Incremental(keys.map(|key| (key.clone(), ConfigChange::Delete)).collect());
         Command::Configure { owner: ConfigOwner::Features, change }
     }
 
@@ -51,20 +51,20 @@ impl Cluster {
 impl Command {
     /// Marks a topic that is about to be created for this restore.
     pub fn mark_topic(topic: TopicId, restore: &str) -> Self {
-        let change = ConfigsChange::Each(vec![(topic_key(topic), ConfigChange::Set(restore.to_owned()))]);
+        let change = ConfigsChange::Incremental(vec![(topic_key(topic), ConfigChange::Set(restore.to_owned()))]);
         Self::Configure { owner: ConfigOwner::Features, change }
     }
 
     /// Marks the cluster as restoring this backup, or none.
     pub fn set_restoring(backup: Option<&str>) -> Self {
         let value = backup.map_or(ConfigChange::Delete, |backup| ConfigChange::Set(backup.to_owned()));
-        let change = ConfigsChange::Each(vec![(RESTORING.to_owned(), value)]);
+        let change = ConfigsChange::Incremental(vec![(RESTORING.to_owned(), value)]);
         Self::Configure { owner: ConfigOwner::Features, change }
     }
 
     /// Marks the restore of this backup as complete.
     pub fn set_restored(backup: &str) -> Self {
-        let change = ConfigsChange::Each(vec![
+        let change = ConfigsChange::Incremental(vec![
             (RESTORING.to_owned(), ConfigChange::Delete),
             (RESTORED.to_owned(), ConfigChange::Set(backup.to_owned())),
         ]);

@@ -91,7 +91,7 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
     }
     for (id, broker) in &cluster.brokers {
         pairs.push(pair(BROKER, &id.to_be_bytes(), |out| {
-            out.u8(brokers::standing_tag(broker.standing));
+            out.u8(brokers::broker_state_tag(broker.standing));
             broker.registration.encode(out);
         }));
     }
@@ -218,7 +218,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         }
         MEMORY_EPOCH => cluster.memory_epoch = Epoch(input.u32()?),
         BROKER => {
-            let standing = brokers::standing_of(input.u8()?)?;
+            let standing = brokers::broker_state_of(input.u8()?)?;
             let registration = Registration::decode(&mut input)?;
             cluster.last_id = cluster.last_id.max(registration.id);
             cluster.brokers.insert(registration.id, Arc::new(Broker { registration, standing }));

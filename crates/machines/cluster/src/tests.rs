@@ -9,7 +9,7 @@ use klamm_model::{
 
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, CreateError, EffectKind,
-    GrowError, ListItems, NewTopic, Registration, Reply, version_with_levels,
+    AddPartitionsError, ListItems, NewTopic, Registration, Reply, version_with_levels,
 };
 
 mod balancing;
@@ -57,8 +57,8 @@ impl Story {
     fn with_three_shards() -> Self {
         let mut story = Self::begin();
         story.tell(Command::RaiseFormatLevel(FormatLevel::NEWEST));
-        story.tell(Command::HaveShards(StorageClass::Disk, 3));
-        story.tell(Command::HaveShards(StorageClass::Disk, 3));
+        story.tell(Command::EnsureShards(StorageClass::Disk, 3));
+        story.tell(Command::EnsureShards(StorageClass::Disk, 3));
         story.join(1);
         story.hand_over(&[1, 2, 3, 4, 5].map(|id| (ShardId(id), 1)));
         story.create("a", 1, 6, StorageClass::Disk);
@@ -133,7 +133,7 @@ fn topics_come_and_go_with_their_effects() {
 fn a_topic_is_spread_over_owners_before_shards() {
     let mut story = Story::begin();
     for _ in 0..3 {
-        story.tell(Command::HaveShards(StorageClass::Disk, 4));
+        story.tell(Command::EnsureShards(StorageClass::Disk, 4));
     }
     story.tell(Command::Assign(
         [(1, 1), (4, 1), (5, 2), (6, 2)].map(|(id, owner)| (ShardId(id), owner)).to_vec(),
@@ -176,8 +176,8 @@ fn a_class_needs_a_shard() {
     let mut story = Story::begin();
     let class = StorageClass::Object;
     assert_eq!(story.create("a", 1, 1, class), Reply::Created(Err(CreateError::NoStore(class))));
-    story.tell(Command::HaveShards(class, 1));
-    story.tell(Command::HaveShards(class, 1));
+    story.tell(Command::EnsureShards(class, 1));
+    story.tell(Command::EnsureShards(class, 1));
     assert_eq!(story.0.shards().count(), 4);
     assert_eq!(story.create("a", 1, 1, class), Reply::Created(Ok(())));
     assert_eq!(story.0.topic_named("a").unwrap().partitions[0].shard, ShardId(4));
@@ -191,20 +191,20 @@ fn topics_grow() {
     let mut grow = |total, lists: Option<usize>| {
         let assigned = lists.map(|count| vec![None; count]);
         match story.tell(Command::AddPartitions { topic, total, assigned }) {
-            Reply::Grown(result) => result,
+            Reply::PartitionsAdded(result) => result,
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(grow(2, None), Err(GrowError::Has(2)));
-    assert_eq!(grow(5, Some(2)), Err(GrowError::Assigned { added: 3, assigned: 2 }));
+    assert_eq!(grow(2, None), Err(AddPartitionsError::AlreadyHas(2)));
+    assert_eq!(grow(5, Some(2)), Err(AddPartitionsError::AssignmentMismatch { added: 3, assigned: 2 }));
     assert_eq!(grow(5, Some(3)), Ok(()));
-    assert_eq!(grow(5, Some(3)), Err(GrowError::Has(5)), "the second of two equal requests");
+    assert_eq!(grow(5, Some(3)), Err(AddPartitionsError::AlreadyHas(5)), "the second of two equal requests");
     assert_eq!(story.0.topic(topic).unwrap().partitions.len(), 5);
     let (_, effect) = story.0.outbox().last().unwrap();
     assert!(matches!(&effect.kind, EffectKind::Create(new) if new.iter().map(|p| p.0).eq(2..5)));
     story.tell(Command::DeleteTopic(topic));
     assert_eq!(story.0.shards().map(|(_, shard)| shard.partitions).sum::<u32>(), 0);
-    let gone = Reply::Grown(Err(GrowError::UnknownTopic));
+    let gone = Reply::PartitionsAdded(Err(AddPartitionsError::UnknownTopic));
     assert_eq!(story.tell(Command::AddPartitions { topic, total: 9, assigned: None }), gone);
 }
 
@@ -224,7 +224,7 @@ fn configurations_change_one_by_one_or_all_together() {
     story.create("a", 1, 1, StorageClass::Disk);
     let items = |items: &str| ListItems { items: items.into(), default: "delete".into() };
     let mut each = |name: &str, change: ConfigChange| {
-        let (result, configs) = alter(&mut story, ConfigsChange::Each(vec![(name.into(), change)]));
+        let (result, configs) = alter(&mut story, ConfigsChange::Incremental(vec![(name.into(), change)]));
         assert_eq!(result, Ok(()));
         configs
     };
@@ -264,7 +264,7 @@ fn configurations_are_bounded_together() {
         let change = ConfigChange::Set(vec!["0:1"; pairs].join(","));
         alter(
             &mut story,
-            ConfigsChange::Each(vec![(format!("{name}.replication.throttled.replicas"), change)]),
+            ConfigsChange::Incremental(vec![(format!("{name}.replication.throttled.replicas"), change)]),
         )
         .0
         .is_ok()

@@ -300,7 +300,7 @@ impl Controller {
             self.cluster.submit(missing, Ack::Durable).await?;
         }
         if image.has_lapsed_pins() {
-            self.cluster.ask(Command::EndPins).await?;
+            self.cluster.ask(Command::RemoveLapsedPins).await?;
         }
         self.record_placement(common).await?;
         let image = common.parts.image.load();
@@ -324,7 +324,7 @@ impl Controller {
         if !changes.is_empty() {
             return changes;
         }
-        let changes = balancer.relieve(image, &policy, now);
+        let changes = balancer.plan_load_moves(image, &policy, now);
         for (shard, to) in &changes {
             let from = image.owner(*shard).map(|(owner, _)| owner);
             tracing::info!(shard = shard.0, from, to = *to, "a shard moves to a less busy broker");
@@ -413,7 +413,7 @@ impl Controller {
 
     async fn fence(&self, common: &Common, known: &Registration) -> Result<(), klamm_shard::ShardError> {
         let (id, incarnation) = (known.id, known.incarnation);
-        self.cluster.ask(Command::SetStanding { id, incarnation, standing: Standing::Fenced }).await?;
+        self.cluster.ask(Command::SetBrokerState { id, incarnation, standing: Standing::Fenced }).await?;
         // Until then, it may have been heard again.
         self.heard.lock().remove(&id);
         self.waited.lock().remove(&id);
@@ -493,7 +493,7 @@ impl Controller {
             && common.is_closed(&last.registration).await
         {
             let incarnation = last.registration.incarnation;
-            commands.push(Command::SetStanding { id: new.id, incarnation, standing: Standing::Fenced });
+            commands.push(Command::SetBrokerState { id: new.id, incarnation, standing: Standing::Fenced });
         }
         commands.push(Command::Register(new));
         let mut replies = self.cluster.submit(commands, Ack::Durable).await?;
@@ -528,7 +528,7 @@ impl Controller {
     pub(crate) async fn leave(&self, common: &Common, id: BrokerId) -> Result<(), ServeError> {
         let Some(broker) = common.parts.image.load().broker(id).cloned() else { return Ok(()) };
         let incarnation = broker.registration.incarnation;
-        let leaving = Command::SetStanding { id, incarnation, standing: Standing::Leaving };
+        let leaving = Command::SetBrokerState { id, incarnation, standing: Standing::Leaving };
         self.cluster.ask(leaving).await?;
         let mut changes = common.parts.image.changes();
         let image = common.parts.image.load();

@@ -246,7 +246,7 @@ async fn take_over(
         return Err(FatalError::Unsupported(why));
     }
     let last = last.and_then(|id| image.broker(id)).filter(|broker| broker.is_live());
-    let fence = last.map(|broker| Command::SetStanding {
+    let fence = last.map(|broker| Command::SetBrokerState {
         id: broker.registration.id,
         incarnation: broker.registration.incarnation,
         standing: Standing::Fenced,

@@ -218,7 +218,7 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
     let began = env.clock.monotonic();
     let (configured, mut registration) = (registration.id, registration.clone());
     if configured < 0 {
-        registration.id = follower.machine().id_at(&registration).unwrap_or(configured);
+        registration.id = follower.machine().id_at_address(&registration).unwrap_or(configured);
     }
     loop {
         let (seen, cluster) = (follower.next(), follower.machine());
@@ -352,13 +352,13 @@ async fn begin(
         commands.push(Command::RaiseFormatLevel(settings.initial_format_level));
     }
     commands.push(Command::Begin { id: env.entropy.bytes16(), classes: settings.classes.clone(), groups });
-    commands.extend(settings.classes.iter().map(|class| Command::HaveShards(*class, 1)));
+    commands.extend(settings.classes.iter().map(|class| Command::EnsureShards(*class, 1)));
     // Nobody else can have come to a store that is not shared.
     let is_alone = !stores.are_shared();
     for known in known.brokers().map(|broker| &broker.registration) {
         let (id, incarnation) = (known.id, known.incarnation);
         if is_alone || last.gone == Some(incarnation) {
-            commands.push(Command::SetStanding { id, incarnation, standing: Standing::Fenced });
+            commands.push(Command::SetBrokerState { id, incarnation, standing: Standing::Fenced });
         }
         if is_alone {
             commands.push(Command::Unregister(id));
@@ -367,7 +367,7 @@ async fn begin(
     cluster.submit(commands, Ack::Durable).await?;
     let configured = registration.id;
     if configured < 0 {
-        registration.id = image.load().id_at(registration).unwrap_or(configured);
+        registration.id = image.load().id_at_address(registration).unwrap_or(configured);
     }
     registration.id = loop {
         match cluster.ask(Command::Register(registration.clone())).await? {
@@ -383,7 +383,7 @@ async fn begin(
                     continue;
                 }
                 let (id, incarnation) = (registration.id, last.registration.incarnation);
-                let fence = Command::SetStanding { id, incarnation, standing: Standing::Fenced };
+                let fence = Command::SetBrokerState { id, incarnation, standing: Standing::Fenced };
                 if !matches!(cluster.ask(fence).await?, Reply::Done) {
                     return Err(LoadError::DiskFull.into());
                 }
@@ -427,5 +427,5 @@ async fn answers(env: &Env, from: &Registration, to: &Registration, image: &Clus
 pub(crate) fn lead(env: &Env, controller: BrokerId) -> Command {
     let mut secret = [0; 32];
     env.entropy.fill(&mut secret);
-    Command::Lead { controller, secret }
+    Command::SetController { controller, secret }
 }

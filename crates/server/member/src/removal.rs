@@ -27,7 +27,7 @@ pub(crate) async fn remove_shards(common: &Common, cluster: &Shard<Cluster>) -> 
             if let Some(known) = image.broker(holder).filter(|known| known.standing == Standing::Live) {
                 let incarnation = known.registration.incarnation;
                 cluster
-                    .ask(Command::SetStanding { id: holder, incarnation, standing: Standing::Leaving })
+                    .ask(Command::SetBrokerState { id: holder, incarnation, standing: Standing::Leaving })
                     .await?;
             }
             let step = common.parts.image.load().evacuation(id);

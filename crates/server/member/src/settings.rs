@@ -66,7 +66,7 @@ impl Settings {
             }
             // Each command adds one.
             commands.extend(
-                (cluster.shards_for(*class).count()..wanted).map(|_| Command::HaveShards(*class, wanted)),
+                (cluster.shards_for(*class).count()..wanted).map(|_| Command::EnsureShards(*class, wanted)),
             );
         }
         commands.extend(cluster.missing_homed_shards());

@@ -63,34 +63,34 @@ fn cluster() -> Vec<klamm_cluster::Command> {
     let kept = TopicId([6; 16]);
     vec![
         Begin { id: [1; 16], classes: vec![StorageClass::Disk, StorageClass::Memory], groups: 1 },
-        HaveShards(StorageClass::Object, 2),
+        EnsureShards(StorageClass::Object, 2),
         Register(broker(1)),
         Register(broker(2)),
-        Lead { controller: 1, secret: [3; 32] },
+        SetController { controller: 1, secret: [3; 32] },
         Assign(vec![(ShardId(1), 2)]),
         Serving { shard: ShardId(1), owner: 2, epoch: EPOCH, handovers: 1 },
-        SetStanding { id: 2, incarnation: [2; 16], standing: Standing::Fenced },
+        SetBrokerState { id: 2, incarnation: [2; 16], standing: Standing::Fenced },
         Beat,
         new("a", TOPIC, 2, StorageClass::Disk),
         new("b", kept, 1, StorageClass::Memory),
         AddPartitions { topic: kept, total: 3, assigned: None },
         Configure {
             owner: klamm_cluster::ConfigOwner::Broker(1),
-            change: ConfigsChange::Each(vec![(
+            change: ConfigsChange::Incremental(vec![(
                 "num.partitions".to_owned(),
                 ConfigChange::Set("3".to_owned()),
             )]),
         },
         AlterConfigs {
             topic: kept,
-            change: ConfigsChange::Each(vec![
+            change: ConfigsChange::Incremental(vec![
                 ("cleanup.policy".into(), ConfigChange::Set("delete".into())),
                 ("retention.ms".into(), ConfigChange::Delete),
             ]),
         },
         AlterConfigs {
             topic: kept,
-            change: ConfigsChange::Each(vec![(
+            change: ConfigsChange::Incremental(vec![(
                 "klamm.storage.class".into(),
                 ConfigChange::Set("object".into()),
             )]),

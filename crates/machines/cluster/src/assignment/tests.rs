@@ -1,42 +1,42 @@
-//! Clusters and what becomes of them, as text. A broker is `ID` and its rack; `!` says that it is leaving. A shard is
-//! `ID:LOAD@OWNER`, and `~` before the rack or broker that it prefers, or `~=1,2` for the only brokers that may have it.
-//! An answer is `SHARD>BROKER`.
+//! Tests of shard assignment, with clusters written as text. A broker is its `ID` followed by its rack, and by `!` if it is leaving. A
+//! shard is `ID:LOAD@OWNER`, followed by `~` and its preferred rack or broker, or by `~=1,2` for the only brokers that may own it. An
+//! expected move is `SHARD>BROKER`.
 
 use super::*;
 
 fn brokers(text: &str) -> Vec<Broker> {
-    let one = |word: &str| {
+    let create = |word: &str| {
         let name = word.trim_end_matches('!');
         let (id, rack) = name.split_at(name.find(char::is_alphabetic).unwrap_or(name.len()));
         let rack = (!rack.is_empty()).then(|| rack.into());
         Broker { id: id.parse().expect("an id"), rack, is_leaving: word != name }
     };
-    text.split_whitespace().map(one).collect()
+    text.split_whitespace().map(create).collect()
 }
 
 fn shards(text: &str) -> Vec<Shard> {
-    let one = |word: &str| {
-        let (word, prefers) = word.split_once('~').map_or((word, None), |(word, place)| (word, Some(place)));
+    let create = |word: &str| {
+        let (word, prefers) = word.split_once('~').map_or((word, None), |(word, preference)| (word, Some(preference)));
         let (word, owner) = word.split_once('@').map_or((word, None), |(word, owner)| (word, Some(owner)));
         let (id, load) = word.split_once(':').expect("a load");
-        let place = |place: &str| match place.strip_prefix('=') {
+        let preference = |preference: &str| match preference.strip_prefix('=') {
             Some(ids) => Place::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect()),
-            None => place.parse().map_or_else(|_| Place::Rack(place.into()), Place::Broker),
+            None => preference.parse().map_or_else(|_| Place::Rack(preference.into()), Place::Broker),
         };
         Shard {
             id: ShardId(id.parse().expect("an id")),
             load: load.parse().expect("a number"),
             owner: owner.map(|owner| owner.parse().expect("an id")),
-            prefers: prefers.map(place),
+            prefers: prefers.map(preference),
         }
     };
-    text.split_whitespace().map(one).collect()
+    text.split_whitespace().map(create).collect()
 }
 
-fn check(what: &str, cluster: &str, given: &str, expected: &str) {
+fn check(case: &str, cluster: &str, given: &str, expected: &str) {
     let changes = assign(&brokers(cluster), &shards(given), usize::MAX);
     let changes: Vec<_> = changes.iter().map(|(shard, owner)| format!("{shard}>{owner}")).collect();
-    assert_eq!(changes.join(" "), expected, "{what}: {cluster}; {given}");
+    assert_eq!(changes.join(" "), expected, "{case}: {cluster}; {given}");
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn racks_share_the_shards() {
 }
 
 #[test]
-fn balance_needs_a_reason() {
+fn moves_shards_only_for_a_clear_gain() {
     check("as equal as can be", "1 2", "1:5@1 2:5@1 3:5@2", "");
     check("two too many", "1 2", "1:5@1 2:5@1 3:5@1 4:5@2", "1>2");
     check("a small difference", "1 2", "1:50@1 2:50@1 3:2@1 4:48@2 5:50@2", "");
@@ -71,7 +71,7 @@ fn balance_needs_a_reason() {
 }
 
 #[test]
-fn preferences_decide_between_equals() {
+fn preferences_only_break_ties() {
     check("back to its broker", "1 2 3", "1:5~3 2:5~2 3:5~1", "1>3 2>2 3>1");
     check("to its rack", "1a 2b", "1:5~b 2:5~a", "1>2 2>1");
     check("but not out of balance", "1 2", "1:5~1 2:5~1 3:5~1 4:5~1", "1>1 2>2 3>1 4>2");
@@ -85,7 +85,7 @@ fn preferences_decide_between_equals() {
 }
 
 #[test]
-fn owners_have_replicas() {
+fn assigns_shards_only_to_allowed_brokers() {
     check("not the emptiest broker", "1 2 3", "1:5@1~=1,2 2:5@2~=1,2 3:5~=1,2", "3>1");
     check("an owner without a replica", "1 2 3", "1:5@3~=1,2 2:5@1", "1>2");
     check("no balance without a replica", "1 2", "1:5@1~=1 2:5@1~=1", "");
@@ -95,7 +95,7 @@ fn owners_have_replicas() {
 }
 
 #[test]
-fn a_round_has_a_limit() {
+fn limits_balancing_moves_per_round() {
     let (cluster, mut given) = (brokers("1 2"), shards("1:5@1 2:5@1 3:5@1 4:5@1 5:5@1 6:5@1 7:5@9 8:5@9"));
     for expected in [&[(ShardId(1), 2), (ShardId(7), 2), (ShardId(8), 2)][..], &[(ShardId(2), 2)], &[]] {
         let changes = assign(&cluster, &given, 1);
@@ -111,10 +111,10 @@ fn apply(shards: &mut [Shard], changes: &[(ShardId, BrokerId)]) {
     }
 }
 
-/// Numbers of a seed (SplitMix64).
-struct Dice(u64);
+/// A seeded random number generator (SplitMix64).
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -124,18 +124,18 @@ impl Dice {
 
     fn brokers(&mut self) -> Vec<Broker> {
         let (racks, count) = (1 + self.below(4), 1 + self.below(12));
-        let one = |id| Broker {
+        let create = |id| Broker {
             id,
             rack: Some(format!("r{}", self.below(racks)).into()),
             is_leaving: self.below(8) == 0,
         };
-        (1..=count as i32).map(one).collect()
+        (1..=count as i32).map(create).collect()
     }
 
-    /// Loads of one kind: equal, alike, or far apart. Owners that are live, gone, or none.
+    /// Generates shards whose loads are all equal, all similar, or far apart. Each owner is live, gone or absent.
     fn shards(&mut self) -> Vec<Shard> {
         let (kind, count) = (self.below(3), self.below(80));
-        let one = |id| Shard {
+        let create = |id| Shard {
             id: ShardId(id),
             load: match kind {
                 0 => 100,
@@ -149,41 +149,41 @@ impl Dice {
                 _ => None,
             },
         };
-        (0..count as u32).map(one).collect()
+        (0..count as u32).map(create).collect()
     }
 }
 
-/// The loads of the brokers that stay, with the weight of the smallest shard that each could give away.
+/// Returns the load of each broker that is not leaving, with the weight of its smallest movable shard, and the plan's slack.
 fn loads(brokers: &[Broker], shards: &[Shard]) -> (Vec<(i128, i128)>, i128) {
     let plan = Plan::new(brokers.iter().filter(|broker| !broker.is_leaving).collect(), shards);
-    let smallest = |seat| {
+    let smallest = |node| {
         let own =
-            plan.items.iter().filter(|item| item.seat == Some(seat) && item.shard.id != ShardId::CLUSTER);
+            plan.items.iter().filter(|item| item.node == Some(node) && item.shard.id != ShardId::CLUSTER);
         own.map(|item| item.weight).min().unwrap_or(i128::MAX / 2)
     };
-    let seats = plan.seats.iter().enumerate();
-    (seats.map(|(at, seat)| (seat.load, smallest(at))).collect(), plan.slack)
+    let nodes = plan.nodes.iter().enumerate();
+    (nodes.map(|(at, node)| (node.load, smallest(at))).collect(), plan.slack)
 }
 
 #[test]
-fn what_always_holds() {
+fn random_clusters_converge_to_a_balanced_assignment() {
     for seed in 0..3000 {
-        let mut dice = Dice(seed);
-        let (brokers, mut shards) = (dice.brokers(), dice.shards());
+        let mut rng = Rng(seed);
+        let (brokers, mut shards) = (rng.brokers(), rng.shards());
         let staying = |id| brokers.iter().any(|broker| broker.id == id && !broker.is_leaving);
         if !brokers.iter().any(|broker| staying(broker.id)) {
             continue;
         }
         let changes = assign(&brokers, &shards, usize::MAX);
         let mut shuffled = shards.clone();
-        shuffled.sort_by_cached_key(|_| dice.below(1000));
+        shuffled.sort_by_cached_key(|_| rng.below(1000));
         assert_eq!(
             assign(&brokers, &shuffled, usize::MAX),
             changes,
             "seed {seed}: the order does not matter"
         );
 
-        // Round by round, and all at once: each shard has a live owner, and there is an end.
+        // Apply the moves both in small rounds and all at once. Every shard must have a live owner, and the moves must converge.
         let mut rounds = shards.clone();
         let first = assign(&brokers, &rounds, 0);
         apply(&mut rounds, &first);
@@ -200,7 +200,7 @@ fn what_always_holds() {
         apply(&mut shards, &changes);
         assert_eq!(assign(&brokers, &shards, usize::MAX), [], "seed {seed}: what is balanced stays");
 
-        // A broker is fuller than another one by less than what it could give away.
+        // A broker's load exceeds the lowest load by at most its smallest movable shard plus the slack.
         for shards in [&shards, &rounds] {
             let (loads, slack) = loads(&brokers, shards);
             let least = loads.iter().map(|(load, _)| *load).min().expect("somebody stays");
@@ -211,12 +211,12 @@ fn what_always_holds() {
     }
 }
 
-/// With equal shards. (With racks, one or two more may move, for their sake.)
+/// Uses shards of equal load and no racks. With racks, one or two more shards may move to balance the racks.
 #[test]
-fn who_comes_or_goes_moves_its_share() {
+fn a_joining_or_leaving_broker_moves_only_its_share() {
     for seed in 0..1000 {
-        let mut dice = Dice(seed);
-        let (mut brokers, mut shards) = (dice.brokers(), dice.shards());
+        let mut rng = Rng(seed);
+        let (mut brokers, mut shards) = (rng.brokers(), rng.shards());
         for broker in &mut brokers {
             (broker.rack, broker.is_leaving) = (None, false);
         }
@@ -231,7 +231,7 @@ fn who_comes_or_goes_moves_its_share() {
         assert!(is_share, "seed {seed}, a broker comes: {changes:?}");
         apply(&mut shards, &changes);
 
-        let gone = brokers.remove(dice.below(brokers.len() as u64) as usize).id;
+        let gone = brokers.remove(rng.below(brokers.len() as u64) as usize).id;
         let own = shards.iter().filter(|shard| shard.owner == Some(gone) && shard.id != ShardId::CLUSTER);
         let own: Vec<_> = own.map(|shard| shard.id).collect();
         let moved: Vec<_> =

@@ -1,5 +1,5 @@
-//! Turns the counters that owners report into each shard's load in the last windows. A window counts only if every shard in use was
-//! measured throughout, by one owner: a shard without a report must not pass for an idle one.
+//! Converts the byte counters that owners report into each shard's write rate in the last measurement windows. A window counts only if
+//! every shard in use was measured throughout it by one owner, so that a shard without a report is not mistaken for an idle one.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -8,24 +8,24 @@ use std::{
 
 use klamm_model::{Epoch, ShardId};
 
-use super::{Loads, WINDOWS};
+use super::{WindowRates, WINDOWS};
 
-/// A higher rate counts as this one, so that sums and products can't overflow.
+/// Rates are capped at this value, so that their sums and products can't overflow.
 const RATE_MAX: u128 = 1 << 40;
 
-/// A shard's counter, as its owner reports it.
+/// A sample of a shard's write counter, as its owner reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
     /// The epoch in which the owner serves the shard.
     pub epoch: Epoch,
-    /// The bytes that it has appended to the shard's journal.
+    /// The bytes that the owner has appended to the shard's journal.
     pub bytes: u64,
-    /// When the controller got the report, by its monotonic clock.
+    /// The time at which the controller received the report, by its monotonic clock.
     pub at: Duration,
 }
 
 impl Reading {
-    /// Bytes per second since an earlier reading; None if that was of another ownership, or is the same one.
+    /// Returns the bytes per second since an earlier reading. None if that reading is from another epoch, or no time has passed.
     fn rate_since(&self, start: &Self) -> Option<u64> {
         let bytes = self.bytes.checked_sub(start.bytes).filter(|_| self.epoch == start.epoch)?;
         let rate = (u128::from(bytes) * 1000).checked_div(self.at.checked_sub(start.at)?.as_millis())?;
@@ -36,10 +36,10 @@ impl Reading {
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     readings: BTreeMap<ShardId, Reading>,
-    /// When the current window began, and the readings then.
-    began: Duration,
-    at_start: BTreeMap<ShardId, Reading>,
-    /// The rates in the last windows that followed each other without a gap, oldest first.
+    /// The time at which the current window started. `start_readings` has the readings at that time.
+    window_start: Duration,
+    start_readings: BTreeMap<ShardId, Reading>,
+    /// The shards' rates in the latest consecutive complete windows, oldest first.
     windows: VecDeque<BTreeMap<ShardId, u64>>,
     /// The rates in the last complete window, however old it is.
     latest: BTreeMap<ShardId, u64>,
@@ -50,12 +50,12 @@ impl Meter {
         self.readings.insert(shard, reading);
     }
 
-    /// Ends the current window if it is over, and says so.
-    pub(super) fn end_window(&mut self, shards: &[ShardId], interval: Duration, now: Duration) -> bool {
-        if now < self.began + interval {
+    /// Closes the current window if its interval has elapsed. Returns true if it did.
+    pub(super) fn close_window(&mut self, shards: &[ShardId], interval: Duration, now: Duration) -> bool {
+        if now < self.window_start + interval {
             return false;
         }
-        let rate = |id: &ShardId| Some((*id, self.readings.get(id)?.rate_since(self.at_start.get(id)?)?));
+        let rate = |id: &ShardId| Some((*id, self.readings.get(id)?.rate_since(self.start_readings.get(id)?)?));
         let rates: Option<BTreeMap<ShardId, u64>> = shards.iter().map(rate).collect();
         match rates {
             Some(rates) => {
@@ -65,30 +65,30 @@ impl Meter {
                 }
                 self.windows.push_back(rates);
             }
-            None => self.restart(),
+            None => self.discard_windows(),
         }
-        self.began = now;
-        self.at_start.clone_from(&self.readings);
+        self.window_start = now;
+        self.start_readings.clone_from(&self.readings);
         true
     }
 
-    /// The windows so far justify no move.
-    pub(super) fn restart(&mut self) {
+    /// Discards the windows measured so far, so that they can't justify a move.
+    pub(super) fn discard_windows(&mut self) {
         self.windows.clear();
     }
 
-    /// None until there are enough windows.
-    pub(super) fn loads(&self, shard: ShardId) -> Option<Loads> {
+    /// Returns a shard's rate in each window, or None until there are enough windows.
+    pub(super) fn loads(&self, shard: ShardId) -> Option<WindowRates> {
         let rates = self.windows.iter().map(|rates| rates.get(&shard).copied().unwrap_or_default());
-        Loads::try_from(rates.collect::<Vec<u64>>()).ok()
+        WindowRates::try_from(rates.collect::<Vec<u64>>()).ok()
     }
 
-    /// A shard's last known rate.
+    /// Returns a shard's last known rate.
     pub(super) fn latest(&self, shard: ShardId) -> u64 {
         self.latest.get(&shard).copied().unwrap_or_default()
     }
 
-    /// The sum of those.
+    /// Returns the sum of the last known rates of all shards.
     pub(super) fn total(&self) -> u64 {
         self.latest.values().sum()
     }

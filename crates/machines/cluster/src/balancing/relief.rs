@@ -1,35 +1,36 @@
-//! Chooses the shards that leave busy brokers.
+//! Chooses the shards to move off busy brokers.
 //!
-//! A shard moves only if, in every window, its new owner with it would have had at most four fifths of the old owner's load. So if
-//! measurements are off by up to a tenth, each move still lowers the sum of the squares of the brokers' true loads: no assignment recurs.
+//! A shard moves only if, in every window, the new owner's load including the shard would have been at most four fifths of the old owner's
+//! load. So even if measurements are off by up to a tenth, each move lowers the sum of the squares of the brokers' true loads, and the
+//! assignment can't oscillate.
 
 use std::collections::BTreeMap;
 
 use klamm_model::{BrokerId, ShardId};
 
-use super::{Loads, WINDOWS};
+use super::{WindowRates, WINDOWS};
 
-/// So many shards move at a time; then the load is measured anew.
+/// The most shards that move at a time. Afterwards the load is measured again.
 const MOVES_MAX: usize = 4;
-/// A shard with less than this part of its owner's load is not worth its clients' retries.
-const SHARE_MIN: u64 = 50;
+/// A shard moves only if it has at least its owner's load divided by this number. A smaller one is not worth its clients' retries.
+const LOAD_SHARE_DIVISOR: u64 = 50;
 
-/// A shard in use.
+/// A shard that has partitions, with its measured load.
 #[derive(Debug, Clone)]
 pub(super) struct Candidate {
     pub(super) id: ShardId,
     pub(super) owner: BrokerId,
-    pub(super) loads: Loads,
-    /// The brokers that it may move to.
+    pub(super) loads: WindowRates,
+    /// The brokers that the shard may move to.
     pub(super) targets: Vec<BrokerId>,
 }
 
-/// The moves, best first. A broker with less than `busy_min` in any window keeps its shards.
+/// Returns the moves, best first. A broker whose load is below `busy_min` in any window keeps its shards.
 pub(super) fn plan(shards: &[Candidate], busy_min: u64) -> Vec<(ShardId, BrokerId)> {
     let mut moves = Vec::<(ShardId, BrokerId)>::new();
     while moves.len() < MOVES_MAX {
         let moved_to = |shard: &Candidate| moves.iter().find(|(id, _)| *id == shard.id).map(|(_, to)| *to);
-        let mut totals = BTreeMap::<BrokerId, Loads>::new();
+        let mut totals = BTreeMap::<BrokerId, WindowRates>::new();
         for shard in shards {
             let total = totals.entry(moved_to(shard).unwrap_or(shard.owner)).or_default();
             total.iter_mut().zip(shard.loads).for_each(|(total, load)| *total += load);
@@ -39,7 +40,7 @@ pub(super) fn plan(shards: &[Candidate], busy_min: u64) -> Vec<(ShardId, BrokerI
         for shard in shards.iter().filter(|shard| moved_to(shard).is_none()) {
             for &to in &shard.targets {
                 if let Some(gain) = gain(shard.loads, total(shard.owner), total(to), busy_min)
-                    && best.is_none_or(|(most, ..)| gain > most)
+                    && best.is_none_or(|(best_gain, ..)| gain > best_gain)
                 {
                     best = Some((gain, shard.id, to));
                 }
@@ -51,12 +52,13 @@ pub(super) fn plan(shards: &[Candidate], busy_min: u64) -> Vec<(ShardId, BrokerI
     moves
 }
 
-/// Half of what a move takes off the sum of the squares of the loads, in its worst window; None if it is too little in any.
-fn gain(shard: Loads, from: Loads, to: Loads, busy_min: u64) -> Option<u128> {
+/// Returns half of the amount by which a move lowers the sum of the squared loads, in its worst window. None if the move is not worthwhile
+/// in every window.
+fn gain(shard: WindowRates, from: WindowRates, to: WindowRates, busy_min: u64) -> Option<u128> {
     let in_window = |window: usize| {
         let (shard, from, to) = (shard[window], from[window], to[window]);
-        let pays = from >= busy_min.max(1) && SHARE_MIN * shard >= from && 5 * (to + shard) <= 4 * from;
-        pays.then(|| u128::from(shard) * u128::from(from - to - shard))
+        let is_worthwhile = from >= busy_min.max(1) && LOAD_SHARE_DIVISOR * shard >= from && 5 * (to + shard) <= 4 * from;
+        is_worthwhile.then(|| u128::from(shard) * u128::from(from - to - shard))
     };
     (0..WINDOWS).map(in_window).min().flatten()
 }
@@ -65,8 +67,9 @@ fn gain(shard: Loads, from: Loads, to: Loads, busy_min: u64) -> Option<u128> {
 mod tests {
     use super::*;
 
-    /// Shards are numbered from 1, and written `LOAD@OWNER`, or with a load for each window. A move is `SHARD>BROKER`.
-    fn check(what: &str, brokers: BrokerId, shards: &str, expected: &str) {
+    /// Checks the planned moves. Shards are numbered from 1 and written `LOAD@OWNER`, optionally with a load for each window. A move is
+    /// `SHARD>BROKER`.
+    fn check(case: &str, brokers: BrokerId, shards: &str, expected: &str) {
         let parse = |(id, word): (u32, &str)| {
             let (loads, owner) = word.split_once('@').expect("an owner");
             let loads: Vec<u64> = loads.split(',').map(|load| load.parse().expect("a load")).collect();
@@ -79,7 +82,7 @@ mod tests {
         };
         let shards: Vec<_> = (1u32..).zip(shards.split(' ')).map(parse).collect();
         let moves: Vec<_> = plan(&shards, 10).iter().map(|(shard, to)| format!("{}>{to}", shard.0)).collect();
-        assert_eq!(moves.join(" "), expected, "{what}");
+        assert_eq!(moves.join(" "), expected, "{case}");
     }
 
     #[test]
@@ -97,7 +100,7 @@ mod tests {
         check("a limit", 9, "50@1 50@1 50@1 50@1 50@1 50@1", "1>2 2>3 3>4 4>5");
     }
 
-    /// Numbers of a seed (a linear congruential generator).
+    /// A seeded random number generator (linear congruential).
     struct Rng(u64);
 
     impl Rng {
@@ -114,7 +117,7 @@ mod tests {
             let mut rng = Rng(seed);
             let brokers = 2 + rng.below(5);
             let (count, crowded) = (1 + rng.below(20), 1 + rng.below(brokers));
-            // True loads, far apart, on some of the brokers.
+            // The true loads differ widely, and start out on a subset of the brokers.
             let loads: Vec<u64> = (0..count).map(|_| (100 * (1 + rng.below(9))) << rng.below(6)).collect();
             let mut owners: Vec<BrokerId> = (0..count).map(|_| rng.below(crowded) as BrokerId).collect();
             let total = |owners: &[BrokerId], broker: BrokerId| -> u64 {
@@ -134,7 +137,7 @@ mod tests {
                 let shards: Vec<_> = (0..loads.len()).map(measure).collect();
                 let moves = plan(&shards, 1);
                 if moves.is_empty() {
-                    // What is left to gain is within the margin and the noise.
+                    // Any remaining gain must be within the required margin plus the measurement noise.
                     let least = all().map(|broker| total(&owners, broker)).min().expect("there are brokers");
                     for (&load, &owner) in loads.iter().zip(&owners) {
                         let from = total(&owners, owner);

@@ -54,7 +54,7 @@ impl Controller {
             }
             let mut changes = self.balancer.place(cluster, &self.policy, self.now);
             if changes.is_empty() {
-                changes = self.balancer.relieve(cluster, &self.policy, self.now);
+                changes = self.balancer.plan_load_moves(cluster, &self.policy, self.now);
             }
             self.story.hand_over(&changes);
         }

@@ -28,7 +28,7 @@ impl Story {
     }
 
     fn stand(&mut self, id: BrokerId, start: u8, standing: Standing) {
-        self.tell(Command::SetStanding { id, incarnation: [start; 16], standing });
+        self.tell(Command::SetBrokerState { id, incarnation: [start; 16], standing });
     }
 }
 
@@ -114,8 +114,8 @@ fn a_shard_is_served_once_its_owner_says_so() {
     let mut story = Story::begin();
     story.register(1, 1).unwrap();
     story.register(2, 2).unwrap();
-    story.tell(Command::Lead { controller: 2, secret: [5; 32] });
-    story.tell(Command::Lead { controller: 1, secret: [6; 32] });
+    story.tell(Command::SetController { controller: 2, secret: [5; 32] });
+    story.tell(Command::SetController { controller: 1, secret: [6; 32] });
     assert_eq!((story.0.controller(), story.0.secret()), (Some(1), Some([5; 32])));
     let shard = ShardId(1);
     story.tell(Command::Assign(vec![(shard, 2), (ShardId(2), 1)]));
@@ -151,9 +151,9 @@ fn a_shard_is_served_once_its_owner_says_so() {
 /// A broker that starts again fences its last incarnation before it registers.
 #[test]
 fn a_start_needs_no_free_space() {
-    let fence = Command::SetStanding { id: 1, incarnation: [1; 16], standing: Standing::Fenced };
+    let fence = Command::SetBrokerState { id: 1, incarnation: [1; 16], standing: Standing::Fenced };
     let (register, lead) =
-        (Command::Register(broker(1, 2)), Command::Lead { controller: 1, secret: [0; 32] });
+        (Command::Register(broker(1, 2)), Command::SetController { controller: 1, secret: [0; 32] });
     for command in [fence, Command::Unregister(1), register, lead, Command::Assign(Vec::new())] {
         assert_eq!(Cluster::space_bytes(&command), None, "{command:?}");
     }

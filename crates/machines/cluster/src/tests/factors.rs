@@ -30,7 +30,7 @@ fn set_replicas(story: &mut Story, shard: ShardId, brokers: &[BrokerId]) {
 }
 
 fn stand(story: &mut Story, id: BrokerId, standing: Standing) {
-    story.tell(Command::SetStanding { id, incarnation: [0; 16], standing });
+    story.tell(Command::SetBrokerState { id, incarnation: [0; 16], standing });
 }
 
 fn create_single(story: &mut Story, name: &str, id: TopicId) {
@@ -64,10 +64,10 @@ fn check_snapshot(story: &Story) {
 fn with_singles() -> Story {
     let mut story = Story::begin();
     story.tell(Command::RaiseFormatLevel(FormatLevel::REPLICATION_FACTORS));
-    story.tell(Command::HaveShards(CLASS, 1));
+    story.tell(Command::EnsureShards(CLASS, 1));
     for broker in 1..=3 {
         story.join(broker);
-        story.tell(Command::HaveHomedShard(SINGLES, broker));
+        story.tell(Command::EnsureHomedShard(SINGLES, broker));
         set_replicas(&mut story, homed(1, broker), &[broker]);
     }
     let owners = new_owners(&story);
@@ -89,7 +89,7 @@ fn other_topics_and_shards_keep_apart_from_homed_ones() {
     assert_eq!(shards(&story, TopicId([2; 16])), [ORDINARY; 3]);
     story.tell(Command::Reassign { topic: TopicId([2; 16]), places: vec![(0, homed(1, 1))] });
     assert!(targets(&story).is_empty(), "a reassignment keeps the factor");
-    story.tell(Command::HaveShards(CLASS, 2));
+    story.tell(Command::EnsureShards(CLASS, 2));
     assert!(story.0.shards_for(CLASS).eq([ORDINARY, ShardId(5)]));
 
     assert!(story.0.missing_homed_shards().is_empty());
@@ -104,13 +104,13 @@ fn other_topics_and_shards_keep_apart_from_homed_ones() {
 #[test]
 fn nothing_is_homed_at_the_first_format_level() {
     let mut story = Story::begin();
-    story.tell(Command::HaveShards(CLASS, 1));
+    story.tell(Command::EnsureShards(CLASS, 1));
     story.join(1);
     story.create("a", 1, 1, CLASS);
     let before = story.0.clone();
-    story.tell(Command::HaveHomedShard(SINGLES, 1));
+    story.tell(Command::EnsureHomedShard(SINGLES, 1));
     let change = (REPLICATION_FACTOR.to_owned(), ConfigChange::Set("1".to_owned()));
-    assert!(alter(&mut story, ConfigsChange::Each(vec![change])).0.is_err());
+    assert!(alter(&mut story, ConfigsChange::Incremental(vec![change])).0.is_err());
     assert_eq!(story.0, before);
 }
 
@@ -125,7 +125,7 @@ fn a_new_factor_moves_the_topic() {
         check_snapshot(&story);
         targets(&story)
     };
-    let each = |change: ConfigChange| ConfigsChange::Each(vec![(REPLICATION_FACTOR.to_owned(), change)]);
+    let each = |change: ConfigChange| ConfigsChange::Incremental(vec![(REPLICATION_FACTOR.to_owned(), change)]);
     assert!(change(ConfigsChange::Replace(Configs::new())).is_empty(), "a replacement keeps it");
     assert_eq!(change(each(ConfigChange::Set("5".to_owned()))), [1, 2, 3].map(|home| homed(5, home)));
     assert_eq!(change(each(ConfigChange::Delete)), [ORDINARY; 3]);
@@ -147,7 +147,7 @@ fn a_single_replica_stays_with_its_broker_and_new_partitions_avoid_it() {
 #[test]
 fn a_homed_shard_fails_over_and_comes_home() {
     let (mut story, shard) = (with_singles(), homed(3, 2));
-    story.tell(Command::HaveHomedShard(CLASS.into(), 2));
+    story.tell(Command::EnsureHomedShard(CLASS.into(), 2));
     assert_eq!(story.0.shards_of_leaders(CLASS.into(), &[2].into())[&2], shard);
     set_replicas(&mut story, shard, &[1, 2, 3]);
     for (standing, owner) in [(Standing::Live, 2), (Standing::Fenced, 1), (Standing::Live, 2)] {
@@ -181,7 +181,7 @@ fn a_leaving_shard_is_emptied_before_it_is_removed() {
     assert!(story.0.removed_shards().eq([shard]));
 
     stand(&mut story, 2, Standing::Live);
-    story.tell(Command::HaveHomedShard(SINGLES, 2));
+    story.tell(Command::EnsureHomedShard(SINGLES, 2));
     assert_eq!(story.0.shards_in(SINGLES).last(), ShardId::homed(1, 2).nth(1), "an id is used once");
     check_snapshot(&story);
 }

@@ -29,7 +29,7 @@ fn broker(id: BrokerId, level_max: FormatLevel) -> Registration {
 
 fn raise(story: &mut Story, level: FormatLevel) -> Result<(), RaiseError> {
     match story.tell(Command::RaiseFormatLevel(level)) {
-        Reply::Raised(result) => result,
+        Reply::FormatLevelRaised(result) => result,
         other => panic!("{other:?}"),
     }
 }
@@ -56,7 +56,7 @@ fn an_old_broker_blocks_the_raise_until_it_is_upgraded_or_unregistered() {
     assert_eq!(story.0.check_raise(TWO), Ok(()));
     // It goes back, and stops.
     story.tell(Command::Register(broker(2, ONE)));
-    story.tell(Command::SetStanding { id: 2, incarnation: [1; 16], standing: Standing::Fenced });
+    story.tell(Command::SetBrokerState { id: 2, incarnation: [1; 16], standing: Standing::Fenced });
     assert_eq!(raise(&mut story, TWO), blocked(2, false, Some(ONE)));
     let said = story.0.check_raise(TWO).unwrap_err().to_string();
     assert!(said.contains("broker 2 is fenced and supports up to level 1"), "{said}");
@@ -127,7 +127,7 @@ fn a_topic_configuration_demands_its_level() {
     story.create("a", 1, 1, StorageClass::Disk);
     let alter = || {
         let change = ("klamm.validate.compressed".to_owned(), ConfigChange::Set("false".to_owned()));
-        Command::AlterConfigs { topic: TopicId([1; 16]), change: ConfigsChange::Each(vec![change]) }
+        Command::AlterConfigs { topic: TopicId([1; 16]), change: ConfigsChange::Incremental(vec![change]) }
     };
     let why = "klamm.validate.compressed needs format level 2, and the cluster is at 1; upgrade all brokers, then run \
                `klamm cluster upgrade`";
@@ -151,7 +151,7 @@ fn the_topic_configurations_of_kafka_4_4_demand_their_level() {
         story.create("a", 1, 1, StorageClass::Disk);
         let alter = || {
             let change = (name.to_owned(), ConfigChange::Set(value.to_owned()));
-            Command::AlterConfigs { topic: TopicId([1; 16]), change: ConfigsChange::Each(vec![change]) }
+            Command::AlterConfigs { topic: TopicId([1; 16]), change: ConfigsChange::Incremental(vec![change]) }
         };
         let refused = format!("{:?}", story.tell(alter()));
         assert!(refused.contains("needs format level 2"), "{refused}");

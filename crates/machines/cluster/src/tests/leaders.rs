@@ -36,7 +36,7 @@ fn a_broker_that_is_down_does_not_lead() {
     let mut story = Story::with_three_shards();
     story.join(2);
     assert_eq!(story.0.leader_among(&[2, 1]), Some(2));
-    story.tell(Command::SetStanding { id: 2, incarnation: [0; 16], standing: Standing::Fenced });
+    story.tell(Command::SetBrokerState { id: 2, incarnation: [0; 16], standing: Standing::Fenced });
     assert_eq!([story.0.leader_among(&[2, 1]), story.0.leader_among(&[2])], [Some(1), None]);
 }
 

@@ -14,7 +14,7 @@ const MEMORY: ShardId = ShardId(2);
 
 fn set_class(story: &mut Story, class: &str) -> Result<(), ConfigError> {
     let change = ConfigChange::Set(class.to_owned());
-    alter(story, ConfigsChange::Each(vec![("klamm.storage.class".to_owned(), change)])).0
+    alter(story, ConfigsChange::Incremental(vec![("klamm.storage.class".to_owned(), change)])).0
 }
 
 impl Story {
@@ -87,7 +87,7 @@ fn partitions_follow_their_topics_class() {
     story.place();
     assert!(!story.moved(0, Some(late)), "it was another move");
     let tried = story.0.move_of(PartitionId { topic: TOPIC, index: 0 }).unwrap().number;
-    story.tell(Command::TryMove(PartitionId { topic: TOPIC, index: 0 }));
+    story.tell(Command::StartMoveAttempt(PartitionId { topic: TOPIC, index: 0 }));
     assert!(!story.moved(0, Some(tried)), "it was an earlier try");
     assert!(story.moved(0, None));
 
@@ -149,7 +149,7 @@ fn a_fork_begins_where_its_source_is() {
 fn partitions_are_reassigned_within_their_class() {
     let mut story = Story::begin();
     story.create("a", 1, 3, StorageClass::Disk);
-    story.tell(Command::HaveShards(StorageClass::Disk, 2));
+    story.tell(Command::EnsureShards(StorageClass::Disk, 2));
     let other = ShardId(4);
     let reassign = |places: &[(i32, ShardId)]| Command::Reassign { topic: TOPIC, places: places.to_vec() };
     story.tell(reassign(&[(0, other), (1, MEMORY), (2, DISK), (9, other)]));

@@ -62,10 +62,10 @@ fn a_pin_lasts_until_its_broker_leaves() {
     story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
     assert_eq!(restored, story.0);
 
-    let stand = |standing| Command::SetStanding { id: 2, incarnation: [0; 16], standing };
+    let stand = |standing| Command::SetBrokerState { id: 2, incarnation: [0; 16], standing };
     story.tell(stand(Standing::Leaving));
     assert!(story.0.has_lapsed_pins() && story.0.pin_of(ShardId(1)).is_none());
-    story.tell(Command::EndPins);
+    story.tell(Command::RemoveLapsedPins);
     story.tell(stand(Standing::Live));
     assert!(!story.0.has_lapsed_pins() && story.0.pin_of(ShardId(1)).is_none());
 }

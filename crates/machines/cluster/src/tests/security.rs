@@ -32,7 +32,7 @@ fn password(user: &str, text: &str) -> SecurityChange {
 fn users_and_rules_come_and_go() {
     use SecurityChange::{AddAcl, RemoveAcl, RemoveCredential};
     let mut story = Story::begin();
-    story.tell(Command::Secure(vec![
+    story.tell(Command::AlterSecurity(vec![
         AddAcl(acl("a")),
         AddAcl(acl("b")),
         password("u", "1"),
@@ -44,9 +44,9 @@ fn users_and_rules_come_and_go() {
         address: None,
     };
     let quota = |quota, rate| SecurityChange::SetQuota { owner: owner.clone(), quota, rate: Rate::new(rate) };
-    story.tell(Command::Secure(vec![quota(Quota::Produce, 5.0), quota(Quota::Requests, 0.5)]));
+    story.tell(Command::AlterSecurity(vec![quota(Quota::Produce, 5.0), quota(Quota::Requests, 0.5)]));
     let gone = RemoveCredential { user: "v".to_owned(), mechanism: Mechanism::Sha256 };
-    story.tell(Command::Secure(vec![RemoveAcl(acl("b")), gone]));
+    story.tell(Command::AlterSecurity(vec![RemoveAcl(acl("b")), gone]));
     let mut again = Cluster::default();
     story.0.snapshot().into_iter().for_each(|(key, value)| again.restore(key, value).unwrap());
     assert_eq!(again, story.0);
@@ -79,10 +79,10 @@ fn roles_and_ended_sessions_need_level_3_and_survive_snapshots() {
     let mut story = Story::begin();
     story.tell(Command::RaiseFormatLevel(FormatLevel(2)));
     for change in &changes {
-        assert!(matches!(story.tell(Command::Secure(vec![change.clone()])), Reply::LevelTooLow(_)));
+        assert!(matches!(story.tell(Command::AlterSecurity(vec![change.clone()])), Reply::LevelTooLow(_)));
     }
     story.tell(Command::RaiseFormatLevel(FormatLevel::ROLES));
-    assert_eq!(story.tell(Command::Secure(changes)), Reply::Done);
+    assert_eq!(story.tell(Command::AlterSecurity(changes)), Reply::Done);
     let mut restored = Cluster::default();
     story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
     assert_eq!(restored, story.0);

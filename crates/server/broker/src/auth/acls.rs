@@ -104,7 +104,7 @@ impl Broker {
         if changes.is_empty() {
             return Ok(());
         }
-        let asked = async { self.parts.cluster()?.ask(Command::Secure(changes)).await };
+        let asked = async { self.parts.cluster()?.ask(Command::AlterSecurity(changes)).await };
         match asked.await.map_err(|error| errors::of_shard(&error))? {
             Reply::Done => Ok(()),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),

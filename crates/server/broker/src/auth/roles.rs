@@ -128,7 +128,7 @@ impl Broker {
     pub(super) async fn secure_everywhere(&self, changes: Vec<SecurityChange>) -> Result<(), Failure> {
         let unavailable = |error| Failure::Unavailable(format!("the change may not have been made: {error}"));
         let cluster = self.parts.cluster().map_err(unavailable)?;
-        match cluster.ask(Command::Secure(changes)).await.map_err(unavailable)? {
+        match cluster.ask(Command::AlterSecurity(changes)).await.map_err(unavailable)? {
             Reply::Done => {
                 self.followers.have(cluster.durable()).await;
                 Ok(())

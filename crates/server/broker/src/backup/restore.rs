@@ -198,7 +198,7 @@ fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (
                 Err(why) => notes.push(format!("{name}={value} is not restored: {why}")),
             }
         }
-        commands.push(Command::Configure { owner, change: ConfigsChange::Each(changes) });
+        commands.push(Command::Configure { owner, change: ConfigsChange::Incremental(changes) });
     }
     // A group's values depend on each other, so it gets all of them or none.
     for api::GroupConfigs { group, configs } in &catalog.group_configs {
@@ -309,7 +309,7 @@ pub(super) async fn finish(caller: &Caller, request: api::Finish) -> Result<api:
     }
     // In one request: the restored ACLs may deny the caller a second one.
     let mut commands: Vec<_> =
-        changes.chunks(SECURED_AT_ONCE).map(|some| Command::Secure(some.to_vec())).collect();
+        changes.chunks(SECURED_AT_ONCE).map(|some| Command::AlterSecurity(some.to_vec())).collect();
     commands.push(Command::set_restored(&request.backup));
     submit(broker, commands).await?;
     caller.audit("restore finished, with users, ACLs and quotas", &request.backup);

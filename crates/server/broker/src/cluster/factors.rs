@@ -76,7 +76,7 @@ impl Broker {
         if homes.is_empty() || !self.obeys_factors(pool.class) {
             return Ok(());
         }
-        let commands: Vec<_> = homes.into_iter().map(|home| Command::HaveHomedShard(pool, home)).collect();
+        let commands: Vec<_> = homes.into_iter().map(|home| Command::EnsureHomedShard(pool, home)).collect();
         let cluster = self.parts.cluster()?;
         cluster.submit(commands, Ack::Durable).await.map(drop)
     }

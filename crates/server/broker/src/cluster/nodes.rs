@@ -173,7 +173,7 @@ impl Broker {
     /// Metadata would grow with brokers times partitions. Java's consumer fetches only from followers that are named.
     fn shared_replicas(&self, image: &Cluster, leader: Option<BrokerId>) -> Vec<BrokerId> {
         let limit = if self.read_replicas.is_enabled() { usize::MAX } else { LARGE_CLUSTER };
-        let mut live: Vec<BrokerId> = image.live_from(leader.unwrap_or(0)).take(limit).collect();
+        let mut live: Vec<BrokerId> = image.live_brokers_from(leader.unwrap_or(0)).take(limit).collect();
         if live.len() == limit {
             return live[..LARGE_CLUSTER_REPLICAS].to_vec();
         }

@@ -196,7 +196,7 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
     let failed = |error| (errors::of_shard(&error), "try again".to_owned());
     let cluster = parts.cluster().map_err(failed)?;
     let Reply::Done =
-        cluster.ask(Command::SetStanding { id, incarnation, standing }).await.map_err(failed)?
+        cluster.ask(Command::SetBrokerState { id, incarnation, standing }).await.map_err(failed)?
     else {
         return Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned()));
     };
@@ -234,7 +234,7 @@ async fn apply(
     crate::offsets_topic::require_stored(topic.id, "configured")?;
     let broker = &incoming.broker;
     if let Err(refusal) = broker.require_writable(topic)
-        && let Ok((after, _)) = broker.parts.image.load().configured(topic.id, &change)
+        && let Ok((after, _)) = broker.parts.image.load().topic_configs_after(topic.id, &change)
     {
         // The mirror would undo a change of Kafka's keys.
         let is_kafkas = |(name, _): &(&String, &String)| !name.starts_with("klamm.");
@@ -243,7 +243,7 @@ async fn apply(
         }
     }
     let result = if validate_only {
-        broker.parts.image.load().configured(topic.id, &change).map(drop)
+        broker.parts.image.load().topic_configs_after(topic.id, &change).map(drop)
     } else {
         let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
         let cluster = broker.parts.cluster().map_err(failed)?;

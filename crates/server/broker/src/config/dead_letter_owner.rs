@@ -30,7 +30,7 @@ pub(super) fn with_owner(
             }
             ConfigsChange::Replace(configs)
         }
-        ConfigsChange::Each(mut changes) => {
+        ConfigsChange::Incremental(mut changes) => {
             // The three entries change together. Otherwise a concurrent change could pair one user's topic with another's rights.
             if changes.iter().any(|(name, _)| keys.contains(&name.as_str())) {
                 changes.retain(|(name, _)| !keys.contains(&name.as_str()));
@@ -39,7 +39,7 @@ pub(super) fn with_owner(
                     changes.push((key.to_owned(), value.map_or(ConfigChange::Delete, ConfigChange::Set)));
                 }
             }
-            ConfigsChange::Each(changes)
+            ConfigsChange::Incremental(changes)
         }
     })
 }

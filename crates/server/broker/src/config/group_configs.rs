@@ -122,7 +122,7 @@ fn canonicalize(change: &mut ConfigsChange) -> Result<(), GroupConfigError> {
                 *value = canonical(name, value)?;
             }
         }
-        ConfigsChange::Each(changes) => {
+        ConfigsChange::Incremental(changes) => {
             for (name, change) in changes {
                 if let ConfigChange::Set(value) = change {
                     *value = canonical(name, value)?;

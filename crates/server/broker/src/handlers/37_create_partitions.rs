@@ -1,6 +1,6 @@
 //! CreatePartitions v0-3 (KIP-195). An assignment chooses the leaders (`cluster/assignments.rs`).
 
-use klamm_cluster::{Command, GrowError, Reply};
+use klamm_cluster::{Command, AddPartitionsError, Reply};
 use klamm_model::TopicName;
 use klamm_protocol::{
     CreatePartitionsRequest, CreatePartitionsResponse, ErrorCode, Uuid,
@@ -88,7 +88,7 @@ async fn grow(
     let shards = assignment.as_ref().map(|assignment| assignment.shards.clone());
     let change = Command::AddPartitions { topic: topic.id, total: asked.count, assigned: shards };
     match broker.change(topic.id, change).await.map_err(failed)? {
-        Reply::Grown(result) => {
+        Reply::PartitionsAdded(result) => {
             result.map_err(refused)?;
             incoming.charge(Quota::Mutations, f64::from(asked.count) - topic.partitions.len() as f64);
             audit::partitions_added(incoming, &topic, asked.count);
@@ -102,22 +102,22 @@ async fn grow(
     }
 }
 
-fn not_grown(topic: &TopicName, asked: i32, error: GrowError) -> TopicError {
+fn not_grown(topic: &TopicName, asked: i32, error: AddPartitionsError) -> TopicError {
     match error {
-        GrowError::UnknownTopic => {
+        AddPartitionsError::UnknownTopic => {
             let code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
             (code, code.text().to_owned())
         }
-        GrowError::Has(has) if has == asked => {
+        AddPartitionsError::AlreadyHas(has) if has == asked => {
             (ErrorCode::INVALID_PARTITIONS, format!("Topic already has {has} partition(s)."))
         }
-        GrowError::Has(has) => {
+        AddPartitionsError::AlreadyHas(has) => {
             let why = format!(
                 "The topic {topic} currently has {has} partition(s); {asked} would not be an increase."
             );
             (ErrorCode::INVALID_PARTITIONS, why)
         }
-        GrowError::Assigned { added, assigned } => {
+        AddPartitionsError::AssignmentMismatch { added, assigned } => {
             let why = format!(
                 "Attempted to add {added} additional partition(s), but only {assigned} assignment(s) were specified."
             );

@@ -54,7 +54,7 @@ fn change(incoming: &Incoming, asked: &AlterConfigsResource<'_>) -> Result<Chang
         Target::Topic(topic) => {
             let changes =
                 asked.configs.iter().map(|config| change(config, &|| topic_list(config, &tunables.settings)));
-            Ok(Change::Topic(topic, ConfigsChange::Each(changes.collect::<Result<_, Refusal>>()?)))
+            Ok(Change::Topic(topic, ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?)))
         }
         Target::Owner(owner) => {
             for config in asked.configs.iter().filter(|config| config.config_operation != DELETE) {
@@ -69,12 +69,12 @@ fn change(incoming: &Incoming, asked: &AlterConfigsResource<'_>) -> Result<Chang
                 .configs
                 .iter()
                 .map(|config| change(config, &|| broker_list(config, &tunables.settings)));
-            Ok(Change::Owner(owner, ConfigsChange::Each(changes.collect::<Result<_, Refusal>>()?)))
+            Ok(Change::Owner(owner, ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?)))
         }
         Target::Group => {
             // No key of a group is a list.
             let changes = asked.configs.iter().map(|config| change(config, &|| None));
-            let changes = ConfigsChange::Each(changes.collect::<Result<_, Refusal>>()?);
+            let changes = ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?);
             alter::of_group(incoming, &asked.resource_name, changes)
         }
         Target::Loggers => {

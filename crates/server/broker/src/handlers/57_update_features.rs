@@ -144,12 +144,12 @@ async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
     let cluster = broker.parts.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
     let reply = cluster.ask(Command::RaiseFormatLevel(level)).await;
     match reply.map_err(|error| coded(errors::of_shard(&error)))? {
-        Reply::Raised(Ok(())) => {
+        Reply::FormatLevelRaised(Ok(())) => {
             audit::feature_changed(incoming, FormatLevel::FEATURE, level.0);
             broker.followers.have(cluster.durable()).await;
             Ok(())
         }
-        Reply::Raised(Err(error)) => Err(invalid(FormatLevel::FEATURE, level.0, &error.to_string())),
+        Reply::FormatLevelRaised(Err(error)) => Err(invalid(FormatLevel::FEATURE, level.0, &error.to_string())),
         _ => Err(coded(ErrorCode::KAFKA_STORAGE_ERROR)),
     }
 }
@@ -160,7 +160,7 @@ async fn set(incoming: &Incoming, feature: Feature, level: i16) -> Result<(), Re
         true => ConfigChange::Delete,
         false => ConfigChange::Set(level.to_string()),
     };
-    let change = ConfigsChange::Each(vec![(feature.name.to_owned(), change)]);
+    let change = ConfigsChange::Incremental(vec![(feature.name.to_owned(), change)]);
     let cluster = broker.parts.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
     let reply = cluster.ask(Command::Configure { owner: ConfigOwner::Features, change }).await;
     let Reply::Configured(Ok(())) = reply.map_err(|error| coded(errors::of_shard(&error)))? else {

@@ -92,7 +92,7 @@ impl Host {
     #[klamm_env::boxed]
     pub async fn grow_topic(&self, topic: TopicId, total: i32) -> Result<(), ChangeError> {
         match self.0.change(topic, Command::AddPartitions { topic, total, assigned: None }).await {
-            Ok(Reply::Grown(_)) => Ok(()),
+            Ok(Reply::PartitionsAdded(_)) => Ok(()),
             Ok(other) => refusal(other),
             Err(error) => Err(error.into()),
         }
@@ -105,7 +105,7 @@ impl Host {
         topic: TopicId,
         changes: Vec<(String, ConfigChange)>,
     ) -> Result<(), ChangeError> {
-        self.submit(vec![Command::AlterConfigs { topic, change: ConfigsChange::Each(changes) }]).await
+        self.submit(vec![Command::AlterConfigs { topic, change: ConfigsChange::Incremental(changes) }]).await
     }
 
     /// Lets partitions in memory reach these ends. The others have no limit.

@@ -14,7 +14,7 @@ const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 /// Begins to move the topic; the broker does the rest.
 async fn relocate(parts: &Parts, class: StorageClass) {
     let set = ConfigChange::Set(class.name().to_owned());
-    let change = ConfigsChange::Each(vec![("klamm.storage.class".to_owned(), set)]);
+    let change = ConfigsChange::Incremental(vec![("klamm.storage.class".to_owned(), set)]);
     parts.cluster().unwrap().ask(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
     mover::place(&parts.cluster().unwrap(), &parts.image).await.unwrap();
 }

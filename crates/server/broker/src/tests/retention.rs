@@ -17,7 +17,7 @@ async fn records_stay_that_a_new_configuration_keeps() {
     assert!(append(&broker, -1, None).await.is_ok());
     let keep_for = async |ms: &str| {
         let set = ConfigChange::Set(ms.to_owned());
-        let change = ConfigsChange::Each(vec![("retention.ms".to_owned(), set)]);
+        let change = ConfigsChange::Incremental(vec![("retention.ms".to_owned(), set)]);
         parts.cluster().unwrap().ask(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
     };
     let log_start = || {

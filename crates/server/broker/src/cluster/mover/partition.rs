@@ -31,7 +31,7 @@ pub(super) async fn move_partition(
     id: PartitionId,
 ) -> Result<u64, MoveError> {
     let cluster = parts.cluster()?;
-    cluster.ask(Command::TryMove(id)).await?;
+    cluster.ask(Command::StartMoveAttempt(id)).await?;
     let image = parts.image.load();
     let (place, one) = image.partition(id).zip(image.move_of(id)).ok_or(MoveError::GivenUp)?;
     let (from, to) = (Site::find(parts, &image, place.shard)?, Site::find(parts, &image, one.to)?);
