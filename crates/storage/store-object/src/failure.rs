@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn summarizes_errors_in_one_line() {
         let xml = "403 Forbidden: <?xml?>\n<Error><Code>AccessDenied</Code><Message>No.\nRequestId: 1</Message><Key>k</Key></Error>";
-        for (text, error_summary) in [
+        for (text, expected) in [
             (xml, "put: 403 Forbidden: AccessDenied: No."),
             ("503 Service Unavailable: ", "put: 503 Service Unavailable"),
             (
@@ -302,7 +302,7 @@ mod tests {
             ),
             ("502 Bad Gateway: <html>S3CRET", "put: 502 Bad Gateway"),
         ] {
-            assert_eq!(failure(text).to_string(), error_summary);
+            assert_eq!(failure(text).to_string(), expected);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The URL. Invariant: what is printed of it names hosts and database, never what stands before the `@`.
+//! Parses a PostgreSQL URL. Invariant: messages name only the hosts and the database, never the credentials before the `@`.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -10,26 +10,26 @@ use tokio_postgres::{
 
 use crate::parameters::Parameters;
 
-/// How long one host may take before the next one is tried, and the default of `connect_timeout`.
+/// How long a connection attempt to one host may take before the next host is tried too. It is also the default of `connect_timeout`.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// Where the store is, and how to get there.
+/// The location of a PostgreSQL store and the settings for connecting to it.
 pub(crate) struct Address {
-    /// One for each host; never empty.
+    /// The connection settings for each host. Never empty.
     pub(crate) hosts: Vec<Config>,
-    /// Whether connections take the hosts in turn.
+    /// Whether new connections go to the hosts in round-robin order.
     pub(crate) balances_load: bool,
-    /// Whether transactions of one connection may run in different sessions; None: find out.
+    /// Whether a pooler may run one connection's transactions in different server sessions. If None, this is detected when connecting.
     pub(crate) is_pooled: Option<bool>,
     pub(crate) tls: rustls::ClientConfig,
     pub(crate) schema: String,
     pub(crate) connections: usize,
-    /// `postgres://host:port/database`, for people.
-    pub(crate) place: String,
+    /// `postgres://host:port/database` without credentials, for use in messages.
+    pub(crate) display_url: String,
 }
 
-fn refused(what: &str) -> ConnectError {
-    ConnectError::Refused(format!("the URL of PostgreSQL: {what}"))
+fn refused(reason: &str) -> ConnectError {
+    ConnectError::Refused(format!("the URL of PostgreSQL: {reason}"))
 }
 
 impl Address {
@@ -37,7 +37,7 @@ impl Address {
         let (scheme, rest) = url.split_once("://").ok_or_else(|| malformed("it has no scheme"))?;
         let (credentials, rest) = rest.split_at(rest.find('@').map_or(0, |at| at + 1));
         if rest.contains('@') {
-            // What follows the first one may be a part of the password.
+            // The URL is not quoted, because the text after the first `@` may be part of the password.
             return Err(refused("it has more than one @; write those of the password as %40"));
         }
         if !["postgres", "postgresql"].contains(&scheme) {
@@ -45,11 +45,11 @@ impl Address {
         }
         let (server, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = server.split_once('/').unwrap_or((server, ""));
-        let Parameters { schema, connections, is_pooled, tls, hosts, others } =
+        let Parameters { schema, connections, is_pooled, tls, hosts, passthrough } =
             Parameters::parse(query).map_err(|error| refused(&error.to_string()))?;
         let (ssl_mode, mut tls) = tls.build().map_err(|error| refused(&error.to_string()))?;
 
-        let mut common = config(&format!("postgres://{credentials}/{database}?{}", others.join("&")))?;
+        let mut common = config(&format!("postgres://{credentials}/{database}?{}", passthrough.join("&")))?;
         common.ssl_mode(ssl_mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
         if common.get_application_name().is_none_or(str::is_empty) {
             common.application_name("klamm");
@@ -60,26 +60,26 @@ impl Address {
         if common.get_ssl_negotiation() == SslNegotiation::Direct {
             tls.alpn_protocols = vec![b"postgresql".to_vec()];
         }
-        let hosts = split(&common, config(&format!("postgres://{authority}/?{}", hosts.join("&")))?)?;
+        let hosts = configs_per_host(&common, config(&format!("postgres://{authority}/?{}", hosts.join("&")))?)?;
         let balances_load = common.get_load_balance_hosts() == LoadBalanceHosts::Random;
-        let place = place(&hosts) + "/" + common.get_dbname().or(common.get_user()).unwrap_or_default();
-        Ok(Self { hosts, balances_load, is_pooled, tls, schema, connections, place })
+        let display_url = hosts_url(&hosts) + "/" + common.get_dbname().or(common.get_user()).unwrap_or_default();
+        Ok(Self { hosts, balances_load, is_pooled, tls, schema, connections, display_url })
     }
 }
 
-fn malformed(why: &str) -> ConnectError {
-    refused(&format!("{why}; it looks like postgres://user:password@host:5432/database?schema=klamm"))
+fn malformed(reason: &str) -> ConnectError {
+    refused(&format!("{reason}; it looks like postgres://user:password@host:5432/database?schema=klamm"))
 }
 
 fn config(url: &str) -> Result<Config, ConnectError> {
     url.parse().map_err(|error: tokio_postgres::Error| {
-        // It names an option, if anything.
+        // The source error names at most an option, so it is safe to report.
         malformed(&std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default())
     })
 }
 
-/// The common settings with each of the listed hosts.
-fn split(common: &Config, mut listed: Config) -> Result<Vec<Config>, ConnectError> {
+/// Returns one configuration for each host in `listed`, each with the `common` settings.
+fn configs_per_host(common: &Config, mut listed: Config) -> Result<Vec<Config>, ConnectError> {
     let addresses = listed.get_hostaddrs().to_vec();
     if listed.get_hosts().is_empty() {
         for address in &addresses {
@@ -93,14 +93,14 @@ fn split(common: &Config, mut listed: Config) -> Result<Vec<Config>, ConnectErro
     if ![0, 1, hosts.len()].contains(&ports.len()) || ![0, hosts.len()].contains(&addresses.len()) {
         return Err(refused("its hosts, ports and hostaddr differ in number; write each host as host:port"));
     }
-    let configs = hosts.iter().enumerate().map(|(at, host)| {
+    let configs = hosts.iter().enumerate().map(|(index, host)| {
         let mut config = common.clone();
         match host {
             Host::Tcp(name) => config.host(name),
             Host::Unix(folder) => config.host_path(folder),
         };
-        config.port(*ports.get(at).or(ports.first()).unwrap_or(&5432));
-        if let Some(address) = addresses.get(at) {
+        config.port(*ports.get(index).or(ports.first()).unwrap_or(&5432));
+        if let Some(address) = addresses.get(index) {
             config.hostaddr(*address);
         }
         config
@@ -108,17 +108,17 @@ fn split(common: &Config, mut listed: Config) -> Result<Vec<Config>, ConnectErro
     Ok(configs.collect())
 }
 
-fn place(hosts: &[Config]) -> String {
-    let mut place = "postgres://".to_owned();
-    for (at, config) in hosts.iter().enumerate() {
+fn hosts_url(hosts: &[Config]) -> String {
+    let mut url = "postgres://".to_owned();
+    for (index, config) in hosts.iter().enumerate() {
         let port = config.get_ports()[0];
-        let comma = if at == 0 { "" } else { "," };
+        let comma = if index == 0 { "" } else { "," };
         let _ = match &config.get_hosts()[0] {
-            Host::Tcp(name) => write!(place, "{comma}{name}:{port}"),
-            Host::Unix(folder) => write!(place, "{comma}{}:{port}", folder.display()),
+            Host::Tcp(name) => write!(url, "{comma}{name}:{port}"),
+            Host::Unix(folder) => write!(url, "{comma}{}:{port}", folder.display()),
         };
     }
-    place
+    url
 }
 
 #[cfg(test)]
@@ -127,13 +127,13 @@ mod tests {
 
     fn parsed(url: &str) -> String {
         match Address::parse(url) {
-            Ok(a) => format!("{} {} {} {:?}", a.place, a.schema, a.connections, a.hosts[0].get_ssl_mode()),
+            Ok(a) => format!("{} {} {} {:?}", a.display_url, a.schema, a.connections, a.hosts[0].get_ssl_mode()),
             Err(error) => error.to_string(),
         }
     }
 
     #[test]
-    fn urls() {
+    fn parses_urls() {
         for (url, expected) in [
             ("postgres://u:geheim@db/k", "postgres://db:5432/k klamm 16 Prefer"),
             ("postgresql://u:geheim@a:1,b:2/k?schema=x_1&connections=3", "postgres://a:1,b:2/k x_1 3 Prefer"),
@@ -163,8 +163,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_secrets() {
-        for (url, told) in [
+    fn errors_name_the_problem_without_secrets() {
+        for (url, expected) in [
             ("postgres://u:gehe@im@db/k", "%40"),
             ("postgres://u:geheim@db:port/k", "port"),
             ("postgres://u:geheim@db/k?colour=red", "colour"),
@@ -183,7 +183,7 @@ mod tests {
             ("mysql://u:geheim@db/k", "looks like"),
         ] {
             let text = parsed(url);
-            assert!(text.contains(told), "{url}: {text}");
+            assert!(text.contains(expected), "{url}: {text}");
             assert!(!text.contains("gehe") && !text.contains("im@") && !text.contains('\n'), "{text}");
         }
     }

@@ -1,5 +1,5 @@
-//! Named values as rows of 1 MiB each. Invariant: all parts of a value are put in one transaction, so a value is there as a
-//! whole or not at all, and a put that fails leaves nothing.
+//! Stores blobs as rows of 1 MiB each. Invariant: all parts of a blob are written in one transaction, so a blob is either complete or
+//! absent, and a failed put leaves nothing behind.
 
 use std::{ops::Range, sync::Arc};
 
@@ -12,13 +12,14 @@ use tokio_postgres::types::Type;
 use crate::{server::Server, session::Arguments};
 
 const PART_BYTES: u64 = 1 << 20;
-/// Values are large; a deletion also visits each 2 KB of what it deletes.
-const DELETED_AT_ONCE: usize = 10;
+/// The most blobs that one statement deletes. Blobs are large, and PostgreSQL visits every 2 KB chunk of a value that it deletes.
+const DELETE_BATCH_MAX: usize = 10;
 
-/// A repeated put must write, too: a commit without a write does not wait for the standbys, which may lack the first try.
+/// Inserts one part. A retried put must also write: a commit without a write does not wait for the standbys, which may lack the first
+/// attempt.
 const PUT: &str =
     "INSERT INTO blobs VALUES ($1, $2, $3, $4) ON CONFLICT (name, part) DO UPDATE SET bytes = blobs.bytes";
-/// Of each part what lies in the range. The first part always comes: it tells that there is a value.
+/// Selects the bytes of each part that lie in the range. Part 0 is always returned, to show that the blob exists.
 const GET: &str = "SELECT substring(value, least(greatest($2 - part * $4, 0), $4)::int + 1, \
         greatest(least($3 - part * $4, $4) - greatest($2 - part * $4, 0), 0)::int) \
     FROM blobs WHERE name = $1 AND (part = 0 OR part BETWEEN $2 / $4 AND ($3 - 1) / $4) ORDER BY part";
@@ -26,7 +27,7 @@ const SIZE: &str = "SELECT bytes FROM blobs WHERE name = $1 AND part = 0";
 const LIST: &str = "SELECT name, bytes FROM blobs WHERE name >= $1 AND name < $2 AND part = 0 ORDER BY name";
 const DELETE: &str = "DELETE FROM blobs WHERE name = ANY($1)";
 
-/// The table of named values.
+/// The blob store, on the table `blobs`.
 pub(crate) struct PostgresBlobs(pub(crate) Arc<Server>);
 
 impl PostgresBlobs {
@@ -37,7 +38,7 @@ impl PostgresBlobs {
             let (bytes, mut part, mut rest) = (value.len() as i64, 0_i64, value);
             // An empty value has one part, too.
             while part == 0 || !rest.is_empty() {
-                let (now, later) = rest.split_at(rest.len().min(PART_BYTES as usize));
+                let (chunk, remaining) = rest.split_at(rest.len().min(PART_BYTES as usize));
                 transaction
                     .execute_typed(
                         PUT,
@@ -45,16 +46,16 @@ impl PostgresBlobs {
                             (&name, Type::TEXT),
                             (&part, Type::INT8),
                             (&bytes, Type::INT8),
-                            (&now, Type::BYTEA),
+                            (&chunk, Type::BYTEA),
                         ],
                     )
                     .await?;
-                (part, rest) = (part + 1, later);
+                (part, rest) = (part + 1, remaining);
             }
             transaction.commit().await
         });
         let put = put.await;
-        self.0.done(client, put)
+        self.0.finish_call(client, put)
     }
 
     async fn size_once(&self, name: &str) -> Result<Option<u64>, Failure> {
@@ -109,8 +110,8 @@ impl Blobs for PostgresBlobs {
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
-        for some in names.chunks(DELETED_AT_ONCE) {
-            retry(|| self.delete_once(some)).await?;
+        for batch in names.chunks(DELETE_BATCH_MAX) {
+            retry(|| self.delete_once(batch)).await?;
         }
         Ok(())
     }

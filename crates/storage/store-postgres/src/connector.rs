@@ -1,5 +1,5 @@
-//! Opens connections to the host that takes writes. Invariant: a commit whose wait for the standby was cancelled is never
-//! reported as a success.
+//! Opens connections to the host that accepts writes. Invariant: a commit whose wait for the standby was cancelled is never reported as a
+//! success.
 
 use std::{
     future::poll_fn,
@@ -20,10 +20,10 @@ use crate::{
     session::Session,
 };
 
-/// Makes the sessions of a pool.
+/// Creates the sessions of the connection pool.
 pub(crate) struct Connector {
     address: Address,
-    /// The host to try first.
+    /// The index of the host to try first, modulo the number of hosts.
     first: AtomicUsize,
 }
 
@@ -36,7 +36,7 @@ impl Connector {
         let config: &Config = &self.address.hosts[host];
         let tls = MakeRustlsConnect::new(self.address.tls.clone());
         let connected = Box::pin(config.connect(tls)).await;
-        let (client, mut connection) = connected.map_err(|error| failure(&self.address.place, &error))?;
+        let (client, mut connection) = connected.map_err(|error| failure(&self.address.display_url, &error))?;
         let task = tokio::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
                 if matches!(&message, AsyncMessage::Notice(notice) if is_unreplicated(notice)) {
@@ -51,8 +51,8 @@ impl Connector {
     }
 }
 
-/// Whether this is the warning that a commit stopped waiting for the standby. It has no SQLSTATE of its own, and its text is
-/// translated.
+/// Returns whether a notice is the warning that a commit stopped waiting for the standby. That warning has no SQLSTATE of its own, and its
+/// text may be translated.
 fn is_unreplicated(notice: &DbError) -> bool {
     notice.routine() == Some("SyncRepWaitForLSN")
         || notice.message().contains("wait for synchronous replication")
@@ -62,7 +62,8 @@ impl Manager for Connector {
     type Type = Session;
     type Error = Failure;
 
-    /// A host that hangs may still accept TCP connections, so the next one is tried beside it after a while.
+    /// Connects to the first host that accepts writes. A hung host may still accept TCP connections, so after `CONNECT_MAX` the next host
+    /// is tried concurrently.
     async fn create(&self) -> Result<Session, Failure> {
         let (count, first) = (self.address.hosts.len(), self.first.load(Ordering::Relaxed));
         let (mut attempts, mut failures) = (FuturesUnordered::new(), Vec::new());
@@ -77,7 +78,8 @@ impl Manager for Connector {
                 Ok(None) | Err(_) => {}
             }
         }
-        // A refusal says more than a host that is down, but that host may be the next primary.
+        // Report a refusal, which is more informative than a host that is down. It is permanent only if all hosts refused, because a host
+        // that is down may be the next primary.
         let refused = failures.iter().all(|failure| failure.refused);
         let reported = failures.into_iter().max_by_key(|failure| failure.refused).expect("there is a host");
         Err(Failure { refused, ..reported })

@@ -1,4 +1,5 @@
-//! The journal of a shard as rows. Invariant: Ok only after the server's own answer, which comes after its sync.
+//! Stores a shard's journal as table rows. Invariant: a put succeeds only after the server has acknowledged it, which it does after
+//! syncing.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +13,8 @@ use tokio_postgres::types::Type;
 use crate::{server::Server, session::Arguments};
 
 const PUT: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true";
-/// A row lock is written to the WAL, so the commit waits until the synchronous standbys have it and all before it.
+/// Confirms that a row is durable by locking it. The lock is written to the WAL, so the commit waits until the synchronous standbys have it
+/// and everything before it.
 const CONFIRM: &str = "SELECT true FROM journal WHERE shard = $1 AND key_epoch = $2 AND slot = $3 \
     AND substring(value, 1, octet_length($4)) = $4 FOR KEY SHARE";
 const GET: &str = "SELECT octet_length(value)::bigint, CASE WHEN octet_length(value) <= $4::bigint THEN value END \
@@ -22,21 +24,21 @@ const LIST: &str = "SELECT key_epoch, slot FROM journal WHERE shard = $1 AND (ke
 const DELETE: &str = "DELETE FROM journal WHERE shard = $1 \
     AND (key_epoch, slot) IN (SELECT * FROM unnest($2::bigint[], $3::bigint[]))";
 
-/// Head markers are kept beside the entries, under this key-epoch.
-const HEADS: i64 = -1;
-/// An entry that is larger is got in a second call, which may take as long as its bytes need.
-const AT_ONCE_BYTES: u64 = 8 << 20;
-/// A deletion also visits each 2 KB of what it deletes.
-const DELETED_AT_ONCE: usize = 100;
+/// The value of the column `key_epoch` for head markers, which are stored in the same table as the entries.
+const HEAD_KEY_EPOCH: i64 = -1;
+/// The size limit of the first attempt to get an entry. A larger entry is fetched by a second call, whose deadline allows for its size.
+const FIRST_GET_BYTES_MAX: u64 = 8 << 20;
+/// The most rows that one statement deletes. PostgreSQL visits every 2 KB chunk of a value that it deletes.
+const DELETE_BATCH_MAX: usize = 100;
 
-/// A shard's rows.
+/// The journal driver of one shard, on the table `journal`.
 pub(crate) struct PostgresDriver {
     server: Arc<Server>,
     shard: i64,
 }
 
-/// What a look at an entry found.
-enum Found {
+/// The result of a get with a size limit: the value if it fits, or else its size in bytes.
+enum GetOutcome {
     Value(Option<Value>),
     Larger(u64),
 }
@@ -46,7 +48,7 @@ impl PostgresDriver {
         Self { server, shard: i64::from(shard.0) }
     }
 
-    /// Runs `PUT` or `CONFIRM`; whether it wrote a row.
+    /// Runs `PUT` or `CONFIRM`, and returns whether it wrote or locked a row.
     async fn write_once(&self, sql: &str, name: Name, value: &[u8]) -> Result<bool, Failure> {
         let (key_epoch, slot) = columns(name);
         let arguments: &Arguments<'_> = &[
@@ -58,21 +60,21 @@ impl PostgresDriver {
         Ok(!self.server.append(value.len() as u64, sql, arguments).await?.is_empty())
     }
 
-    async fn get_once(&self, name: Name, bytes_max: u64) -> Result<Found, Failure> {
+    async fn get_once(&self, name: Name, bytes_max: u64) -> Result<GetOutcome, Failure> {
         let ((key_epoch, slot), limit) = (columns(name), bytes_max as i64);
         let arguments: &Arguments<'_> =
             &[(&self.shard, Type::INT8), (&key_epoch, Type::INT8), (&slot, Type::INT8), (&limit, Type::INT8)];
         let rows = self.server.query(bytes_max, GET, arguments).await?;
-        let Some(row) = rows.first() else { return Ok(Found::Value(None)) };
+        let Some(row) = rows.first() else { return Ok(GetOutcome::Value(None)) };
         Ok(match row.get::<_, Option<&[u8]>>(1) {
-            Some(value) => Found::Value(Some(vec![Bytes::copy_from_slice(value)])),
-            None => Found::Larger(row.get::<_, i64>(0) as u64),
+            Some(value) => GetOutcome::Value(Some(vec![Bytes::copy_from_slice(value)])),
+            None => GetOutcome::Larger(row.get::<_, i64>(0) as u64),
         })
     }
 
     async fn list_once(&self, listing: Listing) -> Result<Vec<Name>, Failure> {
         let (from, last_epoch, below) = match listing {
-            Listing::Heads => ((HEADS, 0), HEADS, i64::MAX),
+            Listing::Heads => ((HEAD_KEY_EPOCH, 0), HEAD_KEY_EPOCH, i64::MAX),
             Listing::EntriesBelow(slot) => ((0, 0), i64::MAX, column(slot)),
             Listing::EntriesFrom(key) => (columns(Name::Entry(key)), i64::MAX, i64::MAX),
         };
@@ -95,7 +97,7 @@ impl PostgresDriver {
     }
 }
 
-/// Slots rise by one from 0: none gets beyond the numbers of a column.
+/// Converts a slot to a `bigint`. Slots count up by one from 0, so no real slot exceeds that type's range.
 fn column(slot: Slot) -> i64 {
     i64::try_from(slot.0).unwrap_or(i64::MAX)
 }
@@ -103,7 +105,7 @@ fn column(slot: Slot) -> i64 {
 fn columns(name: Name) -> (i64, i64) {
     match name {
         Name::Entry(Key { epoch, slot }) => (i64::from(epoch.0), column(slot)),
-        Name::Head(slot) => (HEADS, column(slot)),
+        Name::Head(slot) => (HEAD_KEY_EPOCH, column(slot)),
     }
 }
 
@@ -126,19 +128,19 @@ impl Driver for PostgresDriver {
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
-        let mut bytes_max = AT_ONCE_BYTES;
+        let mut bytes_max = FIRST_GET_BYTES_MAX;
         loop {
             match retry(|| self.get_once(name, bytes_max)).await? {
-                Found::Value(value) => return Ok(value),
-                Found::Larger(bytes) => bytes_max = bytes,
+                GetOutcome::Value(value) => return Ok(value),
+                GetOutcome::Larger(bytes) => bytes_max = bytes,
             }
         }
     }
 
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
         Ok(match retry(|| self.get_once(name, bytes_max as u64)).await? {
-            Found::Value(value) => Small::Value(value),
-            Found::Larger(_) => Small::Larger,
+            GetOutcome::Value(value) => Small::Value(value),
+            GetOutcome::Larger(_) => Small::Larger,
         })
     }
 
@@ -147,8 +149,8 @@ impl Driver for PostgresDriver {
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        for some in names.chunks(DELETED_AT_ONCE) {
-            retry(|| self.delete_once(some)).await?;
+        for batch in names.chunks(DELETE_BATCH_MAX) {
+            retry(|| self.delete_once(batch)).await?;
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
-//! What PostgreSQL's errors mean for a call, and what to do about them.
+//! Classifies PostgreSQL's errors as permanent or transient, and adds advice for the user.
 
 use std::{error::Error as _, io};
 
 use klamm_store_remote::Failure;
 use tokio_postgres::{Error, error::SqlState};
 
-/// By SQLSTATE, or the beginning of one: whether the server will say the same again, and what to do. The first that fits counts.
-const STATES: &[(&str, bool, &str)] = &[
+/// For each SQLSTATE or prefix of one: whether the error is permanent, and advice for the user. The first match is used.
+const SQL_STATES: &[(&str, bool, &str)] = &[
     ("28", true, "set the right user and password (or sslcert) in the URL, and allow them in pg_hba.conf"),
     ("3D", true, "create the database"),
     (
@@ -18,13 +18,14 @@ const STATES: &[(&str, bool, &str)] = &[
     ("42", true, ""),
     ("22", true, ""),
     ("54", true, ""),
-    // Raised by our own checks.
+    // Raised by Klamm's own checks, such as `REQUIRE_FSYNC`.
     ("P0001", true, ""),
     ("53100", false, "free space on the server's disk"),
     ("53300", false, "raise max_connections of the server, or lower connections in the URL"),
 ];
 
-/// PgBouncer has one SQLSTATE for its own errors. Those with these words are final, and this is what to do.
+/// The messages of PgBouncer's permanent errors, each with advice. PgBouncer uses one SQLSTATE for all its own errors, so they are matched
+/// by text.
 const POOLER_REFUSALS: &[(&str, &str)] = &[
     ("statement pooling", "set the pooler's pool_mode to transaction or session"),
     ("authentication failed", "set the right user and password in the URL, and in the pooler"),
@@ -32,34 +33,34 @@ const POOLER_REFUSALS: &[(&str, &str)] = &[
     ("unsupported startup parameter", "remove it from the URL"),
 ];
 
-/// A failure at a place.
-pub(crate) fn failure(place: &str, error: &Error) -> Failure {
-    let (what, refused, advice) = explain(error);
-    let stop = if advice.is_empty() { "" } else { "; " };
-    Failure { text: format!("{place}: {what}{stop}{advice}").replace('\n', " "), refused }
+/// Converts a client error into a one-line error that starts with the server's URL and ends with any advice.
+pub(crate) fn failure(display_url: &str, error: &Error) -> Failure {
+    let (message, refused, advice) = explain(error);
+    let separator = if advice.is_empty() { "" } else { "; " };
+    Failure { text: format!("{display_url}: {message}{separator}{advice}").replace('\n', " "), refused }
 }
 
 fn explain(error: &Error) -> (String, bool, &'static str) {
-    if let Some(told) = error.as_db_error() {
-        if let Some((_, advice)) = POOLER_REFUSALS.iter().find(|(words, _)| told.message().contains(words))
-            && *told.code() == SqlState::PROTOCOL_VIOLATION
+    if let Some(db_error) = error.as_db_error() {
+        if let Some((_, advice)) = POOLER_REFUSALS.iter().find(|(words, _)| db_error.message().contains(words))
+            && *db_error.code() == SqlState::PROTOCOL_VIOLATION
         {
-            return (told.message().to_owned(), true, advice);
+            return (db_error.message().to_owned(), true, advice);
         }
-        let state = STATES.iter().find(|(state, ..)| told.code().code().starts_with(state));
+        let state = SQL_STATES.iter().find(|(state, ..)| db_error.code().code().starts_with(state));
         let (_, refused, advice) = state.unwrap_or(&("", false, ""));
-        return (told.message().to_owned(), *refused, advice);
+        return (db_error.message().to_owned(), *refused, advice);
     }
     let Some(cause) = error.source() else { return (error.to_string(), false, "") };
-    let what = format!("{error}: {cause}");
+    let message = format!("{error}: {cause}");
     match cause.downcast_ref::<io::Error>().map(io::Error::kind) {
-        Some(io::ErrorKind::ConnectionRefused) => (what, false, "start the server, or correct the URL"),
-        // A certificate that is not accepted.
+        Some(io::ErrorKind::ConnectionRefused) => (message, false, "start the server, or correct the URL"),
+        // The TLS handshake rejected a certificate.
         Some(io::ErrorKind::InvalidData) => {
-            (what, true, "correct sslmode, sslrootcert or sslcert in the URL, or the server's certificate")
+            (message, true, "correct sslmode, sslrootcert or sslcert in the URL, or the server's certificate")
         }
-        Some(_) => (what, false, ""),
-        // What this client can't do: no TLS on the other side, no password for a server that wants one.
-        None => (what, true, "correct the URL, or the server's configuration"),
+        Some(_) => (message, false, ""),
+        // A mismatch that a retry can't fix: the server has no TLS, or wants a password that the URL lacks.
+        None => (message, true, "correct the URL, or the server's configuration"),
     }
 }

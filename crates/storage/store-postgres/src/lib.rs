@@ -1,11 +1,11 @@
-//! The PostgreSQL carrier: journal entries and named values as rows of two tables.
+//! The PostgreSQL backend, which stores journal entries and blobs as rows of two tables.
 //!
-//! Contract: PostgreSQL 15 or later. `INSERT … ON CONFLICT DO NOTHING` puts an entry if its key is free, in a transaction of its own.
-//! A row can be visible before a synchronous standby has it, so only a commit that wrote proves durability. Any number of brokers may use
-//! one schema; what they do to each other is settled by the rules of `docs/adr/0002` alone.
+//! Contract: PostgreSQL 15 or later. `INSERT … ON CONFLICT DO NOTHING` puts an entry if its key is free, in a transaction of its own. A row
+//! can be visible before a synchronous standby has it, so only a commit that wrote proves durability. Any number of brokers may use one
+//! schema; only the rules of `docs/adr/0002` arbitrate between them.
 //!
-//! Code map: `address`, `parameters` and `tls` read the URL; `connector` opens connections; `server` pools them; `session` runs
-//! statements, directly or through a pooler; `tables` creates the tables.
+//! Code map: `address`, `parameters` and `tls` read the URL; `connector` opens connections; `server` pools them; `session` runs statements,
+//! directly or through a pooler; `tables` creates the tables.
 
 mod address;
 mod blobs;
@@ -26,8 +26,8 @@ use klamm_store::{Backend, Blobs, ConnectError, Driver};
 
 use crate::{address::Address, blobs::PostgresBlobs, driver::PostgresDriver, server::Server};
 
-/// The store that a URL names: `postgres://user:password@host:port/database?schema=klamm&connections=16`, with the options of
-/// PostgreSQL's own clients. Connects when it is first used.
+/// Opens the store at a URL such as `postgres://user:password@host:port/database?schema=klamm&connections=16`, which may have the options
+/// of PostgreSQL's own clients. The store connects when it is first used.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
     Ok(Arc::new(Postgres(Arc::new(Server::new(Address::parse(url)?)))))
 }

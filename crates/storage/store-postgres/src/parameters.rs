@@ -1,20 +1,21 @@
-//! The query parameters of the URL: ours, libpq's, and those that providers add for other drivers. Invariant: a parameter is
-//! honoured, or has no meaning for this client, or is refused by name. No value is printed.
+//! The URL's query parameters: Klamm's own, libpq's, and those that hosting providers add for other drivers. Invariant: each parameter is
+//! either honored, irrelevant to this client, or refused by name. No value is printed.
 
 use percent_encoding::percent_decode_str;
 
 use crate::tls::TlsOptions;
 
-const SCHEMA: &str = "klamm";
-/// Half of them are for appends: as many commits share a sync. PostgreSQL allows 100 in all, small databases fewer.
-const CONNECTIONS: usize = 16;
+const SCHEMA_DEFAULT: &str = "klamm";
+/// The default number of connections. Half of them are for appends, so that many commits can share one sync. PostgreSQL allows 100
+/// connections in total by default, and small databases fewer.
+const CONNECTIONS_DEFAULT: usize = 16;
 const CONNECTIONS_MIN: usize = 2;
-/// PostgreSQL cuts longer names.
+/// The longest schema name. PostgreSQL truncates longer identifiers.
 const NAME_BYTES_MAX: usize = 63;
-/// A lost connection is noticed by its system after so many seconds, if nobody uses it. The URL may override it.
+/// The default TCP keepalive, with which the operating system detects a lost idle connection. The URL may override it.
 const KEEPALIVE: &str = "keepalives_idle=30";
 
-/// Parameters of which only some values can be honoured, which then change nothing, and what to do about other values.
+/// Parameters that are accepted only with values that have no effect: the name, those values, and the advice for any other value.
 const RESTRICTED: &[(&str, &[&str], &str)] = &[
     ("target_session_attrs", &["any", "read-write", "primary"], "Klamm writes, so use primary or read-write"),
     ("gssencmode", &["disable", "prefer"], "Klamm has no GSSAPI; use disable, and sslmode for encryption"),
@@ -45,32 +46,32 @@ pub(crate) enum ParameterError {
     InvalidConnections,
 }
 
-/// The parameters, sorted by who takes them.
+/// The parsed query parameters, grouped by the code that uses them.
 #[derive(Default)]
 pub(crate) struct Parameters {
     pub(crate) schema: String,
     pub(crate) connections: usize,
-    /// Whether transactions of one connection may run in different sessions; None: find out.
+    /// Whether a pooler may run one connection's transactions in different server sessions. If None, this is detected when connecting.
     pub(crate) is_pooled: Option<bool>,
     pub(crate) tls: TlsOptions,
-    /// `host`, `hostaddr` and `port`, still encoded.
+    /// The parameters `host`, `hostaddr` and `port`, still percent-encoded.
     pub(crate) hosts: Vec<String>,
-    /// What the client library reads, still encoded. Later ones override earlier ones.
-    pub(crate) others: Vec<String>,
+    /// The parameters that are passed on to the client library, still percent-encoded. Later ones override earlier ones.
+    pub(crate) passthrough: Vec<String>,
 }
 
 impl Parameters {
     pub(crate) fn parse(query: &str) -> Result<Self, ParameterError> {
-        let others = vec![KEEPALIVE.to_owned()];
+        let passthrough = vec![KEEPALIVE.to_owned()];
         let mut parameters =
-            Self { schema: SCHEMA.to_owned(), connections: CONNECTIONS, others, ..Self::default() };
+            Self { schema: SCHEMA_DEFAULT.to_owned(), connections: CONNECTIONS_DEFAULT, passthrough, ..Self::default() };
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            parameters.take(pair)?;
+            parameters.parse_pair(pair)?;
         }
         Ok(parameters)
     }
 
-    fn take(&mut self, pair: &str) -> Result<(), ParameterError> {
+    fn parse_pair(&mut self, pair: &str) -> Result<(), ParameterError> {
         let (name, encoded) = pair.split_once('=').unwrap_or((pair, ""));
         let value = percent_decode_str(encoded).decode_utf8_lossy().into_owned();
         if let Some((_, accepted, remedy)) = RESTRICTED.iter().find(|(known, ..)| *known == name) {
@@ -88,7 +89,7 @@ impl Parameters {
         };
         let given = (!value.is_empty()).then(|| value.clone());
         match name {
-            "schema" if is_name(&value) => self.schema = value,
+            "schema" if is_valid_schema_name(&value) => self.schema = value,
             "schema" => return Err(ParameterError::InvalidSchema),
             "connections" => {
                 let number = value.parse().ok().filter(|number| *number >= CONNECTIONS_MIN);
@@ -106,17 +107,17 @@ impl Parameters {
             "sslkey" => self.tls.key = given,
             "ssl_min_protocol_version" => self.tls.version_min = given,
             "ssl_max_protocol_version" => self.tls.version_max = given,
-            "keepalives_count" => self.others.push(format!("keepalives_retries={encoded}")),
-            "fallback_application_name" => self.others.insert(0, format!("application_name={encoded}")),
+            "keepalives_count" => self.passthrough.push(format!("keepalives_retries={encoded}")),
+            "fallback_application_name" => self.passthrough.insert(0, format!("application_name={encoded}")),
             "host" => self.hosts.extend(encoded.split(',').map(|host| format!("host={host}"))),
             "hostaddr" | "port" => self.hosts.push(pair.to_owned()),
-            _ => self.others.push(pair.to_owned()),
+            _ => self.passthrough.push(pair.to_owned()),
         }
         Ok(())
     }
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_schema_name(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX
         && name.starts_with(|first: char| first.is_ascii_lowercase())
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')

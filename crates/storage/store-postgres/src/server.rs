@@ -1,4 +1,4 @@
-//! The connections. Invariant: a connection on which a call failed is not used again.
+//! The connection pools for a PostgreSQL server. Invariant: a connection on which a call failed is never reused.
 
 use std::sync::Arc;
 
@@ -13,42 +13,42 @@ use crate::{
     session::{Arguments, Session},
 };
 
-/// A few connections to one server, which all shards share. Appends have their own: they follow each other without waiting for
-/// answers, and never wait behind large values.
+/// The connections to one server, shared by all shards. Appends have dedicated connections, on which they are pipelined and never queue
+/// behind large blobs.
 pub(crate) struct Server {
     pool: Pool<Connector>,
     appends: Lines<Arc<Session>>,
     pub(crate) schema: String,
-    place: String,
+    display_url: String,
 }
 
 impl Server {
     pub(crate) fn new(address: Address) -> Self {
-        let (schema, place, connections) =
-            (address.schema.clone(), address.place.clone(), address.connections);
+        let (schema, display_url, connections) =
+            (address.schema.clone(), address.display_url.clone(), address.connections);
         let for_appends = connections / 2;
         let pool = Pool::<Connector>::builder(Connector::new(address)).max_size(connections - for_appends);
-        // Deadlines are ours, so the pool needs no runtime for its own.
+        // Klamm applies its own deadlines, so the pool has no timeouts and needs no runtime.
         let pool = pool.build().expect("a pool without time limits");
-        Self { pool, appends: Lines::new(for_appends), schema, place }
+        Self { pool, appends: Lines::new(for_appends), schema, display_url }
     }
 
-    /// A connection, or why there is none now.
+    /// Makes one attempt to get a connection from the pool.
     pub(crate) async fn connect(&self) -> Result<Object<Connector>, Failure> {
         match within(0, self.pool.get()).await {
             Some(Ok(client)) => Ok(client),
             Some(Err(PoolError::Backend(failure))) => Err(failure),
-            Some(Err(error)) => Err(Failure { text: format!("{}: {error:?}", self.place), refused: false }),
-            None => Err(self.late()),
+            Some(Err(error)) => Err(Failure { text: format!("{}: {error:?}", self.display_url), refused: false }),
+            None => Err(self.timeout_error()),
         }
     }
 
-    /// A connection, when there is one.
+    /// Gets a connection from the pool, retrying while the server is unreachable.
     pub(crate) async fn client(&self) -> Result<Object<Connector>, Failure> {
-        connected(|| self.late(), || self.connect()).await
+        connected(|| self.timeout_error(), || self.connect()).await
     }
 
-    /// Runs a statement that moves so many bytes.
+    /// Runs a statement on a pooled connection. `bytes` is the size of the transfer, and extends the deadline.
     pub(crate) async fn query(
         &self,
         bytes: u64,
@@ -57,10 +57,10 @@ impl Server {
     ) -> Result<Vec<Row>, Failure> {
         let client = self.client().await?;
         let rows = within(bytes, Box::pin(client.query(sql, arguments))).await;
-        self.done(client, rows)
+        self.finish_call(client, rows)
     }
 
-    /// The same on a connection for appends.
+    /// Like `query`, but on one of the connections for appends.
     pub(crate) async fn append(
         &self,
         bytes: u64,
@@ -69,37 +69,37 @@ impl Server {
     ) -> Result<Vec<Row>, Failure> {
         let line = loop {
             let connect = || async { Ok(Arc::new(Object::take(self.connect().await?))) };
-            let line = self.appends.next(|| self.late(), connect).await?;
+            let line = self.appends.next(|| self.timeout_error(), connect).await?;
             if !line.connection.is_closed() {
                 break line;
             }
-            // After a restart all are closed. Finding that out must not use up the caller's tries.
+            // After a server restart, all connections are closed. Discard them here, so that they don't use up the caller's attempts.
             line.give_up();
         };
         let rows = within(bytes, Box::pin(line.connection.query(sql, arguments))).await;
-        self.told(rows).inspect_err(|_| line.give_up())
+        self.call_result(rows).inspect_err(|_| line.give_up())
     }
 
-    /// Takes a connection back after a call, and tells what came of the call.
-    pub(crate) fn done<T>(
+    /// Converts the result of a call, which is None after a timeout. The connection goes back to the pool only if the call succeeded.
+    pub(crate) fn finish_call<T>(
         &self,
         client: Object<Connector>,
-        answer: Option<Result<T, Error>>,
+        response: Option<Result<T, Error>>,
     ) -> Result<T, Failure> {
-        self.told(answer).inspect_err(|_| {
-            // What was asked may still be under way on it.
+        self.call_result(response).inspect_err(|_| {
+            // The statement may still be running on this connection, so remove it from the pool.
             drop(Object::take(client));
         })
     }
 
-    fn told<T>(&self, answer: Option<Result<T, Error>>) -> Result<T, Failure> {
-        answer.ok_or_else(|| self.late())?.map_err(|error| failure(&self.place, &error))
+    fn call_result<T>(&self, response: Option<Result<T, Error>>) -> Result<T, Failure> {
+        response.ok_or_else(|| self.timeout_error())?.map_err(|error| failure(&self.display_url, &error))
     }
 
-    fn late(&self) -> Failure {
+    fn timeout_error(&self) -> Failure {
         let text = format!(
             "{}: no response in time; check the server's load, its synchronous standbys and the network",
-            self.place
+            self.display_url
         );
         Failure { text, refused: false }
     }

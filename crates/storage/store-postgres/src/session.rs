@@ -1,8 +1,8 @@
-//! A connection, and how statements run on it. Invariant: every transaction runs with our settings, so it is durable when its
-//! commit returns; a server that does not sync, or no longer does after a restart, gets no entries.
+//! Runs statements on one connection. Invariant: every transaction runs with Klamm's settings, so it is durable when its commit returns. A
+//! server that does not sync, or no longer does after a restart, gets no entries.
 //!
-//! A direct connection has the settings and prepared statements in its session. Behind a pooler, each transaction may get
-//! another session, which other programs share: it brings its settings along and leaves nothing behind.
+//! A direct connection stores the settings and prepared statements in its session. Behind a pooler, each transaction may get a different
+//! session, which other programs share. So each transaction applies the settings locally, and leaves no state behind.
 
 use deadpool_postgres::{ClientWrapper, Transaction};
 use futures_util::future::join3;
@@ -21,51 +21,53 @@ const SETTINGS: [&str; 6] = [
     "synchronous_commit = on",
     // Only a warning reports that the wait for the standby was cancelled.
     "client_min_messages = warning",
-    // Our tables are read by their keys only, and may have grown since they were analyzed.
+    // Klamm reads its tables only by key, and they may have grown since they were last analyzed.
     "enable_seqscan = off",
     "jit = off",
     "default_transaction_isolation = 'read committed'",
-    // The locks of a transaction must not outlive a client that is gone.
+    // A transaction's locks must not outlive a client that has disappeared.
     "idle_in_transaction_session_timeout = '60s'",
 ];
 
-/// `reset_val` is the value with which the session started. A pooler starts sessions without its clients' application names.
-const QUESTION: &str = "SELECT current_setting('server_version_num')::int / 10000, current_setting('fsync'), \
+/// Queries the server's version, its durability settings and the application name. `reset_val` is the value with which the session started.
+/// A pooler starts sessions without its clients' application names, and is detected by that.
+const SERVER_SETTINGS_QUERY: &str = "SELECT current_setting('server_version_num')::int / 10000, current_setting('fsync'), \
     (SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit'), \
     (SELECT reset_val FROM pg_settings WHERE name = 'application_name')";
 
-/// A connection to a pooler outlives the server's restarts and failovers, so each of its transactions asks again.
+/// Fails the transaction if `fsync` is off. A connection to a pooler outlives the server's restarts and failovers, so each of its
+/// transactions repeats this check.
 const REQUIRE_FSYNC: &str = "DO $$BEGIN IF current_setting('fsync') <> 'on' THEN RAISE EXCEPTION \
     'fsync is off, so the server may lose acknowledged records; run ALTER SYSTEM SET fsync = on and SELECT pg_reload_conf()'; END IF; END$$";
 
 /// The parameters of a statement, with their types.
 pub(crate) type Arguments<'a> = [(&'a (dyn ToSql + Sync), Type)];
 
-/// A connection to a server that may be used.
+/// A connection to a server whose version and durability settings have been checked.
 pub(crate) struct Session {
     client: ClientWrapper,
     pooled: Option<Pooled>,
 }
 
 struct Pooled {
-    /// The settings, for one transaction.
+    /// The `SET LOCAL` statements that start each transaction.
     settings: String,
-    /// Keeps the transactions of concurrent calls apart.
+    /// Prevents the statements of concurrent transactions from interleaving.
     lock: Mutex<()>,
 }
 
 impl Session {
     /// Checks the server behind a new connection, and applies the settings.
     pub(crate) async fn start(client: ClientWrapper, address: &Address) -> Result<Self, Failure> {
-        let failed = |error: Error| failure(&address.place, &error);
-        let answers = client.simple_query(QUESTION).await.map_err(failed)?;
-        let row = answers.iter().find_map(|answer| match answer {
+        let failed = |error: Error| failure(&address.display_url, &error);
+        let messages = client.simple_query(SERVER_SETTINGS_QUERY).await.map_err(failed)?;
+        let row = messages.iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
         });
         let value = |column: usize| row.and_then(|row| row.get(column)).unwrap_or_default();
-        if let Some(why) = judge(value(0), value(1), value(2)) {
-            return Err(Failure { text: format!("{}: {why}", address.place), refused: true });
+        if let Some(reason) = refusal_reason(value(0), value(1), value(2)) {
+            return Err(Failure { text: format!("{}: {reason}", address.display_url), refused: true });
         }
         let is_direct = address.hosts[0].get_application_name() == Some(value(3));
         if address.is_pooled.unwrap_or(!is_direct) {
@@ -101,7 +103,7 @@ impl Session {
         committed.map(|()| rows)
     }
 
-    /// Begins a transaction of several statements. They must not be prepared by name.
+    /// Starts a transaction of several statements. They must not use named prepared statements.
     pub(crate) async fn transaction(&mut self) -> Result<Transaction<'_>, Error> {
         let transaction =
             self.client.build_transaction().isolation_level(IsolationLevel::ReadCommitted).start().await?;
@@ -113,12 +115,12 @@ impl Session {
 }
 
 fn settings(scope: &str, schema: &str) -> String {
-    let others = SETTINGS.map(|setting| format!("SET {scope} {setting}")).join("; ");
-    format!("SET {scope} search_path = \"{schema}\"; {others}")
+    let statements = SETTINGS.map(|setting| format!("SET {scope} {setting}")).join("; ");
+    format!("SET {scope} search_path = \"{schema}\"; {statements}")
 }
 
-/// Why the server is not used, if it is not.
-fn judge(version: &str, fsync: &str, synchronous_commit: &str) -> Option<String> {
+/// Returns the reason why the server can't be used, or None if its version and settings are acceptable.
+fn refusal_reason(version: &str, fsync: &str, synchronous_commit: &str) -> Option<String> {
     if version.parse().is_ok_and(|version: u32| version < VERSION_MIN) {
         return Some(format!("it is PostgreSQL {version}; Klamm needs {VERSION_MIN} or later"));
     }
@@ -138,11 +140,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_and_forgetful_servers_are_refused() {
-        assert_eq!(judge("15", "on", "on"), None);
-        assert_eq!(judge("18", "on", "remote_apply"), None);
-        assert!(judge("14", "on", "on").unwrap().contains("needs 15"));
-        assert!(judge("15", "off", "on").unwrap().contains("SET fsync = on"));
-        assert!(judge("15", "on", "off").unwrap().contains("SET synchronous_commit = on"));
+    fn refuses_old_and_non_durable_servers() {
+        assert_eq!(refusal_reason("15", "on", "on"), None);
+        assert_eq!(refusal_reason("18", "on", "remote_apply"), None);
+        assert!(refusal_reason("14", "on", "on").unwrap().contains("needs 15"));
+        assert!(refusal_reason("15", "off", "on").unwrap().contains("SET fsync = on"));
+        assert!(refusal_reason("15", "on", "off").unwrap().contains("SET synchronous_commit = on"));
     }
 }

@@ -1,18 +1,18 @@
-//! The tables, created when they are missing.
+//! Creates the tables if they are missing.
 
 use klamm_store_remote::{Failure, within};
 
 use crate::server::Server;
 
-/// Whether the tables exist, and whether the schema does and may be used.
+/// Queries whether the tables exist, and whether the schema exists and may be used.
 const EXIST: &str = "SELECT to_regclass('journal') IS NOT NULL AND to_regclass('blobs') IS NOT NULL, \
     current_schema() IS NOT NULL";
 
-/// Brokers that start at once create them one after the other. The number is ours alone.
+/// An advisory lock that serializes table creation among brokers that start at the same time. Only Klamm uses this lock key.
 const LOCK: &str = "SELECT pg_advisory_xact_lock(5430275893)";
 
-/// Values are compressed already where that pays. Deleted rows give their space back when they are vacuumed: that must keep up with
-/// the journal, which is written and deleted all the time, so it takes no pauses.
+/// Creates the tables. PostgreSQL's compression is off, because values are already compressed where that pays. Autovacuum runs without a
+/// cost delay: deleted rows release their space only when vacuumed, and the journal is written and deleted constantly.
 const CREATE: &str = "
 CREATE TABLE IF NOT EXISTS journal (
     shard bigint, key_epoch bigint, slot bigint, value bytea NOT NULL, PRIMARY KEY (shard, key_epoch, slot)
@@ -25,7 +25,7 @@ CREATE TABLE IF NOT EXISTS blobs (
 ALTER TABLE blobs ALTER value SET STORAGE EXTERNAL;
 ";
 
-/// Makes sure that the tables are there. A user who may not create them can use those that somebody else created.
+/// Creates the tables unless they exist. A user without permission to create them can use tables that another user created.
 pub(crate) async fn create(server: &Server) -> Result<(), Failure> {
     let mut client = server.connect().await?;
     let created = within(0, async {
@@ -33,7 +33,7 @@ pub(crate) async fn create(server: &Server) -> Result<(), Failure> {
         let exist = transaction.query_typed_one(EXIST, &[]).await?;
         if !exist.get::<_, bool>(0) {
             transaction.batch_execute(LOCK).await?;
-            // Even with IF NOT EXISTS, this needs a right on the database that the owner of a schema may lack.
+            // Even with IF NOT EXISTS, this needs a privilege on the database that the owner of a schema may lack.
             if !exist.get::<_, bool>(1) {
                 transaction
                     .batch_execute(&format!("CREATE SCHEMA IF NOT EXISTS \"{}\"", server.schema))
@@ -44,5 +44,5 @@ pub(crate) async fn create(server: &Server) -> Result<(), Failure> {
         transaction.commit().await
     });
     let created = created.await;
-    server.done(client, created)
+    server.finish_call(client, created)
 }

@@ -1,4 +1,5 @@
-//! TLS as in libpq: `require` encrypts, `verify-ca` also checks who signed the server's certificate, and `verify-full` also its name.
+//! TLS with libpq's modes: `require` encrypts, `verify-ca` also checks the issuer of the server's certificate, and `verify-full` also
+//! checks its host name.
 
 use std::sync::Arc;
 
@@ -33,13 +34,13 @@ pub(crate) enum TlsError {
     IncompleteIdentity,
     #[error("sslcrl needs sslmode=verify-full and sslrootcert")]
     CrlWithoutVerification,
-    #[error("no certificate to check the server by; name a file as sslrootcert")]
+    #[error("there is no CA certificate to verify the server with; name a file as sslrootcert")]
     NoRoots,
     #[error("sslrootcert can't be used: {0}")]
     InvalidRoots(BadPem),
     #[error("sslcrl can't be used: {0}")]
     InvalidCrl(VerifierBuilderError),
-    #[error("{parameter} {path} has nothing of its kind; it must be unencrypted PEM")]
+    #[error("{parameter} {path} contains no item of the expected type; it must be unencrypted PEM")]
     EmptyFile { parameter: &'static str, path: String },
     #[error("{parameter} {path} can't be read: {error}")]
     UnreadableFile { parameter: &'static str, path: String, error: pem::Error },
@@ -65,7 +66,8 @@ pub(crate) struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Reads the files. The cryptography is named, since a binary with SQL has two.
+    /// Reads the certificate and key files and builds the TLS configuration. The crypto provider is chosen explicitly, because a binary
+    /// with SQL contains two.
     #[allow(
         deprecated,
         reason = "ring knows no post-quantum algorithms; the other choice is a large C library"
@@ -76,7 +78,7 @@ impl TlsOptions {
             "disable" if self.is_required => return Err(TlsError::RequiredAndDisabled),
             "disable" => SslMode::Disable,
             "allow" | "prefer" if self.root.is_none() && !self.is_required => SslMode::Prefer,
-            // Anybody can get a certificate from a public authority.
+            // Anybody can get a certificate from a public CA, so checking only the issuer is pointless without a CA file.
             "verify-ca" if self.root_file().is_none() => return Err(TlsError::NoCaFile),
             "allow" | "prefer" | "require" | "verify-ca" | "verify-full" => SslMode::Require,
             _ => return Err(TlsError::UnknownMode),
@@ -102,7 +104,8 @@ impl TlsOptions {
         self.root.as_deref().filter(|root| *root != "system")
     }
 
-    /// Checks as much of the server's certificate as the mode asks for. The server must always have its key.
+    /// Returns a verifier that checks as much of the server's certificate as `mode` requires. In every mode, the server must prove that it
+    /// has the certificate's key.
     fn verifier(
         &self,
         mode: &str,
@@ -120,7 +123,7 @@ impl TlsOptions {
         server_verifier(trusted, checks_host).map_err(TlsError::InvalidRoots)
     }
 
-    /// For public authorities and revocation lists. It takes no certificates of version 1.
+    /// Returns rustls's standard verifier, which is used for public CAs and revocation lists. It rejects X.509 version 1 certificates.
     fn web_pki_verifier(
         &self,
         provider: &Arc<CryptoProvider>,
@@ -155,7 +158,7 @@ impl TlsOptions {
     }
 }
 
-/// The items of a PEM file; at least one.
+/// Reads all items of type `T` from a PEM file. Fails if there is none.
 fn read<T: PemObject>(parameter: &'static str, path: &str) -> Result<Vec<T>, TlsError> {
     match T::pem_file_iter(path).and_then(|items| items.collect::<Result<Vec<T>, _>>()) {
         Ok(items) if items.is_empty() => Err(TlsError::EmptyFile { parameter, path: path.to_owned() }),
@@ -164,13 +167,13 @@ fn read<T: PemObject>(parameter: &'static str, path: &str) -> Result<Vec<T>, Tls
     }
 }
 
-/// The client's certificate with its key.
+/// Loads the client's certificate and private key.
 fn identity(provider: &CryptoProvider, certificate: &str, key: &str) -> Result<SingleCertAndKey, TlsError> {
     let signer =
         provider.key_provider.load_private_key(read::<PrivateKeyDer<'static>>("sslkey", key)?.remove(0));
     let signer = signer.map_err(|error| TlsError::InvalidKey { key: key.to_owned(), error })?;
     let certified = CertifiedKey::new(read("sslcert", certificate)?, signer);
-    // Anything else is for the server to judge: it accepts certificates of version 1, which rustls can't parse.
+    // Other errors are left to the server: it accepts X.509 version 1 certificates, which rustls can't parse.
     if matches!(certified.keys_match(), Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch))) {
         return Err(TlsError::KeyMismatch { key: key.to_owned(), certificate: certificate.to_owned() });
     }

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_secrets() {
+    fn errors_name_the_problem_without_secrets() {
         for (url, told) in [
             ("redis://u:gehe/im@db", "%2F"),
             ("redis://u:12/im@db", "%2F"),

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_secrets() {
+    fn errors_name_the_problem_without_secrets() {
         for (url, told) in [
             ("tikv://", "looks like"),
             ("tikv://a,,b", "looks like"),

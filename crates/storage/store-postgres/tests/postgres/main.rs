@@ -1,4 +1,4 @@
-//! The PostgreSQL carrier over real servers.
+//! Tests of the PostgreSQL backend against real servers.
 
 mod certificates;
 #[path = "../../../store-remote/tests/shared/confirmation.rs"]
@@ -20,7 +20,7 @@ use klamm_testing::{not_run, servers::Server};
 
 const KEEPS: bool = true;
 
-/// A server, or None if there can't be one: then the test is told as not run.
+/// Starts a server. If that is not possible, reports the test as not run and returns None.
 fn server(settings: &[&str]) -> Option<Server> {
-    Server::postgres(settings).inspect_err(|why| not_run(why)).ok()
+    Server::postgres(settings).inspect_err(|reason| not_run(reason)).ok()
 }

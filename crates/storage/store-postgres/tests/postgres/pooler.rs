@@ -1,4 +1,4 @@
-//! The carrier behind a real PgBouncer.
+//! Tests of the PostgreSQL backend behind a real PgBouncer.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use klamm_testing::{
     servers::{PASSWORD, Server},
 };
 
-use crate::{refusals::refused, server, shared::open_ready, standby::writes_need_the_standby};
+use crate::{refusals::assert_refused, server, shared::open_ready, standby::writes_need_the_standby};
 
-/// A server, and PgBouncer in front of it.
+/// Starts a server and a PgBouncer in front of it, and returns them in that order.
 fn pooled(pool_mode: &str) -> Option<(Server, Server)> {
     let server = server(&[])?;
-    let pooler = server.pgbouncer(pool_mode).inspect_err(|why| not_run(why)).ok()?;
+    let pooler = server.pgbouncer(pool_mode).inspect_err(|reason| not_run(reason)).ok()?;
     Some((server, pooler))
 }
 
@@ -54,8 +54,8 @@ async fn pooled_writes_need_the_standby() {
 #[tokio::test]
 async fn session_mode_works_and_statement_mode_is_refused() {
     let Some((server, pooler)) = pooled("statement") else { return };
-    refused(&pooler.url(), "pool_mode").await;
-    refused(&pooler.url().replace(PASSWORD, "Wrong-4711"), "user and password").await;
+    assert_refused(&pooler.url(), "pool_mode").await;
+    assert_refused(&pooler.url().replace(PASSWORD, "Wrong-4711"), "user and password").await;
     let pooler = server.pgbouncer("session").unwrap();
     let store = open_ready(&pooler.url()).await;
     suite::appends_during(&Arc::new(store.driver(suite::SHARD)), async {}).await;
@@ -73,12 +73,12 @@ async fn a_server_that_stops_syncing_behind_the_pooler_gets_no_entries() {
     put(0).await.unwrap();
     server.sql("ALTER SYSTEM SET fsync = off").unwrap();
     server.sql("SELECT pg_reload_conf()").unwrap();
-    // Each of the server's processes takes the change up by itself.
+    // Each server process reloads the configuration on its own, so keep writing until one has.
     let mut slots = 1..10_000;
-    let refused = loop {
+    let assert_refused = loop {
         if let Err(error) = put(slots.next().expect("entries are still taken")).await {
             break format!("{error:?}");
         }
     };
-    assert!(refused.contains("fsync is off"), "{refused}");
+    assert!(assert_refused.contains("fsync is off"), "{assert_refused}");
 }

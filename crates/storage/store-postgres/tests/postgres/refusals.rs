@@ -1,4 +1,4 @@
-//! What is refused, and how it is told: one line that names the server and says what to do, without secrets.
+//! Tests of the errors for an unusable server: each is one line that names the server and says what to do, without secrets.
 #![allow(clippy::disallowed_methods, reason = "it copies a certificate")]
 
 use std::process::Command;
@@ -9,8 +9,8 @@ use klamm_testing::{not_run, servers::PASSWORD};
 
 use crate::server;
 
-/// What `check` says of a URL.
-pub(crate) async fn told(url: &str) -> Result<(), ConnectError> {
+/// Opens the store at `url` and returns the result of its check. Asserts that an error is one line with the host and without the password.
+pub(crate) async fn check_url(url: &str) -> Result<(), ConnectError> {
     let checked = match open(url) {
         Ok(store) => store.check().await,
         Err(error) => Err(error),
@@ -24,22 +24,22 @@ pub(crate) async fn told(url: &str) -> Result<(), ConnectError> {
     checked
 }
 
-pub(crate) async fn refused(url: &str, told_too: &str) {
-    let checked = told(url).await;
-    assert!(matches!(&checked, Err(ConnectError::Refused(text)) if text.contains(told_too)), "{checked:?}");
+pub(crate) async fn assert_refused(url: &str, expected: &str) {
+    let checked = check_url(url).await;
+    assert!(matches!(&checked, Err(ConnectError::Refused(text)) if text.contains(expected)), "{checked:?}");
 }
 
 #[tokio::test]
-async fn mistakes_are_told() {
+async fn configuration_mistakes_are_explained() {
     let Some(mut server) = server(&[]) else { return };
     let url = server.url();
-    refused(&url.replace(PASSWORD, "Wrong-4711"), "user and password").await;
-    refused(&url.replace("klamm:", "nobody:"), "user and password").await;
-    refused(&url.replace("/postgres", "/missing"), "create the database").await;
-    refused(&format!("{url}?sslmode=require"), "TLS").await;
-    refused(&format!("{url}?options=-csynchronous_commit%3Doff"), "SET synchronous_commit = on").await;
+    assert_refused(&url.replace(PASSWORD, "Wrong-4711"), "user and password").await;
+    assert_refused(&url.replace("klamm:", "nobody:"), "user and password").await;
+    assert_refused(&url.replace("/postgres", "/missing"), "create the database").await;
+    assert_refused(&format!("{url}?sslmode=require"), "TLS").await;
+    assert_refused(&format!("{url}?options=-csynchronous_commit%3Doff"), "SET synchronous_commit = on").await;
     server.kill();
-    let gone = told(&url).await;
+    let gone = check_url(&url).await;
     assert!(
         matches!(&gone, Err(ConnectError::Unreachable(text)) if text.contains("start the server")),
         "{gone:?}"
@@ -47,7 +47,7 @@ async fn mistakes_are_told() {
 }
 
 #[tokio::test]
-async fn tables_may_be_created_by_somebody_else() {
+async fn tables_may_be_created_by_another_user() {
     let Some(server) = server(&[]) else { return };
     let run = |sql: String| {
         let run = Command::new("psql").arg(server.url()).args(["-qc", &sql]).status().unwrap();
@@ -55,34 +55,34 @@ async fn tables_may_be_created_by_somebody_else() {
     };
     run(format!("CREATE ROLE guest LOGIN PASSWORD '{PASSWORD}'"));
     let guest = server.url().replace("klamm:", "guest:");
-    refused(&guest, "GRANT").await;
-    told(&server.url()).await.unwrap();
-    refused(&guest, "GRANT").await;
+    assert_refused(&guest, "GRANT").await;
+    check_url(&server.url()).await.unwrap();
+    assert_refused(&guest, "GRANT").await;
     run("GRANT USAGE ON SCHEMA klamm TO guest; GRANT ALL ON ALL TABLES IN SCHEMA klamm TO guest".to_owned());
-    told(&guest).await.unwrap();
+    check_url(&guest).await.unwrap();
     let blobs = open(&guest).unwrap().blobs();
     blobs.put("a/b", vec!["c".into()]).await.unwrap();
 }
 
 #[tokio::test]
-async fn the_owner_of_a_schema_needs_no_right_on_the_database() {
+async fn schema_owner_needs_no_database_privilege() {
     let Some(server) = server(&[]) else { return };
     server
         .sql(&format!(
             "CREATE ROLE guest LOGIN PASSWORD '{PASSWORD}'; CREATE SCHEMA klamm AUTHORIZATION guest"
         ))
         .unwrap();
-    told(&server.url().replace("klamm:", "guest:")).await.unwrap();
+    check_url(&server.url().replace("klamm:", "guest:")).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_server_that_does_not_sync_is_refused() {
     let Some(server) = server(&["fsync=off"]) else { return };
-    refused(&server.url(), "SET fsync = on").await;
+    assert_refused(&server.url(), "SET fsync = on").await;
 }
 
 #[tokio::test]
-async fn brokers_may_start_at_once() {
+async fn brokers_may_start_concurrently() {
     let Some(server) = server(&[]) else { return };
     let url = server.url();
     let checks = (0..8).map(|_| {
@@ -95,19 +95,19 @@ async fn brokers_may_start_at_once() {
 }
 
 #[tokio::test]
-async fn tls_as_the_url_asks() {
+async fn tls_follows_the_url_parameters() {
     let Some(mut server) = server(&[]) else { return };
     let certificate = match server.secure() {
         Ok(certificate) => certificate,
-        Err(why) => return not_run(&why),
+        Err(reason) => return not_run(&reason),
     };
     let other = certificate.with_file_name("other.pem");
     std::fs::copy(&certificate, &other).unwrap();
     let url = server.url();
-    told(&format!("{url}?sslmode=disable")).await.unwrap();
-    told(&format!("{url}?sslmode=require")).await.unwrap();
-    told(&format!("{url}?sslmode=verify-full&sslrootcert={}", certificate.display())).await.unwrap();
-    // Another authority: the server's next certificate is not the one that is known.
+    check_url(&format!("{url}?sslmode=disable")).await.unwrap();
+    check_url(&format!("{url}?sslmode=require")).await.unwrap();
+    check_url(&format!("{url}?sslmode=verify-full&sslrootcert={}", certificate.display())).await.unwrap();
+    // Give the server a new certificate from another CA than the one that the client trusts.
     server.secure().unwrap();
-    refused(&format!("{url}?sslrootcert={}", other.display()), "sslrootcert").await;
+    assert_refused(&format!("{url}?sslrootcert={}", other.display()), "sslrootcert").await;
 }

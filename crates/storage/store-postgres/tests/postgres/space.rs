@@ -1,4 +1,4 @@
-//! What was deleted gives its space back.
+//! Tests that deleted entries release their disk space.
 
 use std::{process::Command, time::Duration};
 
@@ -20,8 +20,8 @@ fn bytes_used(server: &Server) -> u64 {
 }
 
 #[tokio::test]
-async fn a_trimmed_journal_is_small_again() {
-    // As usual, but looked at each second, not each minute.
+async fn trimming_releases_disk_space() {
+    // The default settings, except that autovacuum checks every second instead of every minute.
     let Some(server) = server(&["autovacuum_naptime=1"]) else { return };
     let driver = open_ready(&server.url()).await.driver(suite::SHARD);
     let names: Vec<Name> =

@@ -12,8 +12,8 @@ use crate::{server, shared::open_ready};
 const NAME: Name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(2) });
 const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
 
-/// The result of a call whose waits for the standby are all cancelled. PostgreSQL reports such commits as successful.
-async fn cancelled<T>(primary: &Server, call: JoinHandle<T>) -> T {
+/// Cancels every wait for the standby until `call` finishes, and returns its result. PostgreSQL reports such commits as successful.
+async fn with_standby_waits_cancelled<T>(primary: &Server, call: JoinHandle<T>) -> T {
     while !call.is_finished() {
         primary.sql(CANCEL).unwrap();
         sleep(Duration::from_millis(50)).await;
@@ -31,16 +31,16 @@ pub(crate) async fn writes_need_the_standby(mut primary: Server, url: &str) {
 
     let driver = store.driver(suite::SHARD);
     let put = tokio::spawn(async move { driver.put(NAME, vec!["entry".into()], Written::ignore()).await });
-    let put = cancelled(&primary, put).await;
+    let put = with_standby_waits_cancelled(&primary, put).await;
     assert!(matches!(put, Err(PutError::Unknown(_))), "{put:?}");
     let driver = store.driver(suite::SHARD);
     assert!(driver.get(NAME).await.unwrap().is_some(), "it is visible");
     let confirm = tokio::spawn(async move { driver.confirm(NAME, b"entry").await });
-    assert!(cancelled(&primary, confirm).await.is_err());
-    // Its second try finds the rows of the first.
+    assert!(with_standby_waits_cancelled(&primary, confirm).await.is_err());
+    // The retry of this put finds the rows that its first attempt wrote.
     let blobs = store.blobs();
     let put = tokio::spawn(async move { blobs.put("a/b", vec!["blob".into()]).await });
-    assert!(cancelled(&primary, put).await.is_err());
+    assert!(with_standby_waits_cancelled(&primary, put).await.is_err());
 
     standby.start_again().unwrap();
     assert!(store.driver(suite::SHARD).confirm(NAME, b"entry").await.unwrap());
@@ -53,7 +53,7 @@ pub(crate) async fn writes_need_the_standby(mut primary: Server, url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancelled_wait_is_no_success() {
+async fn cancelled_standby_wait_is_not_a_success() {
     let Some(primary) = server(&[]) else { return };
     let url = primary.url();
     writes_need_the_standby(primary, &url).await;
