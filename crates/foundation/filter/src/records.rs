@@ -1,6 +1,6 @@
 //! Reads the records of a batch for a filter, and builds a batch of the matching records.
 
-use klamm_records::{BatchError, BatchHeader, Record, RecordFault, RecordIter, without_in};
+use klamm_records::{BatchError, BatchHeader, Record, RecordFault, RecordIter, retain_decompressed_records};
 
 use crate::{Picked, condition::Condition};
 
@@ -50,6 +50,6 @@ pub(crate) fn retain_matching(header: &BatchHeader, plain: &[u8], wanted: Vec<bo
         return Ok(Picked::Nothing);
     }
     let mut wanted = wanted.into_iter();
-    let some = without_in(header, plain, None, |_, _| wanted.next() == Some(true))?;
+    let some = retain_decompressed_records(header, plain, None, |_, _| wanted.next() == Some(true))?;
     Ok(some.map_or(Picked::All, Picked::Some))
 }

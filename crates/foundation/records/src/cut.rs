@@ -40,7 +40,7 @@ mod tests {
                 builder.push(100 + i, Some(b"k"), Some(format!("v{i}").as_bytes()), &[(b"h", Some(b"x"))]);
             }
             let whole = validate(single(&builder.build().unwrap()).unwrap(), &Limits::broker()).unwrap();
-            let (head, rest) = PatchedHead::place(&whole, 50, 1);
+            let (head, rest) = PatchedHead::assign_offset(&whole, 50, 1);
             let whole = validate(single(&head.join(&rest)).unwrap(), &Limits::broker()).unwrap();
             let cut = before(&whole, 53, DecompressCap::default()).unwrap();
             let header = cut.header();

@@ -4,24 +4,24 @@
 
 use crate::{BatchError, Codec, Compression, Limits, ValidBatch, builder::close, compress, single, validate};
 
-/// Returns the batch in another codec. If it already has that codec, it is returned unchanged. `plain` is its
+/// Returns the batch compressed with another codec. If it already has that codec, it is returned unchanged. `plain` is the batch's
 /// decompressed payload.
 ///
-/// Errors: the errors of [`compress`]; `TooLarge` above `limits`.
+/// Errors: the errors of [`compress`]; `TooLarge` if the result exceeds `limits`.
 pub fn recompress(
     batch: &ValidBatch,
     plain: &[u8],
-    to: Compression,
+    compression: Compression,
     limits: &Limits,
 ) -> Result<ValidBatch, BatchError> {
-    if batch.codec() == to.codec() {
+    if batch.codec() == compression.codec() {
         return Ok(batch.clone());
     }
     let mut header = *batch.header();
-    header.attributes = header.attributes.with_codec(to.codec());
-    let bytes = match to.codec() {
+    header.attributes = header.attributes.with_codec(compression.codec());
+    let bytes = match compression.codec() {
         Codec::None => close(header, plain)?,
-        _ => close(header, &compress(to, plain)?)?,
+        _ => close(header, &compress(compression, plain)?)?,
     };
     validate(single(&bytes)?, limits)
 }
@@ -32,7 +32,7 @@ mod tests {
     use crate::{BatchBuilder, DecompressCap, decompress, validate_records};
 
     #[test]
-    fn through_every_codec() {
+    fn recompression_preserves_records_in_every_codec() {
         let mut builder = BatchBuilder::new(Compression::default()).producer(1, 0, 0);
         builder.push(1, Some(b"k"), Some(&[7; 1000]), &[]);
         let limits = Limits::client(1 << 20);

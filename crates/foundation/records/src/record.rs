@@ -10,31 +10,31 @@ use crate::{BatchError, BatchHeader, RecordFault, TimestampType, varint::Reader}
 /// One record; key, value and headers point into the payload.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// Offset less the batch's base offset.
+    /// The record's offset, relative to the batch's base offset.
     pub offset_delta: i32,
-    /// Timestamp less the batch's base timestamp, in milliseconds.
+    /// The record's timestamp, relative to the batch's base timestamp, in milliseconds.
     pub timestamp_delta: i64,
-    /// The key.
+    /// The record's key, or `None` for a null key.
     pub key: Option<&'a [u8]>,
-    /// The value; `None` is a tombstone where topics are compacted.
+    /// The record's value. In a compacted topic, `None` is a tombstone.
     pub value: Option<&'a [u8]>,
     /// The headers.
     pub headers: Headers<'a>,
 }
 
 impl Record<'_> {
-    /// Its offset in the partition.
+    /// Returns the record's absolute offset in the partition.
     pub fn offset(&self, header: &BatchHeader) -> i64 {
         header.base_offset.wrapping_add(i64::from(self.offset_delta))
     }
 
-    /// Its timestamp in milliseconds: its own, or the append time of the batch.
+    /// Returns the record's timestamp in milliseconds. In a `LogAppendTime` batch, this is the batch's append time.
     pub fn timestamp(&self, header: &BatchHeader) -> i64 {
         timestamp(header, self.timestamp_delta)
     }
 }
 
-/// The timestamp of a record with this delta, in milliseconds.
+/// Returns the absolute timestamp, in milliseconds, of a record with this timestamp delta.
 pub(crate) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     match header.attributes.timestamp_type() {
         TimestampType::CreateTime => header.base_timestamp.wrapping_add(delta),
@@ -42,7 +42,7 @@ pub(crate) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     }
 }
 
-/// The headers of a record, checked when the record was read: key and value of each, in order.
+/// An iterator over the key and value of each header of a record. The headers were validated when the record was read.
 #[derive(Clone, Copy, Debug)]
 pub struct Headers<'a> {
     rest: Reader<'a>,
@@ -54,7 +54,7 @@ impl<'a> Iterator for Headers<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.count = self.count.checked_sub(1)?;
-        header(&mut self.rest).ok()
+        read_header(&mut self.rest).ok()
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -64,7 +64,7 @@ impl<'a> Iterator for Headers<'a> {
 
 impl ExactSizeIterator for Headers<'_> {}
 
-/// The records of an uncompressed payload.
+/// An iterator over the records of an uncompressed payload.
 #[derive(Clone, Debug)]
 pub struct RecordIter<'a> {
     rest: Reader<'a>,
@@ -73,18 +73,18 @@ pub struct RecordIter<'a> {
 }
 
 impl<'a> RecordIter<'a> {
-    /// Over `payload`, which should hold `record_count` records (a negative count is none).
+    /// Creates an iterator over `payload`, which should hold `record_count` records. A negative count is treated as 0.
     pub fn new(payload: &'a [u8], record_count: i32) -> RecordIter<'a> {
         RecordIter { rest: Reader(payload), next: 0, count: u32::try_from(record_count).unwrap_or(0) }
     }
 
-    /// The bytes of the records that have not been read yet.
+    /// Returns the size of the records that have not been read yet.
     #[inline]
     pub fn remaining_bytes(&self) -> usize {
         self.rest.0.len()
     }
 
-    /// The [`record_length`] of the next record.
+    /// Returns the [`record_length`] of the next record.
     #[inline]
     pub(crate) fn next_length(&self) -> usize {
         record_length(self.rest)
@@ -98,7 +98,7 @@ impl<'a> Iterator for RecordIter<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let index = self.next;
         let result = if index < self.count {
-            record(&mut self.rest)
+            read_record(&mut self.rest)
         } else if self.rest.0.is_empty() {
             return None;
         } else {
@@ -114,24 +114,24 @@ impl<'a> Iterator for RecordIter<'a> {
 
 impl std::iter::FusedIterator for RecordIter<'_> {}
 
-/// The length that the record at the start of a payload announces, in bytes; 0 if it has none.
+/// Returns the length prefix of the first record in `payload`, in bytes, or 0 if the prefix is missing or invalid.
 #[inline]
 pub(crate) fn record_length(mut payload: Reader<'_>) -> usize {
     payload.varint().map_or(0, |length| usize::try_from(length).unwrap_or(0))
 }
 
-pub(crate) fn record<'a>(payload: &mut Reader<'a>) -> Result<Record<'a>, RecordFault> {
+pub(crate) fn read_record<'a>(payload: &mut Reader<'a>) -> Result<Record<'a>, RecordFault> {
     let length = usize::try_from(payload.varint()?).map_err(|_| RecordFault::Length)?;
     let mut body = Reader(payload.take(length).ok_or(RecordFault::Truncated)?);
-    body.u8().map_err(within)?; // attributes: no bit is in use
-    let timestamp_delta = body.varlong().map_err(within)?;
-    let offset_delta = body.varint().map_err(within)?;
-    let key = nullable(&mut body, RecordFault::Key)?;
-    let value = nullable(&mut body, RecordFault::Value)?;
-    let count = u32::try_from(body.varint().map_err(within)?).map_err(|_| RecordFault::Headers)?;
+    body.u8().map_err(truncated_to_length_fault)?; // The attributes byte is unused.
+    let timestamp_delta = body.varlong().map_err(truncated_to_length_fault)?;
+    let offset_delta = body.varint().map_err(truncated_to_length_fault)?;
+    let key = read_nullable_bytes(&mut body, RecordFault::Key)?;
+    let value = read_nullable_bytes(&mut body, RecordFault::Value)?;
+    let count = u32::try_from(body.varint().map_err(truncated_to_length_fault)?).map_err(|_| RecordFault::Headers)?;
     let headers = Headers { rest: body, count };
     for _ in 0..count {
-        header(&mut body)?;
+        read_header(&mut body)?;
     }
     if !body.0.is_empty() {
         return Err(RecordFault::Length);
@@ -139,14 +139,14 @@ pub(crate) fn record<'a>(payload: &mut Reader<'a>) -> Result<Record<'a>, RecordF
     Ok(Record { offset_delta, timestamp_delta, key, value, headers })
 }
 
-/// Each header takes at least two bytes, so a false count runs out of bytes, not of time.
-fn header<'a>(body: &mut Reader<'a>) -> Result<(&'a [u8], Option<&'a [u8]>), RecordFault> {
-    let key = nullable(body, RecordFault::Headers)?.ok_or(RecordFault::Headers)?;
-    Ok((key, nullable(body, RecordFault::Headers)?))
+/// Reads one record header. Each takes at least two bytes, so a forged header count soon exhausts the input and can't cause a long loop.
+fn read_header<'a>(body: &mut Reader<'a>) -> Result<(&'a [u8], Option<&'a [u8]>), RecordFault> {
+    let key = read_nullable_bytes(body, RecordFault::Headers)?.ok_or(RecordFault::Headers)?;
+    Ok((key, read_nullable_bytes(body, RecordFault::Headers)?))
 }
 
-fn nullable<'a>(body: &mut Reader<'a>, fault: RecordFault) -> Result<Option<&'a [u8]>, RecordFault> {
-    match body.varint().map_err(within)? {
+fn read_nullable_bytes<'a>(body: &mut Reader<'a>, fault: RecordFault) -> Result<Option<&'a [u8]>, RecordFault> {
+    match body.varint().map_err(truncated_to_length_fault)? {
         -1 => Ok(None),
         length => {
             let length = usize::try_from(length).map_err(|_| fault)?;
@@ -155,7 +155,8 @@ fn nullable<'a>(body: &mut Reader<'a>, fault: RecordFault) -> Result<Option<&'a 
     }
 }
 
-/// A record that ends before its fields do has a wrong length; the payload itself is not cut.
-fn within(fault: RecordFault) -> RecordFault {
+/// Maps `Truncated` to `Length`: if a record's body ends before its fields do, its length prefix is invalid, but the payload is not
+/// truncated.
+fn truncated_to_length_fault(fault: RecordFault) -> RecordFault {
     if fault == RecordFault::Truncated { RecordFault::Length } else { fault }
 }

@@ -1,24 +1,24 @@
 //! Validates the records of a batch while they are decompressed.
 //!
-//! Contract: it accepts the same records as [`crate::walk`], and stops at the first bad one. It buffers no record, so
-//! memory is the codec's alone: a window (gzip, zstd) or a block (LZ4, snappy).
+//! Contract: the scan accepts the same records as [`crate::walk`], and stops at the first invalid one. It buffers no record, so only the
+//! codec uses memory: a window (gzip, zstd) or a block (LZ4, snappy).
 
 use std::mem;
 
 use crate::{
     BatchError, BatchHeader, HEAD_BYTES, RecordFault, RecordsInfo, ValidBatch,
     codec::{self, Fault},
-    record::{record, record_length},
+    record::{read_record, record_length},
     varint::Reader,
     walk::Summary,
 };
 
 const VARINT_BYTES_MAX: usize = 10;
 
-/// Checks the compressed stream and the records of a batch. The records may take `budget_bytes` uncompressed. What was
-/// decompressed is subtracted from it, also after an error.
+/// Checks the compressed stream and the records of a batch. The uncompressed records may take up to `budget_bytes`. The number of
+/// decompressed bytes is subtracted from the budget, even after an error.
 ///
-/// Errors: `Payload`; `Record`; `Inflated` as soon as a record's length reaches beyond the budget.
+/// Errors: `Payload`; `Record`; `Inflated` as soon as a record's length prefix exceeds the remaining budget.
 pub fn scan(batch: &ValidBatch, budget_bytes: &mut usize) -> Result<RecordsInfo, BatchError> {
     let (payload, limit_bytes) = (&batch.bytes()[HEAD_BYTES..], *budget_bytes);
     let mut parser = Parser::new(batch.header(), limit_bytes);
@@ -28,7 +28,7 @@ pub fn scan(batch: &ValidBatch, budget_bytes: &mut usize) -> Result<RecordsInfo,
     scanned.map_err(|fault| codec::error(batch.codec(), fault, payload.len(), limit_bytes))
 }
 
-/// Parses records from chunks that may end anywhere.
+/// A streaming record parser. A chunk of its input may end in the middle of a record.
 struct Parser<'a> {
     summary: Summary<'a>,
     partial: Option<PartialRecord>,
@@ -45,7 +45,7 @@ impl<'a> Parser<'a> {
         self.bytes = self.bytes.saturating_add(chunk.len());
         self.parse(chunk).map_err(|fault| Fault::Record(self.summary.count, fault))?;
         let announced_bytes =
-            self.partial.as_ref().map_or(0, |partial| partial.left_bytes + partial.skip_bytes);
+            self.partial.as_ref().map_or(0, |partial| partial.remaining_bytes + partial.skip_bytes);
         if self.bytes.saturating_add(announced_bytes) > self.limit_bytes { Err(Fault::Cap) } else { Ok(()) }
     }
 
@@ -67,14 +67,14 @@ impl<'a> Parser<'a> {
                 return Err(RecordFault::Trailing);
             }
             let mut rest = Reader(chunk);
-            match record(&mut rest) {
-                Ok(whole) => {
+            match read_record(&mut rest) {
+                Ok(parsed) => {
                     let length = record_length(Reader(chunk));
                     self.summary.add(
                         length,
-                        whole.offset_delta,
-                        whole.timestamp_delta,
-                        whole.key.is_some(),
+                        parsed.offset_delta,
+                        parsed.timestamp_delta,
+                        parsed.key.is_some(),
                     )?;
                     chunk = rest.0;
                 }
@@ -93,7 +93,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The varints of a record, in order.
+/// The varint fields of a record, in wire order.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Field {
     #[default]
@@ -107,16 +107,16 @@ enum Field {
     HeaderValueLength,
 }
 
-/// A record that spans chunks.
+/// The parser's state for a record that spans several chunks.
 #[derive(Default)]
 struct PartialRecord {
     next: Field,
-    /// The length that it announces, in bytes.
+    /// The record's length prefix, in bytes.
     length: usize,
-    /// Bytes to pass over before the next varint: the attributes, a key or a value.
+    /// The number of bytes to skip before the next varint: the attributes, a key or a value.
     skip_bytes: usize,
-    /// Bytes of the record behind those.
-    left_bytes: usize,
+    /// The number of bytes that remain in the record after `skip_bytes`.
+    remaining_bytes: usize,
     varint: [u8; VARINT_BYTES_MAX],
     varint_bytes: usize,
     headers_left: u32,
@@ -133,7 +133,7 @@ impl PartialRecord {
             self.skip_bytes -= skipped;
             *chunk = &chunk[skipped..];
             if self.next == Field::HeaderKeyLength && self.headers_left == 0 {
-                return if self.left_bytes == 0 {
+                return if self.remaining_bytes == 0 {
                     Ok(self.skip_bytes == 0)
                 } else {
                     Err(RecordFault::Length)
@@ -142,7 +142,7 @@ impl PartialRecord {
             let Some((&byte, rest)) = chunk.split_first() else { return Ok(false) };
             *chunk = rest;
             if self.next != Field::Length {
-                self.left_bytes = self.left_bytes.checked_sub(1).ok_or(RecordFault::Length)?;
+                self.remaining_bytes = self.remaining_bytes.checked_sub(1).ok_or(RecordFault::Length)?;
             }
             *self.varint.get_mut(self.varint_bytes).ok_or(RecordFault::Varint)? = byte;
             self.varint_bytes += 1;
@@ -153,12 +153,12 @@ impl PartialRecord {
         }
     }
 
-    /// Takes a complete varint, and returns the field after it.
+    /// Interprets a complete varint as the current field, and returns the next field.
     fn read_field(&mut self, mut varint: Reader<'_>) -> Result<Field, RecordFault> {
         Ok(match self.next {
             Field::Length => {
                 self.length = usize::try_from(varint.varint()?).map_err(|_| RecordFault::Length)?;
-                self.left_bytes = self.length;
+                self.remaining_bytes = self.length;
                 self.skip(1, RecordFault::Length)?;
                 Field::TimestampDelta
             }
@@ -196,11 +196,11 @@ impl PartialRecord {
 
     fn skip(&mut self, length: i32, fault: RecordFault) -> Result<(), RecordFault> {
         self.skip_bytes = usize::try_from(length).map_err(|_| fault)?;
-        self.left_bytes = self.left_bytes.checked_sub(self.skip_bytes).ok_or(fault)?;
+        self.remaining_bytes = self.remaining_bytes.checked_sub(self.skip_bytes).ok_or(fault)?;
         Ok(())
     }
 
-    /// Returns whether the field is present.
+    /// Skips a nullable key or value of this length. Returns false if it is null.
     fn skip_nullable(&mut self, length: i32, fault: RecordFault) -> Result<bool, RecordFault> {
         if length == -1 { Ok(false) } else { self.skip(length, fault).map(|()| true) }
     }

@@ -1,14 +1,14 @@
-//! Cuts a records field into batches, without copying.
+//! Splits the records field of a request or response into batches, without copying.
 //!
-//! Contract: every `RawBatch` contains exactly the bytes that its length field names. It has magic 2 and a
-//! complete header. Nothing else is checked. The iterator ends after an error. Use [`single`] or [`batches`]
-//! for requests. Use [`batches_lenient`] for fetch responses, because a broker may cut off the last batch.
+//! Contract: every `RawBatch` contains exactly the bytes that its length field covers. It has magic 2 and a complete header. Nothing else
+//! is checked. The iterator ends after an error. Use [`single`] or [`batches`] for requests. Use [`batches_lenient`] for fetch responses,
+//! because a broker may truncate the last batch.
 
 use bytes::Bytes;
 
 use crate::{BatchError, BatchHeader, HEAD_BYTES, LENGTH_PREFIX_BYTES, MAGIC, header::field};
 
-/// One batch as it came: framed, not validated.
+/// One batch as it was received. Its framing is checked, but its contents are not validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawBatch {
     pub(crate) header: BatchHeader,
@@ -16,38 +16,38 @@ pub struct RawBatch {
 }
 
 impl RawBatch {
-    /// The head.
+    /// Returns the batch's header.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// The whole batch.
+    /// Returns the encoded batch, including its header.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The records as they are, compressed or not.
+    /// Returns the encoded records, which may be compressed.
     pub fn payload(&self) -> Bytes {
         self.bytes.slice(HEAD_BYTES..)
     }
 }
 
-/// The batches of a records field; the iterator of [`batches`] and [`batches_lenient`].
+/// An iterator over the batches of a records field. [`batches`] and [`batches_lenient`] return it.
 #[derive(Clone, Debug)]
 pub struct Batches {
     rest: Bytes,
     at: usize,
-    partial_tail_ends: bool,
+    ignores_truncated_tail: bool,
 }
 
-/// The batches of `bytes`; a partial last batch is an error.
+/// Iterates over the batches in `bytes`. A truncated last batch is an error.
 pub fn batches(bytes: &Bytes) -> Batches {
-    Batches { rest: bytes.clone(), at: 0, partial_tail_ends: false }
+    Batches { rest: bytes.clone(), at: 0, ignores_truncated_tail: false }
 }
 
-/// The batches of `bytes`; a partial last batch ends the iterator quietly.
+/// Iterates over the batches in `bytes`. A truncated last batch ends the iteration without an error.
 pub fn batches_lenient(bytes: &Bytes) -> Batches {
-    Batches { rest: bytes.clone(), at: 0, partial_tail_ends: true }
+    Batches { rest: bytes.clone(), at: 0, ignores_truncated_tail: true }
 }
 
 /// Returns the only batch of `bytes`. Produce v3 and later require exactly one.
@@ -66,11 +66,11 @@ impl Iterator for Batches {
         if self.rest.is_empty() {
             return None;
         }
-        let header = match frame(&self.rest, self.at) {
+        let header = match parse_frame(&self.rest, self.at) {
             Ok(header) => header,
             Err(error) => {
                 self.rest = Bytes::new();
-                let quiet = self.partial_tail_ends && matches!(error, BatchError::Truncated { .. });
+                let quiet = self.ignores_truncated_tail && matches!(error, BatchError::Truncated { .. });
                 return if quiet { None } else { Some(Err(error)) };
             }
         };
@@ -82,10 +82,10 @@ impl Iterator for Batches {
 
 impl std::iter::FusedIterator for Batches {}
 
-/// The head of the batch that begins `bytes`, once it is sure that the whole batch is there.
-fn frame(bytes: &[u8], at: usize) -> Result<BatchHeader, BatchError> {
+/// Parses the header of the first batch in `bytes`, after checking that the batch is complete. `at` is its position, for errors.
+fn parse_frame(bytes: &[u8], at: usize) -> Result<BatchHeader, BatchError> {
     let truncated = |need_bytes| BatchError::Truncated { at, need_bytes, have_bytes: bytes.len() };
-    // Magic is at the same place in all formats, and old formats may be shorter than our head.
+    // Check the magic first: it has the same position in all formats, and a message in an old format may be shorter than a v2 header.
     let Some(magic) = bytes.get(field::MAGIC) else {
         return Err(truncated(HEAD_BYTES));
     };
@@ -117,14 +117,14 @@ mod tests {
         builder.build().unwrap()
     }
 
-    fn two() -> (Bytes, usize) {
+    fn two_batches() -> (Bytes, usize) {
         let (a, b) = (batch(b"a"), batch(b"bb"));
         (Bytes::from([&a[..], &b[..]].concat()), a.len())
     }
 
     #[test]
-    fn slices_are_the_same_memory() {
-        let (both, first_bytes) = two();
+    fn splitting_does_not_copy() {
+        let (both, first_bytes) = two_batches();
         let parts: Vec<_> = batches(&both).map(Result::unwrap).collect();
         assert_eq!(parts.len(), 2);
         assert_eq!(parts[0].bytes().as_ptr(), both.as_ptr());
@@ -134,8 +134,8 @@ mod tests {
     }
 
     #[test]
-    fn a_partial_tail_is_an_error_or_the_end() {
-        let (both, first_bytes) = two();
+    fn truncated_tail_is_an_error_unless_lenient() {
+        let (both, first_bytes) = two_batches();
         for cut in first_bytes + 1..both.len() {
             let bytes = both.slice(..cut);
             let strict: Vec<_> = batches(&bytes).collect();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn old_formats_and_bad_lengths() {
+    fn rejects_old_formats_and_invalid_lengths() {
         for magic in [0u8, 1, 3, 0xff] {
             let mut bytes = batch(b"x").to_vec();
             bytes[field::MAGIC] = magic;

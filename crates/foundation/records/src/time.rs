@@ -8,18 +8,19 @@ use bytes::Bytes;
 
 use crate::{BatchError, BatchHeader, DecompressCap, NO_TIMESTAMP, RecordIter, TimestampType, decompress};
 
-/// A record's place and time.
+/// The offset and timestamp of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
-    /// In the partition.
+    /// The record's absolute offset in the partition.
     pub offset: i64,
-    /// Milliseconds.
+    /// The record's timestamp, in milliseconds.
     pub timestamp: i64,
 }
 
-/// The first record with offset >= `from_offset` and timestamp >= `timestamp_ms`; `payload` as stored.
+/// Finds the first record with offset >= `from_offset` and timestamp >= `timestamp_ms`. `payload` is in its stored form, which may be
+/// compressed.
 ///
-/// Errors: `Record`, and those of [`decompress`].
+/// Errors: `Record`, and the errors of [`decompress`].
 pub fn first_at_or_after(
     header: &BatchHeader,
     payload: &Bytes,
@@ -42,10 +43,10 @@ pub fn first_at_or_after(
     Ok(None)
 }
 
-/// The first record that has the largest timestamp, by the records themselves. `None` without records, and if all of
-/// them are from before 1970: as in Kafka, none of those is the latest.
+/// Finds the first record with the largest timestamp, by reading the records instead of the header. Returns `None` if the batch is empty or
+/// all timestamps are below -1: as in Kafka, such a record is never the latest.
 ///
-/// Errors: `Record`, and those of [`decompress`].
+/// Errors: `Record`, and the errors of [`decompress`].
 pub fn max_timestamp(
     header: &BatchHeader,
     payload: &Bytes,

@@ -1,6 +1,6 @@
-//! The zigzag varints of records, and a reader that never leaves its slice.
+//! The zigzag varints of records, and a bounds-checked slice reader.
 //!
-//! Contract: `Reader` reads what `put` writes. It refuses a varint with more bytes or bits than its type has.
+//! Contract: `Reader` decodes the output of `put`. It rejects a varint with more bytes or bits than its type allows.
 
 use crate::RecordFault;
 
@@ -34,7 +34,7 @@ impl<'a> Reader<'a> {
         Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
     }
 
-    /// Most varints in records have one byte.
+    /// Reads an unsigned varint, with a fast path for one byte, the most common size in records.
     #[inline]
     fn unsigned(&mut self, bytes_max: u32) -> Result<u64, RecordFault> {
         match self.0 {
@@ -42,15 +42,15 @@ impl<'a> Reader<'a> {
                 self.0 = rest;
                 Ok(u64::from(*byte))
             }
-            _ => self.unsigned_long(bytes_max),
+            _ => self.unsigned_multibyte(bytes_max),
         }
     }
 
-    fn unsigned_long(&mut self, bytes_max: u32) -> Result<u64, RecordFault> {
+    fn unsigned_multibyte(&mut self, bytes_max: u32) -> Result<u64, RecordFault> {
         let mut value = 0u64;
         for index in 0..bytes_max {
             let byte = self.u8()?;
-            // The tenth byte of a varlong has room for one bit.
+            // The tenth byte of a varlong holds only one bit of the value.
             if index == 9 && byte > 1 {
                 return Err(RecordFault::Varint);
             }
@@ -63,7 +63,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends a zigzag varint. An `i32` and the same number as an `i64` have the same bytes.
+/// Appends a zigzag varint. A number has the same encoding as an `i32` and as an `i64`.
 pub fn put(out: &mut Vec<u8>, value: i64) {
     let mut raw = zigzag(value);
     while raw >= 0x80 {
@@ -73,7 +73,7 @@ pub fn put(out: &mut Vec<u8>, value: i64) {
     out.push(raw as u8);
 }
 
-/// How many bytes `put` writes.
+/// Returns the number of bytes that `put` writes for this value.
 pub(crate) fn size_bytes(value: i64) -> usize {
     let bits = 64 - (zigzag(value) | 1).leading_zeros() as usize;
     bits.div_ceil(7)
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn round_trips_at_the_edges() {
+    fn boundary_values_round_trip() {
         for value in
             [0, 1, -1, 63, 64, -64, -65, 8191, 8192, i32::MAX.into(), i32::MIN.into(), i64::MAX, i64::MIN]
         {
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn too_long_or_cut_off_is_refused() {
+    fn rejects_overlong_and_truncated_varints() {
         assert_eq!(Reader(&[0xff; 11]).varlong(), Err(RecordFault::Varint));
         assert_eq!(Reader(&[0x80; 4]).varint(), Err(RecordFault::Truncated));
         assert_eq!(Reader(&[0xff, 0xff, 0xff, 0xff, 0x1f]).varint(), Err(RecordFault::Varint));

@@ -12,24 +12,23 @@ use crate::{
     decompress, record::timestamp,
 };
 
-/// What a walk learned.
+/// A summary of a batch's records, collected while they are validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordsInfo {
-    /// The largest timestamp of a record in milliseconds, and at least -1, as Kafka writes it into the head. The head may
-    /// claim another one.
+    /// The largest record timestamp in milliseconds. It is at least -1, like the value that Kafka writes into the header. The batch's own
+    /// header may claim a different value.
     pub max_timestamp: i64,
     /// Smallest timestamp of a record in milliseconds; -1 if there is no record.
     pub min_timestamp: i64,
-    /// Whether some record has no key: compacted topics refuse that.
+    /// True if any record has a null key. Compacted topics reject such records.
     pub has_keyless: bool,
-    /// Size of the records, uncompressed.
+    /// The total uncompressed size of the records.
     pub bytes: usize,
-    /// Size of the largest record, uncompressed, without the varint of its length.
+    /// The uncompressed size of the largest record, without its length prefix.
     pub record_bytes_max: usize,
 }
 
-/// Checks the records of a valid batch. Compressed records are checked only if `inflate` is set; otherwise
-/// the result for them is `None`.
+/// Checks the records of a valid batch. A compressed batch is checked only if `inflate` is set; otherwise the result is `None`.
 ///
 /// Errors: `Record`, and the errors of [`decompress`].
 pub fn validate_records(
@@ -44,14 +43,14 @@ pub fn validate_records(
     walk(batch.header(), &payload).map(Some)
 }
 
-/// Walks the records of an uncompressed payload.
+/// Validates and summarizes the records of an uncompressed payload.
 ///
 /// Errors: `Record`.
 pub fn walk(header: &BatchHeader, payload: &Bytes) -> Result<RecordsInfo, BatchError> {
     walk_with(header, payload, |_| {})
 }
 
-/// [`walk`], which also shows each well-formed record to `visit`.
+/// Works like [`walk`], and also passes each well-formed record to `visit`.
 ///
 /// Errors: `Record`.
 pub fn walk_with(
@@ -90,7 +89,7 @@ impl<'a> Summary<'a> {
         Self { header, last_delta: -1, count: 0, info }
     }
 
-    /// Whether all records that the header counts were added.
+    /// Returns true once the header's `record_count` records have been added.
     pub(crate) fn is_complete(&self) -> bool {
         i64::from(self.count) >= i64::from(self.header.record_count)
     }

@@ -1,29 +1,30 @@
 //! Rewrites a batch without some of its records, for log compaction (KIP-534).
 //!
-//! Contract: what stays has its offsets, timestamps and bytes. The batch keeps its first and last offset, its producer and its codec,
-//! also if no record is left.
+//! Contract: retained records keep their offsets, timestamps and contents. The batch keeps its first and last offset, its producer and its
+//! codec, even if no record remains.
 
 use crate::{
     BatchBuilder, BatchError, BatchHeader, Compression, DecompressCap, Record, RecordIter, TimestampType,
     ValidBatch, decompress,
 };
 
-/// The batch with the records that `keep` wants, and with a delete horizon if one is given. None if it would stay as it is.
+/// Rewrites the batch with only the records that `keep` accepts. Adds the delete horizon `horizon_ms`, unless the batch already has one.
+/// Returns `None` if the batch would not change.
 ///
-/// Errors: those of [`decompress`], [`RecordIter`] and [`BatchBuilder::build`].
-pub fn without(
+/// Errors: the errors of [`decompress`], [`RecordIter`] and [`BatchBuilder::build`].
+pub fn retain_records(
     batch: &ValidBatch,
     horizon_ms: Option<i64>,
     keep: impl FnMut(&BatchHeader, &Record<'_>) -> bool,
 ) -> Result<Option<bytes::Bytes>, BatchError> {
     let plain = decompress(batch.codec(), &batch.payload(), DecompressCap::default())?;
-    without_in(batch.header(), &plain, horizon_ms, keep)
+    retain_decompressed_records(batch.header(), &plain, horizon_ms, keep)
 }
 
-/// The same of a batch whose payload was decompressed already.
+/// Works like `retain_records`, for a batch whose payload is already decompressed.
 ///
-/// Errors: those of [`RecordIter`] and [`BatchBuilder::build`].
-pub fn without_in(
+/// Errors: the errors of [`RecordIter`] and [`BatchBuilder::build`].
+pub fn retain_decompressed_records(
     header: &BatchHeader,
     plain: &[u8],
     horizon_ms: Option<i64>,
@@ -67,9 +68,9 @@ mod tests {
     use crate::{Codec, Limits, single, validate};
 
     /// Offset, timestamp and key of a record.
-    type Seen = (i64, i64, Option<Vec<u8>>);
+    type RecordRow = (i64, i64, Option<Vec<u8>>);
 
-    fn read(bytes: &bytes::Bytes) -> (BatchHeader, Vec<Seen>) {
+    fn read(bytes: &bytes::Bytes) -> (BatchHeader, Vec<RecordRow>) {
         let batch = validate(single(bytes).unwrap(), &Limits::broker()).unwrap();
         let plain = decompress(batch.codec(), &batch.payload(), DecompressCap::default()).unwrap();
         let records = RecordIter::new(&plain, batch.header().record_count).map(|record| {
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_is_the_same() {
+    fn retained_records_are_unchanged() {
         for codec in [Codec::None, Codec::Lz4] {
             let mut builder = BatchBuilder::new(Compression::of(codec)).base_offset(100).producer(7, 1, 5);
             for number in 0..4 {
@@ -88,21 +89,21 @@ mod tests {
             }
             let bytes = builder.build().unwrap();
             let batch = validate(single(&bytes).unwrap(), &Limits::broker()).unwrap();
-            assert_eq!(without(&batch, None, |_, _| true), Ok(None));
+            assert_eq!(retain_records(&batch, None, |_, _| true), Ok(None));
             let odd = |_: &BatchHeader, record: &Record<'_>| record.offset_delta % 2 == 1;
-            let (header, records) = read(&without(&batch, None, odd).unwrap().unwrap());
+            let (header, records) = read(&retain_records(&batch, None, odd).unwrap().unwrap());
             let (base, last, sequence) = (header.base_offset, header.last_offset(), header.last_sequence());
             assert_eq!((base, last, sequence, header.batch_bytes() < bytes.len()), (100, 103, 8, true));
             assert_eq!(records, [(101, 1001, Some(vec![1])), (103, 1003, Some(vec![3]))]);
 
-            let with_horizon = without(&batch, Some(5000), odd).unwrap().unwrap();
+            let with_horizon = retain_records(&batch, Some(5000), odd).unwrap().unwrap();
             let (header, same) = read(&with_horizon);
             assert_eq!((header.attributes.has_delete_horizon(), header.base_timestamp), (true, 5000));
             assert_eq!(same, records);
             let again = validate(single(&with_horizon).unwrap(), &Limits::broker()).unwrap();
-            assert_eq!(without(&again, Some(9000), |_, _| true), Ok(None), "the first horizon counts");
+            assert_eq!(retain_records(&again, Some(9000), |_, _| true), Ok(None), "the first horizon counts");
 
-            let (header, none) = read(&without(&batch, None, |_, _| false).unwrap().unwrap());
+            let (header, none) = read(&retain_records(&batch, None, |_, _| false).unwrap().unwrap());
             assert_eq!((header.base_offset, header.last_offset(), none), (100, 103, vec![]));
         }
     }

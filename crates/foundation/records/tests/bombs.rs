@@ -1,6 +1,6 @@
-//! Decompression bombs of 1 GiB of zeros stop at the cap, in time and memory that the cap bounds.
+//! Checks that the cap stops decompression bombs of 1 GiB of zeros, and bounds the time and memory that they take.
 //!
-//! One test, since it reads the peak memory of its whole process (Linux's `VmHWM`, which counts libzstd's memory too).
+//! This file has only one test, because it reads the peak memory of the whole process (Linux's `VmHWM`, which includes libzstd's memory).
 
 use bytes::Bytes;
 use klamm_records::*;
@@ -8,7 +8,7 @@ use klamm_records::*;
 const BOMB_BYTES: usize = 1 << 30;
 const PART_BYTES: usize = 1 << 22;
 const CAP_BYTES: usize = 8 << 20;
-/// Twice the cap for the output, and room for the codecs' own state.
+/// The allowed growth of peak memory: twice the cap for the output, plus a margin for the codecs' own state.
 const PEAK_GROWTH_MAX_BYTES: usize = 2 * CAP_BYTES + (4 << 20);
 
 #[test]
@@ -41,7 +41,7 @@ fn bombs_stop_at_the_cap() {
     }
 }
 
-/// Lowers the peak, which the making of the bombs raised, to what is in use now.
+/// Resets the process's peak memory, which building the bombs raised, to the current usage, and returns it.
 #[expect(clippy::disallowed_methods, reason = "a test of memory has to ask the system")]
 fn reset_peak() -> Option<usize> {
     std::fs::write("/proc/self/clear_refs", "5").ok()?;
@@ -54,7 +54,7 @@ fn peak_bytes() -> Option<usize> {
     line.trim().strip_suffix(" kB")?.trim().parse::<usize>().ok().map(|kib| kib << 10)
 }
 
-/// One member: a deflate stream flushed in full may be repeated. Its trailer is missing; nobody gets that far.
+/// Builds a bomb of one gzip member, by repeating a fully flushed deflate stream. The trailer is omitted, because no decoder reaches it.
 fn gzip() -> Bytes {
     let mut compressor = flate2::Compress::new(flate2::Compression::best(), false);
     let mut part = Vec::with_capacity(PART_BYTES / 100);
@@ -64,7 +64,7 @@ fn gzip() -> Bytes {
     Bytes::from([head, part.repeat(BOMB_BYTES / PART_BYTES)].concat())
 }
 
-/// One block that says its size, at snappy's best ratio.
+/// Builds a bomb of one raw snappy block that declares its size, at snappy's best compression ratio.
 fn snappy_raw() -> Bytes {
     let mut bomb = vec![0x80, 0x80, 0x80, 0x80, 0x04, 0, 0];
     bomb.extend([0xfe, 1, 0].repeat(BOMB_BYTES / 64 - 1));
@@ -78,7 +78,7 @@ fn snappy_xerial() -> Bytes {
     Bytes::from([&b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01"[..], &chunk.repeat(BOMB_BYTES / PART_BYTES)].concat())
 }
 
-/// Independent blocks of 4 MiB.
+/// Builds an LZ4 bomb from independent blocks of 4 MiB.
 fn lz4() -> Bytes {
     let part = lz4_flex::block::compress(&vec![0; PART_BYTES]);
     let block = [&(part.len() as u32).to_le_bytes()[..], &part].concat();
@@ -86,7 +86,8 @@ fn lz4() -> Bytes {
     Bytes::from([&[0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, 0x73][..], &blocks, &[0; 4]].concat())
 }
 
-/// Blocks of 128 KiB, each one byte repeated: four bytes a block. With its content's size, or a window of 128 MiB.
+/// Builds a zstd bomb from run-length blocks that expand four bytes to 128 KiB. The frame declares its content size if `sized` is set, and
+/// otherwise a window of 128 MiB.
 #[cfg(feature = "libzstd")]
 fn zstd_frame(sized: bool) -> Bytes {
     let mut bomb = vec![0x28, 0xb5, 0x2f, 0xfd];

@@ -1,5 +1,5 @@
-//! Access control lists. The rules are those of Kafka's `StandardAuthorizer`: without a rule that allows it nothing is allowed, and a
-//! rule that denies it is stronger than all that allow it.
+//! Access control lists, evaluated as by Kafka's `StandardAuthorizer`: an operation needs an ACL that allows it, and an ACL that denies it
+//! overrides all that allow it.
 
 use std::{collections::BTreeSet, net::IpAddr, ops::Bound, sync::Arc};
 
@@ -7,57 +7,58 @@ use imbl::OrdMap;
 
 use crate::{ANY, Operation, Pattern, Permission, ResourceType, Subject};
 
-/// A rule.
+/// One access control rule: it allows or denies a principal an operation on the matching resources.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acl {
-    /// What it is about.
+    /// The type of resource that the ACL applies to.
     pub resource: ResourceType,
-    /// How the name is meant.
+    /// Whether `name` is a literal name or a prefix.
     pub pattern: Pattern,
-    /// The resource's name, or its beginning.
+    /// The resource's name, or a prefix of it.
     pub name: String,
-    /// Whom it is about, such as `User:alice`, or `User:*` for everyone.
+    /// The principal that the ACL applies to, such as `User:alice`, or `User:*` for everyone.
     pub principal: String,
     /// The address from which the principal connects, or `*`.
     pub host: String,
-    /// What is done.
+    /// The operation that the ACL allows or denies.
     pub operation: Operation,
-    /// Whether it is allowed.
+    /// Whether the ACL allows or denies the operation.
     pub permission: Permission,
 }
 
-/// Chooses rules. What is None matches all.
+/// A filter that selects ACLs. A field that is `None` matches every ACL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AclFilter {
-    /// The resource's type.
+    /// The resource type that an ACL must have.
     pub resource: Option<ResourceType>,
-    /// The resource's name.
+    /// The resource name that an ACL must have, or must apply to if `concerns` is set.
     pub name: Option<String>,
-    /// How the name is meant.
+    /// The pattern type that an ACL must have.
     pub pattern: Option<Pattern>,
-    /// Whether rules count that concern a resource of this name (Kafka's pattern type `MATCH`).
+    /// If true, the filter selects all ACLs that apply to a resource called `name`, including wildcards and prefixes (Kafka's pattern type
+    /// `MATCH`).
     pub concerns: bool,
-    /// The principal.
+    /// The principal that an ACL must have.
     pub principal: Option<String>,
-    /// The host.
+    /// The host that an ACL must have.
     pub host: Option<String>,
-    /// The operation.
+    /// The operation that an ACL must have.
     pub operation: Option<Operation>,
-    /// The permission.
+    /// The permission type that an ACL must have.
     pub permission: Option<Permission>,
 }
 
 impl AclFilter {
-    /// Whether it chooses a rule.
+    /// Returns whether the filter selects this ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
         fn is<T: PartialEq>(wanted: &Option<T>, got: &T) -> bool {
             wanted.as_ref().is_none_or(|wanted| wanted == got)
         }
-        let names = match &self.name {
-            Some(name) if self.concerns => acl.concerns(name),
+        let name_matches = match &self.name {
+            Some(name) if self.concerns => acl.matches_name(name),
             wanted => is(wanted, &acl.name),
         };
-        names
+        name_matches
             && is(&self.resource, &acl.resource)
             && is(&self.pattern, &acl.pattern)
             && is(&self.principal, &acl.principal)
@@ -68,19 +69,19 @@ impl AclFilter {
 }
 
 impl Acl {
-    fn concerns(&self, name: &str) -> bool {
+    fn matches_name(&self, name: &str) -> bool {
         match self.pattern {
             Pattern::Literal => self.name == name || self.name == ANY,
             Pattern::Prefixed => name.starts_with(&self.name),
         }
     }
 
-    fn is_about(&self, subject: Subject<'_>) -> bool {
+    fn matches_subject(&self, subject: Subject<'_>) -> bool {
         subject.matches(&self.principal)
             && (self.host == ANY || self.host == subject.host || is_same_address(&self.host, subject.host))
     }
 
-    /// Only an ACL that allows extends to the operations that its own implies.
+    /// Returns whether the ACL applies to the operation. Only an `Allow` ACL extends to implied operations, as `Read` implies `Describe`.
     fn covers(&self, operation: Operation) -> bool {
         match self.permission {
             Permission::Deny => self.operation == operation || self.operation == Operation::All,
@@ -89,50 +90,50 @@ impl Acl {
     }
 }
 
-/// An IPv6 address can be written in several ways.
+/// Compares two hosts as IP addresses, because an IPv6 address can be written in several ways.
 fn is_same_address(one: &str, other: &str) -> bool {
     let address = |text: &str| text.parse::<IpAddr>().ok().map(|address| address.to_canonical());
     one.contains(':') && address(one).is_some_and(|one| address(other) == Some(one))
 }
 
-/// Who asks.
+/// The principal and host of a caller that has no groups or roles.
 #[derive(Debug, Clone, Copy)]
-pub struct Asker<'a> {
+pub struct PrincipalAndHost<'a> {
     /// The principal, such as `User:alice`.
     pub principal: &'a str,
-    /// The address from which it connects.
+    /// The address from which the caller connects.
     pub host: &'a str,
 }
 
-/// What the rules say.
+/// The result of evaluating the ACLs for one operation on one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is allowed.
+    /// An ACL allows the operation, and none denies it.
     Allowed,
-    /// It is denied, or no rule allows it.
+    /// The resource has ACLs, and either one denies the operation or none allows it.
     Denied,
-    /// No rule concerns the resource.
-    Unruled,
+    /// No ACL applies to the resource.
+    NoAcls,
 }
 
-/// The rules for a name.
+/// The ACLs for one resource name or prefix.
 type Rules = Arc<BTreeSet<Acl>>;
 
-/// All rules. Cheap to clone.
+/// All ACLs of a cluster, indexed by resource. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Acls {
     rules: OrdMap<(ResourceType, Pattern), OrdMap<Arc<str>, Rules>>,
 }
 
 impl Acls {
-    /// Adds a rule, if it is not there.
+    /// Adds an ACL, unless it already exists.
     pub fn add(&mut self, acl: Acl) {
         let names = self.rules.entry((acl.resource, acl.pattern)).or_default();
         let rules = names.entry(acl.name.as_str().into()).or_default();
         Arc::make_mut(rules).insert(acl);
     }
 
-    /// Removes a rule, if it is there.
+    /// Removes an ACL, if it exists.
     pub fn remove(&mut self, acl: &Acl) {
         let kind = (acl.resource, acl.pattern);
         let Some(names) = self.rules.get_mut(&kind) else { return };
@@ -146,43 +147,45 @@ impl Acls {
         }
     }
 
-    /// Whether a rule is there.
+    /// Returns whether this exact ACL exists.
     pub fn contains(&self, acl: &Acl) -> bool {
         let rules =
             self.rules.get(&(acl.resource, acl.pattern)).and_then(|names| names.get(acl.name.as_str()));
         rules.is_some_and(|rules| rules.contains(acl))
     }
 
-    /// All rules, in order.
+    /// Iterates over all ACLs, in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.rules.values().flat_map(|names| names.values()).flat_map(|rules| rules.iter())
     }
 
-    /// Those that concern a resource.
-    fn of(&self, resource: ResourceType, name: &str) -> Vec<&Rules> {
+    /// Returns the sets of ACLs that apply to a resource: by its name, by the wildcard, or by a prefix.
+    fn for_resource(&self, resource: ResourceType, name: &str) -> Vec<&Rules> {
         let literal = self.rules.get(&(resource, Pattern::Literal));
         let mut found: Vec<_> =
             literal.into_iter().flat_map(|names| [names.get(name), names.get(ANY)]).flatten().collect();
         let Some(names) = self.rules.get(&(resource, Pattern::Prefixed)) else { return found };
-        // The greatest name up to this one is its beginning, or shows how much of it the next beginning can have at most.
+        // Find the greatest stored prefix that sorts at or before `rest`. Either it is a prefix of `rest`, or their common part bounds the
+        // length of the next candidate.
         let mut rest = name;
         loop {
             let up_to = (Bound::Unbounded, Bound::Included(rest));
-            let Some((begins, rules)) = names.range::<_, str>(up_to).next_back() else { return found };
-            let shared = if rest.starts_with(&**begins) {
+            let Some((prefix, rules)) = names.range::<_, str>(up_to).next_back() else { return found };
+            let shared = if rest.starts_with(&**prefix) {
                 found.push(rules);
-                match begins.len() {
+                match prefix.len() {
                     0 => return found,
                     length => length - 1,
                 }
             } else {
-                rest.bytes().zip(begins.bytes()).take_while(|(a, b)| a == b).count()
+                rest.bytes().zip(prefix.bytes()).take_while(|(a, b)| a == b).count()
             };
             rest = &rest[..rest.floor_char_boundary(shared)];
         }
     }
 
-    /// Whether a caller may do something to a resource. A denial for its user, or for any of its groups and roles, wins.
+    /// Decides whether a caller may perform an operation on a resource. A denial for its user, or for any of its groups and roles, takes
+    /// precedence.
     pub fn decide<'a>(
         &self,
         subject: impl Into<Subject<'a>>,
@@ -190,13 +193,13 @@ impl Acls {
         resource: ResourceType,
         name: &str,
     ) -> Verdict {
-        let (subject, rules) = (subject.into(), self.of(resource, name));
+        let (subject, rules) = (subject.into(), self.for_resource(resource, name));
         if rules.is_empty() {
-            return Verdict::Unruled;
+            return Verdict::NoAcls;
         }
         let mut verdict = Verdict::Denied;
         let rules = rules.into_iter().flat_map(|rules| rules.iter());
-        for acl in rules.filter(|acl| acl.covers(operation) && acl.is_about(subject)) {
+        for acl in rules.filter(|acl| acl.covers(operation) && acl.matches_subject(subject)) {
             match acl.permission {
                 Permission::Deny => return Verdict::Denied,
                 Permission::Allow => verdict = Verdict::Allowed,
@@ -205,7 +208,7 @@ impl Acls {
         verdict
     }
 
-    /// The ACLs that [`Self::decide`] goes by. Those that deny come first, so the first one decides.
+    /// Returns the ACLs on which [`Self::decide`] bases its verdict. `Deny` ACLs come first, so the first ACL is the decisive one.
     pub fn applicable(
         &self,
         subject: Subject<'_>,
@@ -213,13 +216,13 @@ impl Acls {
         resource: ResourceType,
         name: &str,
     ) -> Vec<&Acl> {
-        let rules = self.of(resource, name).into_iter().flat_map(|rules| rules.iter());
-        let mut rules: Vec<_> = rules.filter(|acl| acl.covers(operation) && acl.is_about(subject)).collect();
+        let rules = self.for_resource(resource, name).into_iter().flat_map(|rules| rules.iter());
+        let mut rules: Vec<_> = rules.filter(|acl| acl.covers(operation) && acl.matches_subject(subject)).collect();
         rules.sort_by_key(|acl| (acl.permission == Permission::Allow, *acl));
         rules
     }
 
-    /// Whether there may be a resource of this type to which a caller may do something (KIP-679).
+    /// Returns whether a caller may perform the operation on at least one possible resource of this type (KIP-679).
     pub fn allows_any<'a>(
         &self,
         subject: impl Into<Subject<'a>>,
@@ -227,14 +230,14 @@ impl Acls {
         resource: ResourceType,
     ) -> bool {
         let subject = subject.into();
-        let is_meant = |acl: &&Acl| {
+        let is_relevant = |acl: &&Acl| {
             acl.resource == resource
                 && (acl.operation == operation || acl.operation == Operation::All)
-                && acl.is_about(subject)
+                && acl.matches_subject(subject)
         };
         let (allow, deny): (Vec<&Acl>, Vec<&Acl>) =
-            self.iter().filter(is_meant).partition(|acl| acl.permission == Permission::Allow);
-        // Whether all names that the rule is about are denied.
+            self.iter().filter(is_relevant).partition(|acl| acl.permission == Permission::Allow);
+        // True if `denied` matches every resource name that `allowed` matches.
         let covers = |denied: &Acl, allowed: &Acl| match denied.pattern {
             Pattern::Literal => {
                 denied.name == ANY || allowed.pattern == Pattern::Literal && denied.name == allowed.name

@@ -21,7 +21,7 @@ pub mod session;
 #[cfg(test)]
 mod tests;
 
-pub use acl::{Acl, AclFilter, Acls, Asker, Verdict};
+pub use acl::{Acl, AclFilter, Acls, PrincipalAndHost, Verdict};
 pub use codes::{Operation, Pattern, Permission, ResourceType};
 pub use credential::{Credential, Mechanism};
 pub use delegation::DelegationToken;

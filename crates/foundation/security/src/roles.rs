@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::{ANY, Asker};
+use crate::{ANY, PrincipalAndHost};
 
 /// The start of a group's principal.
 pub const GROUP_PREFIX: &str = "Group:";
@@ -130,8 +130,8 @@ pub struct Subject<'a> {
     pub host: &'a str,
 }
 
-impl<'a> From<Asker<'a>> for Subject<'a> {
-    fn from(Asker { principal, host }: Asker<'a>) -> Self {
+impl<'a> From<PrincipalAndHost<'a>> for Subject<'a> {
+    fn from(PrincipalAndHost { principal, host }: PrincipalAndHost<'a>) -> Self {
         Self { principal, groups: &[], roles: None, host }
     }
 }

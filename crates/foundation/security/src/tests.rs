@@ -1,7 +1,7 @@
 //! Rules, passwords, names and quotas, with the examples of the documents that they come from.
 
 use crate::{
-    Acl, AclFilter, Acls, Asker, Credential, Mechanism, Named, Names, Operation, Pattern, Permission, Quota,
+    Acl, AclFilter, Acls, PrincipalAndHost, Credential, Mechanism, Named, Names, Operation, Pattern, Permission, Quota,
     QuotaOwner, Quotas, Rate, ResourceType, Verdict, plain, scram,
 };
 
@@ -29,7 +29,7 @@ fn acls(texts: &[&str]) -> Acls {
     acls
 }
 
-const A: Asker<'_> = Asker { principal: "User:a", host: "10.0.0.1" };
+const A: PrincipalAndHost<'_> = PrincipalAndHost { principal: "User:a", host: "10.0.0.1" };
 
 #[track_caller]
 fn decides(rules: &[&str], operation: Operation, topic: &str, expected: Verdict) {
@@ -39,9 +39,9 @@ fn decides(rules: &[&str], operation: Operation, topic: &str, expected: Verdict)
 #[test]
 fn rules_allow_and_deny() {
     use Operation::{Alter, AlterConfigs, Describe, DescribeConfigs, Read, Write};
-    use Verdict::{Allowed, Denied, Unruled};
-    decides(&[], Read, "t", Unruled);
-    decides(&["allow User:a Read Topic:other"], Read, "t", Unruled);
+    use Verdict::{Allowed, Denied, NoAcls};
+    decides(&[], Read, "t", NoAcls);
+    decides(&["allow User:a Read Topic:other"], Read, "t", NoAcls);
     decides(&["allow User:b Read Topic:t"], Read, "t", Denied);
     decides(&["allow User:a Read Topic:t"], Read, "t", Allowed);
     decides(&["allow User:* Read Topic:*"], Read, "t", Allowed);
@@ -60,18 +60,18 @@ fn rules_allow_and_deny() {
 
 #[test]
 fn prefixes_are_found_among_others() {
-    use Verdict::{Allowed, Denied, Unruled};
+    use Verdict::{Allowed, Denied, NoAcls};
     let read = Operation::Read;
     let rules =
         ["allow User:a Read Topic:ab*", "allow User:b Read Topic:abc*", "allow User:b Read Topic:abd*"];
     for (topic, expected) in
-        [("abcd", Allowed), ("ab", Allowed), ("abz", Allowed), ("a", Unruled), ("b", Unruled)]
+        [("abcd", Allowed), ("ab", Allowed), ("abz", Allowed), ("a", NoAcls), ("b", NoAcls)]
     {
         decides(&rules, read, topic, expected);
     }
     decides(&["deny User:a Read Topic:a*", "allow User:a Read Topic:abc*"], read, "abcd", Denied);
     decides(&["allow User:a Read Topic:ä*"], read, "äö", Allowed);
-    decides(&["allow User:a Read Topic:äö*"], read, "äß", Unruled);
+    decides(&["allow User:a Read Topic:äö*"], read, "äß", NoAcls);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use klamm_model::{Bug, Offset, ProducerId, planted};
-use klamm_records::{BatchError, DecompressCap, Record, RecordIter, ValidBatch, decompress, without};
+use klamm_records::{BatchError, DecompressCap, Record, RecordIter, ValidBatch, decompress, retain_records};
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use crate::Transactions;
@@ -135,12 +135,12 @@ impl Compaction {
         if header.attributes.is_control() {
             // A reader who is told of an aborted transaction skips the producer's records until its marker.
             let ends_aborted = of_producer().any(|(_, last)| *last == header.base_offset);
-            return without(batch, new_horizon, |_, _| !is_over || ends_aborted);
+            return retain_records(batch, new_horizon, |_, _| !is_over || ends_aborted);
         }
         if header.attributes.is_transactional() {
             let is_inside = |(first, last): &(Offset, Offset)| (*first..=*last).contains(&header.base_offset);
             if of_producer().any(is_inside) {
-                return without(batch, None, |_, _| false);
+                return retain_records(batch, None, |_, _| false);
             }
         }
         let stays = |record: &Record<'_>| {
@@ -150,7 +150,7 @@ impl Compaction {
             is_last && (record.value.is_some() || !is_over)
         };
         let mut keeps_tombstones = false;
-        let rewritten = without(batch, None, |_, record| {
+        let rewritten = retain_records(batch, None, |_, record| {
             let stays = stays(record);
             keeps_tombstones |= stays && record.value.is_none();
             stays
@@ -161,6 +161,6 @@ impl Compaction {
         if !keeps_tombstones || horizon_ms.is_some() {
             return Ok(rewritten);
         }
-        without(batch, new_horizon, |_, record| stays(record))
+        retain_records(batch, new_horizon, |_, record| stays(record))
     }
 }

@@ -113,7 +113,7 @@ impl Partitions {
         let batch = marker.batch(producer_id, producer_epoch, now.wall_ms);
         let batch = batch.expect("a coordinator ends transactions of producers");
         let epoch = partition.leader_epoch(now.epoch).leader_epoch();
-        let (head, rest) = PatchedHead::place(&batch, base_offset, epoch);
+        let (head, rest) = PatchedHead::assign_offset(&batch, base_offset, epoch);
         let batch = StoredBatch {
             partition: id,
             head,

@@ -102,7 +102,7 @@ impl Partitions {
             return refuse(ProduceError::Unreserved);
         }
         let epoch = partition.leader_epoch(now.epoch).leader_epoch();
-        let (mut head, rest) = PatchedHead::place(&produce.batch, base_offset, epoch);
+        let (mut head, rest) = PatchedHead::assign_offset(&produce.batch, base_offset, epoch);
         let mut append_time_ms = -1;
         if produce.append_time {
             head = head.with_append_time(now.wall_ms);

@@ -134,7 +134,7 @@ impl Partition {
     }
 
     fn place(&self, id: PartitionId, batch: &ValidBatch, at: Offset, is_aborted: bool, now: Now) -> Decided {
-        let (head, rest) = PatchedHead::place(batch, at, self.leader_epoch(now.epoch).leader_epoch());
+        let (head, rest) = PatchedHead::assign_offset(batch, at, self.leader_epoch(now.epoch).leader_epoch());
         let after = self.mirrored_until(head.header().next_offset())?;
         let batch = StoredBatch {
             partition: id,

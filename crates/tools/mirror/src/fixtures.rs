@@ -35,7 +35,7 @@ pub(crate) fn of(producer: i64, offset: i64) -> Bytes {
 
 pub(crate) fn marker(producer: i64, offset: i64, commit: bool) -> Bytes {
     let marker = EndTxnMarker { commit, coordinator_epoch: 0 }.batch(producer, 0, 1000).unwrap();
-    let (head, rest) = PatchedHead::place(&marker, offset, 0);
+    let (head, rest) = PatchedHead::assign_offset(&marker, offset, 0);
     head.join(&rest)
 }
 

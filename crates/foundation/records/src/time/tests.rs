@@ -1,11 +1,11 @@
-//! Looking records up by time.
+//! Tests of record lookup by timestamp.
 
 use super::*;
 use crate::{BatchBuilder, Codec, Compression, Limits, PatchedHead, single, validate};
 
 const CAP: DecompressCap = DecompressCap::of_bytes(1 << 20);
 
-/// Records at offsets 100.. with these timestamps.
+/// Builds a batch with one record for each timestamp, starting at offset 100.
 fn batch(codec: Codec, timestamps_ms: &[i64]) -> (BatchHeader, Bytes) {
     let mut builder = BatchBuilder::new(Compression::of(codec)).base_offset(100);
     for timestamp_ms in timestamps_ms {
@@ -16,7 +16,7 @@ fn batch(codec: Codec, timestamps_ms: &[i64]) -> (BatchHeader, Bytes) {
 }
 
 #[test]
-fn first_in_offset_order() {
+fn finds_the_first_match_in_offset_order() {
     let at = |offset, timestamp| Ok(Some(TimestampOffset { offset, timestamp }));
     for codec in [Codec::None, Codec::Snappy] {
         let (header, payload) = batch(codec, &[50, 10, 30, 20]);
@@ -32,7 +32,7 @@ fn first_in_offset_order() {
 }
 
 #[test]
-fn the_first_of_equal_maxima() {
+fn max_timestamp_picks_the_first_of_equal_records() {
     let (header, payload) = batch(Codec::Gzip, &[1, 9, 9, 2]);
     assert_eq!(
         max_timestamp(&header, &payload, CAP),
@@ -41,7 +41,7 @@ fn the_first_of_equal_maxima() {
 }
 
 #[test]
-fn times_before_1970_are_no_maximum() {
+fn max_timestamp_ignores_times_before_1970() {
     for (times, expected) in [(&[-5][..], None), (&[-5, -1], Some((101, -1))), (&[-5, -1, 0], Some((102, 0)))]
     {
         let (header, payload) = batch(Codec::None, times);
@@ -51,12 +51,12 @@ fn times_before_1970_are_no_maximum() {
 }
 
 #[test]
-fn append_time_counts_for_all_records() {
+fn append_time_applies_to_all_records() {
     let mut builder = BatchBuilder::new(Compression::default());
     builder.push(5, None, None, &[]);
     builder.push(6, None, None, &[]);
     let valid = validate(single(&builder.build().unwrap()).unwrap(), &Limits::client(1000)).unwrap();
-    let (head, rest) = PatchedHead::place(&valid, 40, 0);
+    let (head, rest) = PatchedHead::assign_offset(&valid, 40, 0);
     let header = head.with_append_time(1000).header();
     let found = first_at_or_after(&header, &rest, 41, 900, CAP);
     assert_eq!(found, Ok(Some(TimestampOffset { offset: 41, timestamp: 1000 })));

@@ -1,4 +1,4 @@
-//! Records that must pass, and one fault at a time.
+//! Tests of record validation, with valid records and records that have a single fault.
 
 use super::*;
 use crate::{BatchBuilder, Compression, ErrorClass, HEAD_BYTES, Limits, builder::close, single, validate};
@@ -12,8 +12,8 @@ fn info(bytes: Bytes) -> Result<RecordsInfo, BatchError> {
     validate_records(&batch, true, DecompressCap::default()).map(Option::unwrap)
 }
 
-/// One record, its body bytes given, in a batch that counts `record_count` records.
-fn raw(payload: &[u8], record_count: i32) -> Result<RecordsInfo, BatchError> {
+/// Validates a batch with this raw payload, whose header claims `record_count` records.
+fn validate_payload(payload: &[u8], record_count: i32) -> Result<RecordsInfo, BatchError> {
     let mut builder = builder();
     builder.push(0, None, None, &[]);
     let bytes = builder.build().unwrap();
@@ -23,14 +23,14 @@ fn raw(payload: &[u8], record_count: i32) -> Result<RecordsInfo, BatchError> {
 }
 
 #[track_caller]
-fn fault(payload: &[u8], expected: RecordFault) {
-    let error = raw(payload, 1).unwrap_err();
+fn assert_fault(payload: &[u8], expected: RecordFault) {
+    let error = validate_payload(payload, 1).unwrap_err();
     assert_eq!(error, BatchError::Record { index: 0, fault: expected });
     assert_eq!(error.class(), ErrorClass::Invalid);
 }
 
 #[test]
-fn what_it_learns() {
+fn summarizes_timestamps_keys_and_sizes() {
     let mut builder = builder();
     builder.push(500, Some(b"a"), None, &[]);
     builder.push(900, Some(b"b"), None, &[]);
@@ -48,7 +48,7 @@ fn what_it_learns() {
 }
 
 #[test]
-fn times_before_1970() {
+fn max_timestamp_is_at_least_minus_one() {
     for (times, max_timestamp, min_timestamp) in
         [(&[-5][..], -1, -5), (&[-5, -1], -1, -5), (&[-1, -5, 0, -9], 0, -9), (&[7, i64::MIN], 7, i64::MIN)]
     {
@@ -69,32 +69,32 @@ fn compressed_batches_are_walked_on_demand() {
 }
 
 #[test]
-fn offset_deltas() {
+fn offset_deltas_must_increase_within_the_range() {
     let mut gaps = builder().last_offset_delta(9);
     gaps.push_at(3, 0, None, None, &[]);
     gaps.push_at(7, 0, None, None, &[]);
     assert!(info(gaps.build().unwrap()).is_ok());
-    // length 6: attributes, timestamp delta, offset delta 1, null key, null value, no headers
-    fault(&[12, 0, 0, 2, 1, 1, 0], RecordFault::OffsetDelta);
+    // A record of length 6: attributes, timestamp delta, offset delta 1, null key, null value, no headers.
+    assert_fault(&[12, 0, 0, 2, 1, 1, 0], RecordFault::OffsetDelta);
     let twice = [12, 0, 0, 0, 1, 1, 0, 12, 0, 0, 0, 1, 1, 0];
-    assert_eq!(raw(&twice, 2), Err(BatchError::Record { index: 1, fault: RecordFault::OffsetDelta }));
+    assert_eq!(validate_payload(&twice, 2), Err(BatchError::Record { index: 1, fault: RecordFault::OffsetDelta }));
 }
 
 #[test]
-fn malformed_records() {
-    assert!(raw(&[12, 0, 0, 0, 1, 1, 0], 1).is_ok());
-    fault(&[], RecordFault::Truncated);
-    fault(&[12, 0, 0, 0, 1, 1], RecordFault::Truncated);
-    fault(&[1], RecordFault::Length);
-    fault(&[10, 0, 0, 0, 1, 1], RecordFault::Length);
-    fault(&[14, 0, 0, 0, 1, 1, 0, 0], RecordFault::Length);
-    fault(&[12, 0, 0, 0, 3, 1, 0], RecordFault::Key);
-    fault(&[12, 0, 0, 0, 20, 1, 0], RecordFault::Key);
-    fault(&[12, 0, 0, 0, 1, 20, 0], RecordFault::Value);
-    fault(&[12, 0, 0, 0, 1, 1, 1], RecordFault::Headers);
-    fault(&[16, 0, 0, 0, 1, 1, 2, 1, 1], RecordFault::Headers);
-    fault(&[20, 0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f], RecordFault::Length);
-    fault(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff], RecordFault::Varint);
-    let trailing = raw(&[12, 0, 0, 0, 1, 1, 0, 0], 1);
+fn rejects_malformed_records() {
+    assert!(validate_payload(&[12, 0, 0, 0, 1, 1, 0], 1).is_ok());
+    assert_fault(&[], RecordFault::Truncated);
+    assert_fault(&[12, 0, 0, 0, 1, 1], RecordFault::Truncated);
+    assert_fault(&[1], RecordFault::Length);
+    assert_fault(&[10, 0, 0, 0, 1, 1], RecordFault::Length);
+    assert_fault(&[14, 0, 0, 0, 1, 1, 0, 0], RecordFault::Length);
+    assert_fault(&[12, 0, 0, 0, 3, 1, 0], RecordFault::Key);
+    assert_fault(&[12, 0, 0, 0, 20, 1, 0], RecordFault::Key);
+    assert_fault(&[12, 0, 0, 0, 1, 20, 0], RecordFault::Value);
+    assert_fault(&[12, 0, 0, 0, 1, 1, 1], RecordFault::Headers);
+    assert_fault(&[16, 0, 0, 0, 1, 1, 2, 1, 1], RecordFault::Headers);
+    assert_fault(&[20, 0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f], RecordFault::Length);
+    assert_fault(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff], RecordFault::Varint);
+    let trailing = validate_payload(&[12, 0, 0, 0, 1, 1, 0, 0], 1);
     assert_eq!(trailing, Err(BatchError::Record { index: 1, fault: RecordFault::Trailing }));
 }

@@ -1,4 +1,4 @@
-//! Batches against fixed bytes, and by their properties.
+//! Golden tests and property tests of record batches.
 
 mod golden;
 mod properties;

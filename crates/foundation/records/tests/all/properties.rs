@@ -1,4 +1,4 @@
-//! Properties: what is built is read back, through every codec; no bytes make anything here panic.
+//! Property tests: batches round-trip through every codec, and no input causes a panic.
 
 use bytes::Bytes;
 use klamm_records::*;
@@ -48,15 +48,15 @@ fn read(header: &BatchHeader, payload: &[u8]) -> Vec<Row> {
     .collect()
 }
 
-/// Everything that takes bytes from outside.
-fn devour(bytes: &Bytes) {
+/// Passes the bytes to every function that parses untrusted input.
+fn run_all_parsers(bytes: &Bytes) {
     for batch in batches(bytes).chain(batches_lenient(bytes)).chain([single(bytes)]).flatten() {
         let header = *batch.header();
         let _ = (header.last_offset(), header.next_offset(), header.last_sequence());
-        devour_payload(&header, &batch.payload());
+        run_payload_parsers(&header, &batch.payload());
         for limits in [Limits::client(1 << 20), Limits::broker()] {
             if let Ok(valid) = validate(batch.clone(), &limits) {
-                let (head, rest) = PatchedHead::place(&valid, 7, 1);
+                let (head, rest) = PatchedHead::assign_offset(&valid, 7, 1);
                 let _ = validate_records(&valid, true, CAP);
                 assert!(
                     validate(single(&head.with_append_time(1).join(&rest)).unwrap(), &Limits::broker())
@@ -67,7 +67,7 @@ fn devour(bytes: &Bytes) {
     }
 }
 
-fn devour_payload(header: &BatchHeader, payload: &Bytes) {
+fn run_payload_parsers(header: &BatchHeader, payload: &Bytes) {
     let _ = first_at_or_after(header, payload, 1, 1, CAP);
     let _ = max_timestamp(header, payload, CAP);
     let _ = walk(header, payload);
@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn compaction_keeps_what_it_keeps(rows in vec(row(), 1..20), keep in vec(any::<bool>(), 20), codec in codec()) {
+    fn compaction_preserves_retained_records(rows in vec(row(), 1..20), keep in vec(any::<bool>(), 20), codec in codec()) {
         let bytes = build(BatchBuilder::new(Compression::of(codec)).base_offset(1000), &rows);
         let old = validate(single(&bytes).unwrap(), &Limits::broker()).unwrap();
         let payload = decompress(codec, &old.payload(), CAP).unwrap();
@@ -137,13 +137,13 @@ proptest! {
         let mut bytes = build(BatchBuilder::new(Compression::of(codec)), &rows).to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= byte;
-        devour(&Bytes::copy_from_slice(&bytes));
-        // The same with a right CRC, so that the damage reaches the records.
+        run_all_parsers(&Bytes::copy_from_slice(&bytes));
+        // Repeat with a correct CRC, so that the corruption reaches the record parser.
         let crc = crc32c(&bytes[field::ATTRIBUTES..]);
         bytes[field::CRC..field::ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
-        devour(&Bytes::copy_from_slice(&bytes));
+        run_all_parsers(&Bytes::copy_from_slice(&bytes));
         bytes.truncate(cut.index(bytes.len()));
-        devour(&Bytes::from(bytes));
+        run_all_parsers(&Bytes::from(bytes));
     }
 
     #[test]
@@ -156,13 +156,13 @@ proptest! {
             let at = at.index(payload.len());
             payload[at] = byte;
         }
-        devour_payload(raw.header(), &payload.into());
+        run_payload_parsers(raw.header(), &payload.into());
     }
 
     #[test]
-    fn noise_does_not_panic(bytes in vec(any::<u8>(), 0..400), count: i32, codec in codec()) {
+    fn random_bytes_do_not_panic(bytes in vec(any::<u8>(), 0..400), count: i32, codec in codec()) {
         let bytes = Bytes::from(bytes);
-        devour(&bytes);
+        run_all_parsers(&bytes);
         if let Ok(out) = decompress(codec, &bytes, CAP) {
             assert!(codec == Codec::None || out.len() <= CAP.bytes_max);
         }
@@ -170,9 +170,9 @@ proptest! {
         builder.push(0, None, None, &[]);
         let mut header = *single(&builder.build().unwrap()).unwrap().header();
         header.record_count = count;
-        devour_payload(&header, &bytes);
+        run_payload_parsers(&header, &bytes);
         for prefix in [&b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01"[..], b"\x04\x22\x4d\x18\x60\x40\x82", b"\x28\xb5\x2f\xfd", b"\x1f\x8b\x08\0"] {
-            devour_payload(&header, &Bytes::from([prefix, &bytes].concat()));
+            run_payload_parsers(&header, &Bytes::from([prefix, &bytes].concat()));
         }
     }
 }

@@ -126,7 +126,7 @@ fn of_aborted_transactions_nothing_stays() {
         };
         story.tell(Command::End { partition: id, ending });
         let marker = klamm_records::EndTxnMarker { commit, coordinator_epoch: 1 }.batch(7, epoch, 0).unwrap();
-        let (head, rest) = klamm_records::PatchedHead::place(&marker, log.end(), 0);
+        let (head, rest) = klamm_records::PatchedHead::assign_offset(&marker, log.end(), 0);
         log.batches.push(valid(&head.join(&rest)));
     }
     log.transactions = story.machine.get(id).unwrap().transactions.clone();

@@ -19,7 +19,7 @@ fn copied(base_offset: i64, producer: Option<i64>) -> ValidBatch {
 
 fn abort_marker(offset: i64, producer: i64) -> ValidBatch {
     let marker = EndTxnMarker { commit: false, coordinator_epoch: 4 }.batch(producer, 9, 1000).unwrap();
-    let (head, rest) = klamm_records::PatchedHead::place(&marker, offset, 77);
+    let (head, rest) = klamm_records::PatchedHead::assign_offset(&marker, offset, 77);
     validate(single(&head.join(&rest)).unwrap(), &Limits::broker()).unwrap()
 }
 

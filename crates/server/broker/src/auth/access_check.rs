@@ -77,7 +77,7 @@ impl Broker {
         }
         let image = self.parts.image.load();
         let subject = principal.subject(&image, &host);
-        let is_unruled = image.acls().decide(subject, operation, kind, name) == Verdict::Unruled;
+        let is_unruled = image.acls().decide(subject, operation, kind, name) == Verdict::NoAcls;
         let rules = image.acls().applicable(subject, operation, kind, name);
         let reason = match (allowed, rules.first().map(|acl| acl.permission)) {
             _ if allowed != may(principal) => Reason::Unknown,

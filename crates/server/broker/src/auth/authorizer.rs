@@ -128,7 +128,7 @@ impl Authorizer for ByAcls {
         match image.acls().decide(subject, operation, of, name) {
             Verdict::Allowed => true,
             Verdict::Denied => false,
-            Verdict::Unruled => self.allows_unruled,
+            Verdict::NoAcls => self.allows_unruled,
         }
     }
 }

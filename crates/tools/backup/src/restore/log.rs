@@ -113,7 +113,7 @@ fn abort_open(offsets: &LogEnd, time_ms: i64, aborted: &mut Vec<Aborted>) -> Res
         let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 };
         let batch = marker.batch(open.producer_id, open.producer_epoch as i16, time_ms);
         let batch = batch.map_err(|error| Error::Damaged(vec![format!("an open transaction: {error}")]))?;
-        let (head, rest) = PatchedHead::place(&batch, offset, 0);
+        let (head, rest) = PatchedHead::assign_offset(&batch, offset, 0);
         markers.extend_from_slice(&head.join(&rest));
         aborted.push(Aborted {
             producer_id: open.producer_id,

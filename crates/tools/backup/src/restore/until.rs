@@ -82,7 +82,7 @@ pub(super) fn up_to(body: Bytes, end: i64) -> Result<Bytes> {
             kept.extend_from_slice(batch.bytes());
         } else if header.base_offset < end {
             let (head, rest) =
-                PatchedHead::place(&before(&batch, end, CAP).map_err(damaged)?, header.base_offset, 0);
+                PatchedHead::assign_offset(&before(&batch, end, CAP).map_err(damaged)?, header.base_offset, 0);
             kept.extend_from_slice(&head.join(&rest));
         }
     }
@@ -107,7 +107,7 @@ mod tests {
 
     fn commit(offset: i64, producer: i64, time: i64) -> Vec<u8> {
         let marker = EndTxnMarker { commit: true, coordinator_epoch: 0 }.batch(producer, 0, time).unwrap();
-        let (head, rest) = PatchedHead::place(&marker, offset, 0);
+        let (head, rest) = PatchedHead::assign_offset(&marker, offset, 0);
         head.join(&rest).to_vec()
     }
 

@@ -109,7 +109,7 @@ fn add_fillers(file: &mut Segment, stored: PartitionId, partition: &Partition, g
         if gap.contains(&offset) {
             let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 }.batch(aborted.producer, 0, 0);
             let marker = marker.expect("a transaction has a producer");
-            let (head, rest) = PatchedHead::place(&marker, offset, leader_epoch(partition, offset));
+            let (head, rest) = PatchedHead::assign_offset(&marker, offset, leader_epoch(partition, offset));
             file.fillers.insert((stored, offset), head.join(&rest));
         }
     }
