@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use klamm_cluster::{
     Cluster, Command, NewTopic, Registration, Reply, Standing,
-    balancing::{Balancer, Policy, Reading},
+    balancing::{Balancer, Policy, CounterReading},
     version_with_levels,
 };
 use klamm_machine::{At, Machine as _, Now, PayloadWriter, Record as _};
@@ -56,7 +56,7 @@ impl Controller {
             last_broker: FIRST_BROKER - 1,
         };
         controller.apply(Command::RaiseFormatLevel(FormatLevel::NEWEST));
-        controller.apply(Command::Begin {
+        controller.apply(Command::Initialize {
             id: [1; 16],
             classes: vec![class, StorageClass::Memory],
             groups: 4,
@@ -100,7 +100,7 @@ impl Controller {
             let rate = if owner == FIRST_BROKER { BUSY_ROUND_BYTES } else { ROUND_BYTES };
             let (rate, bytes) = self.counters.entry(shard).or_insert((rate, 0));
             *bytes += *rate;
-            self.balancer.report(&self.cluster, owner, shard, Reading { epoch, bytes: *bytes, at: self.now });
+            self.balancer.report(&self.cluster, owner, shard, CounterReading { epoch, bytes: *bytes, at: self.now });
         }
         self.look()
     }
@@ -144,7 +144,7 @@ impl Controller {
         self.add_shards(self.class, self.size.shards_per_broker as usize);
         self.add_shards(StorageClass::Memory, 1);
         let policy = Policy::default();
-        let mut changes = self.balancer.place(&self.cluster, &policy, self.now);
+        let mut changes = self.balancer.plan_assignments(&self.cluster, &policy, self.now);
         if changes.is_empty() {
             changes = self.balancer.plan_load_moves(&self.cluster, &policy, self.now);
         }

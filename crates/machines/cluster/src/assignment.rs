@@ -6,7 +6,7 @@
 //! - Among brokers with about the same load, one in a less loaded rack is preferred, so that even a few shards are spread over the racks. A
 //!   shard also moves to balance the racks, if its new broker ends up with no more load than its old broker had.
 //! - A shard's preference breaks ties between brokers that are about equally good. It never causes a move.
-//! - [`Place::OneOf`] is a constraint: the shard is assigned only to those brokers, as long as one of them accepts shards.
+//! - [`Preference::OneOf`] is a constraint: the shard is assigned only to those brokers, as long as one of them accepts shards.
 //!
 //! Loads should be averages over minutes, because a fluctuating load moves shards.
 
@@ -45,12 +45,12 @@ pub struct Shard {
     /// The shard's current owner, which may no longer be live.
     pub owner: Option<BrokerId>,
     /// The rack or brokers that the shard prefers.
-    pub prefers: Option<Place>,
+    pub prefers: Option<Preference>,
 }
 
 /// A shard's preference for, or constraint on, its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum Preference {
     /// Prefers any broker in this rack.
     Rack(Arc<str>),
     /// Prefers this broker, which owned the shard before.
@@ -130,7 +130,7 @@ impl<'a> Plan<'a> {
         let weight_min = shards.iter().map(load).sum::<i128>() / (shards.len().max(1) as i128 * IDLE_WEIGHT_DIVISOR);
         let item = |shard: &'a Shard| {
             let allowed = match &shard.prefers {
-                Some(Place::OneOf(ids)) if !ids.is_empty() => {
+                Some(Preference::OneOf(ids)) if !ids.is_empty() => {
                     (0..nodes.len()).filter(|node| ids.contains(&nodes[*node].broker.id)).collect()
                 }
                 _ => Vec::new(),
@@ -164,9 +164,9 @@ impl<'a> Plan<'a> {
     fn prefers(&self, item: usize, node: usize) -> bool {
         let broker = self.nodes[node].broker;
         match &self.items[item].shard.prefers {
-            Some(Place::Rack(rack)) => broker.rack.as_ref() == Some(rack),
-            Some(Place::Broker(id)) => broker.id == *id,
-            Some(Place::OneOf(_)) | None => false,
+            Some(Preference::Rack(rack)) => broker.rack.as_ref() == Some(rack),
+            Some(Preference::Broker(id)) => broker.id == *id,
+            Some(Preference::OneOf(_)) | None => false,
         }
     }
 
@@ -188,7 +188,7 @@ impl<'a> Plan<'a> {
                 (!self.prefers(item, *node), rack_load / brokers, load)
             };
             let best = allowed.into_iter().filter(is_near_min).min_by_key(rank);
-            self.assign_to(item, best.expect("the emptiest is good"));
+            self.assign_to(item, best.expect("the least loaded broker qualifies"));
         }
     }
 

@@ -16,12 +16,12 @@ mod relief;
 use std::{collections::BTreeSet, time::Duration};
 
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
-pub use meter::Reading;
+pub use meter::CounterReading;
 
 use self::{meter::Meter, relief::Candidate};
 use crate::{
     Cluster, ShardRole, Standing,
-    assignment::{self, Place, assign},
+    assignment::{self, Preference, assign},
 };
 
 /// The number of consecutive measurement windows in which a move must be worthwhile.
@@ -96,14 +96,14 @@ fn accepting_brokers(cluster: &Cluster) -> Vec<BrokerId> {
 
 impl Balancer {
     /// Records a broker's report of a shard's write counter. Ignores it unless it is from the current owner and epoch.
-    pub fn report(&mut self, cluster: &Cluster, from: BrokerId, shard: ShardId, reading: Reading) {
+    pub fn report(&mut self, cluster: &Cluster, from: BrokerId, shard: ShardId, reading: CounterReading) {
         if cluster.owner(shard) == Some((from, reading.epoch)) {
             self.meter.report(shard, reading);
         }
     }
 
     /// Returns new owners for the shards that need one, and the next move that spreads the shards over the brokers.
-    pub fn place(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
+    pub fn plan_assignments(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
         self.detect_new_capacity(cluster, now);
         let live = cluster.brokers().filter(|broker| broker.is_live());
         let brokers: Vec<_> = live
@@ -119,11 +119,11 @@ impl Balancer {
             shards
                 .map(|(id, shard)| assignment::Shard {
                     id,
-                    load: if is_weighted && is_durable(shard.role) { self.meter.latest(id) } else { 1 },
+                    load: if is_weighted && is_durable(shard.role) { self.meter.latest_rate(id) } else { 1 },
                     owner: shard
                         .owner
                         .filter(|owner| brokers.binary_search_by_key(owner, |broker| broker.id).is_ok()),
-                    prefers: Some(Place::OneOf(cluster.allowed_owners(id))),
+                    prefers: Some(Preference::OneOf(cluster.allowed_owners(id))),
                 })
                 .collect()
         };
@@ -157,7 +157,7 @@ impl Balancer {
         self.capacity = Some(current);
     }
 
-    /// Returns the shards that should move because of load, with their new owners. Call it whenever [`Self::place`] returns nothing,
+    /// Returns the shards that should move because of load, with their new owners. Call it whenever [`Self::plan_assignments`] returns nothing,
     /// because it also closes the measurement windows.
     pub fn plan_load_moves(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
         let used = cluster.shards().filter(|(_, shard)| is_durable(shard.role) && shard.partitions > 0);

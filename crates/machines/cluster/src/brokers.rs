@@ -64,11 +64,11 @@ pub(crate) fn encode_listeners(out: &mut PayloadWriter, listeners: &[Endpoint]) 
 
 pub(crate) fn decode_listeners(input: &mut PayloadReader) -> Result<Vec<Endpoint>, Corrupt> {
     let count = input.count(12)?;
-    let endpoint = |_| Ok(Endpoint { listener: input.text()?, host: input.text()?, port: port(input)? });
+    let endpoint = |_| Ok(Endpoint { listener: input.text()?, host: input.text()?, port: decode_port(input)? });
     (0..count).map(endpoint).collect()
 }
 
-fn port(input: &mut PayloadReader) -> Result<u16, Corrupt> {
+fn decode_port(input: &mut PayloadReader) -> Result<u16, Corrupt> {
     u16::try_from(input.u32()?).map_err(|_| Corrupt::Malformed("a broker's port"))
 }
 
@@ -124,7 +124,7 @@ impl Registration {
             id: input.i32()?,
             incarnation: input.array()?,
             host: input.text()?,
-            port: port(input)?,
+            port: decode_port(input)?,
             peer: input.text()?,
             rack: Some(input.text()?).filter(|rack| !rack.is_empty()),
             version: input.text()?,

@@ -61,7 +61,7 @@ pub struct ListItems {
 #[derive(Debug)]
 pub enum Command {
     /// Initializes the cluster, unless it is initialized already.
-    Begin {
+    Initialize {
         /// The cluster's random id.
         id: [u8; 16],
         /// The storage classes for topics. Each gets one of the first shards, in this order.

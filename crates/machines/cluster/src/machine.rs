@@ -156,8 +156,8 @@ impl Machine for Cluster {
 
     fn decide(&self, command: Command, _: Now) -> Decided {
         match command {
-            Command::Begin { .. } if self.id.is_some() => Decision::reply(Reply::Done),
-            Command::Begin { id, classes, groups } => {
+            Command::Initialize { .. } if self.id.is_some() => Decision::reply(Reply::Done),
+            Command::Initialize { id, classes, groups } => {
                 let groups = std::iter::repeat_n(ShardRole::Groups, groups);
                 let roles = classes.into_iter().map(ShardRole::Partitions).chain(groups);
                 let shards = (1..).map(ShardId).zip(roles).collect();
@@ -284,7 +284,7 @@ impl Machine for Cluster {
             }
             Command::AddPartitions { total, .. } => Some(64 + 12 * u64::from(total.unsigned_abs())),
             Command::AlterConfigs { .. } | Command::Configure { .. } => Some(64 + CONFIGS_BYTES_MAX as u64),
-            Command::Begin { .. }
+            Command::Initialize { .. }
             | Command::RaiseFormatLevel(_)
             | Command::EnsureShards(..)
             | Command::EnsureHomedShard(..)

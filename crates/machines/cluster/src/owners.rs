@@ -71,7 +71,7 @@ impl ConfigOwner {
 }
 
 impl Cluster {
-    /// The command that gives a new cluster its features; None if the cluster has begun. It goes before [`Command::Begin`], so that
+    /// The command that gives a new cluster its features; None if the cluster has begun. It goes before [`Command::Initialize`], so that
     /// a crash between the two leaves no cluster without them.
     pub fn initial_features(&self) -> Option<Command> {
         let change =

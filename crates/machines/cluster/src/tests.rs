@@ -29,7 +29,7 @@ struct Story(Cluster);
 impl Story {
     fn begin() -> Self {
         let mut story = Self::default();
-        story.tell(Command::Begin {
+        story.tell(Command::Initialize {
             id: [1; 16],
             classes: vec![StorageClass::Disk, StorageClass::Memory],
             groups: 1,
@@ -102,7 +102,7 @@ impl Story {
 #[test]
 fn a_cluster_begins_once() {
     let mut story = Story::begin();
-    story.tell(Command::Begin { id: [2; 16], classes: Vec::new(), groups: 1 });
+    story.tell(Command::Initialize { id: [2; 16], classes: Vec::new(), groups: 1 });
     assert_eq!(story.0.id(), Some([1; 16]));
 }
 

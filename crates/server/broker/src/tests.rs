@@ -68,7 +68,7 @@ impl Stores {
         let cluster = Shard::start(env.clone(), self.of(ShardId::CLUSTER), of_cluster, view);
         let epoch = cluster.ready().await.unwrap();
         cluster
-            .ask(Command::Begin {
+            .ask(Command::Initialize {
                 id: [1; 16],
                 classes: vec![StorageClass::Disk, StorageClass::Memory],
                 groups: 1,

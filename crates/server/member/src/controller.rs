@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::join_all;
 use klamm_cluster::{
     Cluster, Command, IdTaken, Registration, Reply, Standing,
-    balancing::{Balancer, Reading},
+    balancing::{Balancer, CounterReading},
 };
 use klamm_env::{CLOCK_SKEW_MAX_MS, LogLimit, watch};
 use klamm_model::{BrokerId, Epoch, Replica, ShardId};
@@ -320,7 +320,7 @@ impl Controller {
         self.report(common, common.id, &common.loads());
         let (policy, now) = (common.broker.tunables().balancing, common.env.clock.monotonic());
         let mut balancer = self.balancer.lock();
-        let changes = balancer.place(image, &policy, now);
+        let changes = balancer.plan_assignments(image, &policy, now);
         if !changes.is_empty() {
             return changes;
         }
@@ -337,7 +337,7 @@ impl Controller {
         let (image, at) = (common.parts.image.load(), common.env.clock.monotonic());
         let mut balancer = self.balancer.lock();
         for load in loads {
-            let reading = Reading { epoch: Epoch(load.epoch), bytes: load.appended_bytes, at };
+            let reading = CounterReading { epoch: Epoch(load.epoch), bytes: load.appended_bytes, at };
             balancer.report(&image, from, ShardId(load.shard), reading);
         }
     }

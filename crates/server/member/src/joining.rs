@@ -351,7 +351,7 @@ async fn begin(
         // Before the cluster begins, so that a crash between the two leaves none at another level.
         commands.push(Command::RaiseFormatLevel(settings.initial_format_level));
     }
-    commands.push(Command::Begin { id: env.entropy.bytes16(), classes: settings.classes.clone(), groups });
+    commands.push(Command::Initialize { id: env.entropy.bytes16(), classes: settings.classes.clone(), groups });
     commands.extend(settings.classes.iter().map(|class| Command::EnsureShards(*class, 1)));
     // Nobody else can have come to a store that is not shared.
     let is_alone = !stores.are_shared();

@@ -122,7 +122,7 @@ impl Survey {
     ) -> Result<Self, RecoveryError> {
         let id = env.entropy.bytes16();
         let begin = |cluster: &mut Cluster| {
-            tell(cluster, Command::Begin { id, classes: layout.classes.clone(), groups: 1 })
+            tell(cluster, Command::Initialize { id, classes: layout.classes.clone(), groups: 1 })
         };
         let (mut state, mut files) =
             ShardFiles::read::<Cluster>(env, (0, &folders[0]), ShardId::CLUSTER, &begin, &mut Commits::new())

@@ -33,7 +33,7 @@ fn orders() -> TopicName {
 /// A cluster without topics.
 fn begun() -> ShardState<Cluster> {
     let mut state = ShardState::new(Cluster::default());
-    tell(&mut state, Command::Begin { id: [1; 16], classes: CLASSES.to_vec(), groups: 1 });
+    tell(&mut state, Command::Initialize { id: [1; 16], classes: CLASSES.to_vec(), groups: 1 });
     state
 }
 

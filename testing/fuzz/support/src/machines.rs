@@ -62,7 +62,7 @@ fn cluster() -> Vec<klamm_cluster::Command> {
     };
     let kept = TopicId([6; 16]);
     vec![
-        Begin { id: [1; 16], classes: vec![StorageClass::Disk, StorageClass::Memory], groups: 1 },
+        Initialize { id: [1; 16], classes: vec![StorageClass::Disk, StorageClass::Memory], groups: 1 },
         EnsureShards(StorageClass::Object, 2),
         Register(broker(1)),
         Register(broker(2)),

@@ -20,8 +20,8 @@ fn shards(text: &str) -> Vec<Shard> {
         let (word, owner) = word.split_once('@').map_or((word, None), |(word, owner)| (word, Some(owner)));
         let (id, load) = word.split_once(':').expect("a load");
         let preference = |preference: &str| match preference.strip_prefix('=') {
-            Some(ids) => Place::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect()),
-            None => preference.parse().map_or_else(|_| Place::Rack(preference.into()), Place::Broker),
+            Some(ids) => Preference::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect()),
+            None => preference.parse().map_or_else(|_| Preference::Rack(preference.into()), Preference::Broker),
         };
         Shard {
             id: ShardId(id.parse().expect("an id")),
@@ -144,8 +144,8 @@ impl Rng {
             },
             owner: (self.below(5) > 0).then(|| self.below(16) as i32),
             prefers: match self.below(4) {
-                0 => Some(Place::Broker(self.below(16) as i32)),
-                1 => Some(Place::Rack(format!("r{}", self.below(4)).into())),
+                0 => Some(Preference::Broker(self.below(16) as i32)),
+                1 => Some(Preference::Rack(format!("r{}", self.below(4)).into())),
                 _ => None,
             },
         };

@@ -15,7 +15,7 @@ const RATE_MAX: u128 = 1 << 40;
 
 /// A sample of a shard's write counter, as its owner reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Reading {
+pub struct CounterReading {
     /// The epoch in which the owner serves the shard.
     pub epoch: Epoch,
     /// The bytes that the owner has appended to the shard's journal.
@@ -24,7 +24,7 @@ pub struct Reading {
     pub at: Duration,
 }
 
-impl Reading {
+impl CounterReading {
     /// Returns the bytes per second since an earlier reading. None if that reading is from another epoch, or no time has passed.
     fn rate_since(&self, start: &Self) -> Option<u64> {
         let bytes = self.bytes.checked_sub(start.bytes).filter(|_| self.epoch == start.epoch)?;
@@ -35,18 +35,18 @@ impl Reading {
 
 #[derive(Debug, Default)]
 pub(super) struct Meter {
-    readings: BTreeMap<ShardId, Reading>,
+    readings: BTreeMap<ShardId, CounterReading>,
     /// The time at which the current window started. `start_readings` has the readings at that time.
     window_start: Duration,
-    start_readings: BTreeMap<ShardId, Reading>,
+    start_readings: BTreeMap<ShardId, CounterReading>,
     /// The shards' rates in the latest consecutive complete windows, oldest first.
     windows: VecDeque<BTreeMap<ShardId, u64>>,
     /// The rates in the last complete window, however old it is.
-    latest: BTreeMap<ShardId, u64>,
+    latest_rates: BTreeMap<ShardId, u64>,
 }
 
 impl Meter {
-    pub(super) fn report(&mut self, shard: ShardId, reading: Reading) {
+    pub(super) fn report(&mut self, shard: ShardId, reading: CounterReading) {
         self.readings.insert(shard, reading);
     }
 
@@ -59,7 +59,7 @@ impl Meter {
         let rates: Option<BTreeMap<ShardId, u64>> = shards.iter().map(rate).collect();
         match rates {
             Some(rates) => {
-                self.latest.clone_from(&rates);
+                self.latest_rates.clone_from(&rates);
                 if self.windows.len() == WINDOWS {
                     self.windows.pop_front();
                 }
@@ -84,12 +84,12 @@ impl Meter {
     }
 
     /// Returns a shard's last known rate.
-    pub(super) fn latest(&self, shard: ShardId) -> u64 {
-        self.latest.get(&shard).copied().unwrap_or_default()
+    pub(super) fn latest_rate(&self, shard: ShardId) -> u64 {
+        self.latest_rates.get(&shard).copied().unwrap_or_default()
     }
 
     /// Returns the sum of the last known rates of all shards.
     pub(super) fn total(&self) -> u64 {
-        self.latest.values().sum()
+        self.latest_rates.values().sum()
     }
 }

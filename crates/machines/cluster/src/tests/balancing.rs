@@ -7,7 +7,7 @@ use klamm_model::{BrokerId, ShardId};
 use super::Story;
 use crate::{
     Command,
-    balancing::{Balancer, Policy, Reading},
+    balancing::{Balancer, Policy, CounterReading},
 };
 
 const SHARDS: [ShardId; 3] = [ShardId(1), ShardId(4), ShardId(5)];
@@ -48,11 +48,11 @@ impl Controller {
                         cluster,
                         owner,
                         shard,
-                        Reading { epoch, bytes: *counter, at: self.now },
+                        CounterReading { epoch, bytes: *counter, at: self.now },
                     );
                 }
             }
-            let mut changes = self.balancer.place(cluster, &self.policy, self.now);
+            let mut changes = self.balancer.plan_assignments(cluster, &self.policy, self.now);
             if changes.is_empty() {
                 changes = self.balancer.plan_load_moves(cluster, &self.policy, self.now);
             }

@@ -49,7 +49,7 @@ fn targets(story: &Story) -> Vec<ShardId> {
 
 /// The owners that the controller would give homed shards now.
 fn new_owners(story: &Story) -> Vec<(ShardId, BrokerId)> {
-    let mut changes = Balancer::default().place(&story.0, &Policy::default(), Duration::ZERO);
+    let mut changes = Balancer::default().plan_assignments(&story.0, &Policy::default(), Duration::ZERO);
     changes.retain(|(shard, _)| shard.is_homed());
     changes
 }

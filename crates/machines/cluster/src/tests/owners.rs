@@ -59,7 +59,7 @@ fn only_new_clusters_get_the_audience_check() {
     assert!(existing.initial_features().is_none());
 
     let mut story = Story::default();
-    let begin = Command::Begin { id: [1; 16], classes: Vec::new(), groups: 1 };
+    let begin = Command::Initialize { id: [1; 16], classes: Vec::new(), groups: 1 };
     for command in [story.0.initial_features().unwrap(), begin] {
         story.tell(command);
         let mut restored = Cluster::default();
