@@ -1,4 +1,4 @@
-//! Kafka's words for resources and operations, with their numbers in the protocol and their names in its tools.
+//! Kafka's ACL operations, resource types, pattern types and permission types, with their wire codes and their names in Kafka's tools.
 
 macro_rules! codes {
     ($(#[doc = $of:literal] $type:ident { $($(#[doc = $doc:literal])+ $name:ident = $code:literal $text:literal,)* })*) => {$(
@@ -9,29 +9,29 @@ macro_rules! codes {
         }
 
         impl $type {
-            /// All of them.
+            /// All variants.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// The number in the protocol.
+            /// Returns the code in Kafka's protocol.
             pub fn code(self) -> i8 {
                 match self {
                     $(Self::$name => $code,)*
                 }
             }
 
-            /// The name in the tools.
+            /// Returns the name that Kafka's tools use.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)*
                 }
             }
 
-            /// What has this number.
+            /// Returns the variant with this protocol code.
             pub fn of(code: i8) -> Option<Self> {
                 Self::ALL.iter().copied().find(|one| one.code() == code)
             }
 
-            /// What has this name.
+            /// Returns the variant with this name, ignoring case.
             pub fn named(name: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|one| one.name().eq_ignore_ascii_case(name))
             }
@@ -40,38 +40,38 @@ macro_rules! codes {
 }
 
 codes! {
-    /// What is done to a resource.
+    /// An operation on a resource, which an ACL allows or denies.
     Operation {
-        /// Everything.
+        /// Every operation.
         All = 2 "All",
         /// Fetch records, or be a member of a group.
         Read = 3 "Read",
         /// Produce records.
         Write = 4 "Write",
-        /// Make topics.
+        /// Create topics.
         Create = 5 "Create",
-        /// Delete something.
+        /// Delete a resource or its records.
         Delete = 6 "Delete",
-        /// Change something.
+        /// Modify a resource.
         Alter = 7 "Alter",
-        /// See that something is there.
+        /// See a resource and its metadata.
         Describe = 8 "Describe",
-        /// What brokers do among themselves.
+        /// Send inter-broker requests.
         ClusterAction = 9 "ClusterAction",
-        /// See a configuration.
+        /// Read a resource's configuration.
         DescribeConfigs = 10 "DescribeConfigs",
-        /// Change a configuration.
+        /// Change a resource's configuration.
         AlterConfigs = 11 "AlterConfigs",
         /// Get a producer id.
         IdempotentWrite = 12 "IdempotentWrite",
-        /// Make delegation tokens for others.
+        /// Create delegation tokens for other users.
         CreateTokens = 13 "CreateTokens",
-        /// See the delegation tokens of others.
+        /// Describe the delegation tokens of other users.
         DescribeTokens = 14 "DescribeTokens",
         /// Take part in two-phase commits (KIP-939).
         TwoPhaseCommit = 15 "TwoPhaseCommit",
     }
-    /// What has access control lists.
+    /// The type of resource that an ACL applies to.
     ResourceType {
         /// A topic.
         Topic = 2 "Topic",
@@ -83,27 +83,27 @@ codes! {
         TransactionalId = 5 "TransactionalId",
         /// A delegation token.
         DelegationToken = 6 "DelegationToken",
-        /// A user, in the name of whom others make tokens.
+        /// A user, on whose behalf other users create delegation tokens.
         User = 7 "User",
     }
-    /// Which names are meant.
+    /// How an ACL's resource name is matched.
     Pattern {
-        /// This name, or all if it is `*`.
+        /// Matches exactly this name, or every name if it is `*`.
         Literal = 3 "Literal",
-        /// Names that begin so (KIP-290).
+        /// Matches every name that starts with this prefix (KIP-290).
         Prefixed = 4 "Prefixed",
     }
-    /// What follows.
+    /// Whether an ACL allows or denies its operation.
     Permission {
-        /// It is not allowed, whatever else is.
+        /// Denies the operation, even if another ACL allows it.
         Deny = 2 "Deny",
-        /// It is allowed.
+        /// Allows the operation, unless another ACL denies it.
         Allow = 3 "Allow",
     }
 }
 
 impl Operation {
-    /// Whether whoever may do this may do the other, too.
+    /// Returns whether permission for this operation also grants `other`.
     pub(crate) fn implies(self, other: Self) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         match other {

@@ -1,4 +1,4 @@
-//! What is kept of a password (RFC 5802). It is enough to check the password, and not enough to log in with it.
+//! Stored SCRAM credentials (RFC 5802). A credential is enough to verify a password, but not to log in.
 
 use std::num::NonZeroU32;
 
@@ -16,10 +16,10 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// Both.
+    /// All supported mechanisms.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// The number in the protocol (KIP-554).
+    /// Returns the mechanism's code in Kafka's protocol (KIP-554).
     pub fn code(self) -> i8 {
         match self {
             Self::Sha256 => 1,
@@ -27,12 +27,12 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of a number.
+    /// Returns the mechanism with this protocol code.
     pub fn of(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|one| one.code() == code)
     }
 
-    /// The name in SASL.
+    /// Returns the mechanism's SASL name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -40,7 +40,7 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of a name.
+    /// Returns the mechanism with this SASL name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|one| one.name() == name)
     }
@@ -63,7 +63,7 @@ impl Mechanism {
         }
     }
 
-    /// Makes guessing slow: the more iterations, the slower.
+    /// Derives SCRAM's salted password with PBKDF2. More iterations make brute-force attacks slower.
     pub fn salt(self, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let (password, iterations) = (password.as_bytes(), iterations.get());
         match self {
@@ -73,16 +73,16 @@ impl Mechanism {
     }
 }
 
-/// What is kept of a password.
+/// The SCRAM credential that is stored in place of a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
-    /// Random bytes.
+    /// The random salt of the key derivation.
     pub salt: Vec<u8>,
-    /// How slow guessing is.
+    /// The PBKDF2 iteration count.
     pub iterations: NonZeroU32,
-    /// Proves that a client has the password.
+    /// SCRAM's `StoredKey`, with which the broker verifies a client's proof.
     pub stored_key: Vec<u8>,
-    /// Proves to the client that the broker knows it.
+    /// SCRAM's `ServerKey`, with which the broker proves to the client that it has the credential.
     pub server_key: Vec<u8>,
 }
 
@@ -93,38 +93,39 @@ impl std::fmt::Debug for Credential {
 }
 
 impl Credential {
-    /// The fewest iterations that Kafka takes, which are also the default.
+    /// The lowest iteration count that Kafka accepts, which is also the default.
     pub const ITERATIONS_MIN: u32 = 4096;
-    /// The most iterations that Kafka takes.
+    /// The highest iteration count that Kafka accepts.
     pub const ITERATIONS_MAX: u32 = 16_384;
 
-    /// Of a password that [`Mechanism::salt`] has salted.
-    pub fn of_salted(mechanism: Mechanism, salted: &[u8], salt: Vec<u8>, iterations: NonZeroU32) -> Self {
+    /// Derives a credential from a salted password, as [`Mechanism::salt`] returns it.
+    pub fn from_salted_password(mechanism: Mechanism, salted: &[u8], salt: Vec<u8>, iterations: NonZeroU32) -> Self {
         let stored_key = mechanism.hash(&mechanism.sign(salted, b"Client Key"));
         Self { salt, iterations, stored_key, server_key: mechanism.sign(salted, b"Server Key") }
     }
 
-    /// Of a password.
-    pub fn of_password(mechanism: Mechanism, password: &str, salt: Vec<u8>) -> Self {
+    /// Derives a credential from a plain password, with the default iteration count.
+    pub fn from_password(mechanism: Mechanism, password: &str, salt: Vec<u8>) -> Self {
         let iterations = NonZeroU32::new(Self::ITERATIONS_MIN).expect("it is above 0");
         let salted = mechanism.salt(password, &salt, iterations);
-        Self::of_salted(mechanism, &salted, salt, iterations)
+        Self::from_salted_password(mechanism, &salted, salt, iterations)
     }
 
-    /// Of nobody: no password fits it. It is the same for a name each time, and looks like any other to those without `secret`.
+    /// Creates a fake credential for an unknown user. No password matches it. It is always the same for a given name, and can't be
+    /// distinguished from a real one without `secret`.
     pub fn decoy(mechanism: Mechanism, secret: &[u8], name: &str) -> Self {
-        let part = |what: &str| mechanism.sign(secret, format!("{what} {name}").as_bytes());
+        let derive = |label: &str| mechanism.sign(secret, format!("{label} {name}").as_bytes());
         Self {
-            salt: part("salt")[..16].to_vec(),
+            salt: derive("salt")[..16].to_vec(),
             iterations: NonZeroU32::new(Self::ITERATIONS_MIN).expect("it is above 0"),
-            stored_key: part("stored key"),
-            server_key: part("server key"),
+            stored_key: derive("stored key"),
+            server_key: derive("server key"),
         }
     }
 
-    /// Whether it is the password. Takes about a millisecond.
+    /// Returns whether the password matches this credential. Takes about a millisecond.
     pub fn accepts(&self, mechanism: Mechanism, password: &str) -> bool {
         let salted = mechanism.salt(password, &self.salt, self.iterations);
-        Self::of_salted(mechanism, &salted, Vec::new(), self.iterations).stored_key == self.stored_key
+        Self::from_salted_password(mechanism, &salted, Vec::new(), self.iterations).stored_key == self.stored_key
     }
 }

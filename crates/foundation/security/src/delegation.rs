@@ -1,42 +1,42 @@
-//! Delegation tokens (KIP-48): passwords that users make for their jobs, and that expire.
+//! Delegation tokens (KIP-48): expiring credentials that users create for their jobs.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 
 use crate::{Credential, Mechanism};
 
-/// A token.
+/// The metadata of a delegation token. Its HMAC is derived from the id, and is not stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// Its id, by which its users log in.
+    /// The token's id, which is the user name in a SCRAM login.
     pub id: String,
-    /// Whom it stands for, such as `User:alice`.
+    /// The principal that the token authenticates as, such as `User:alice`.
     pub owner: String,
-    /// Who made it.
+    /// The principal that created the token.
     pub requester: String,
-    /// Who may renew it beside the owner.
+    /// The principals that may renew the token, in addition to the owner.
     pub renewers: Vec<String>,
-    /// When it was made, by the wall clock in milliseconds.
+    /// The wall-clock time at which the token was created, in milliseconds.
     pub issued_ms: i64,
-    /// When it expires, unless it is renewed.
+    /// The time at which the token expires, unless it is renewed.
     pub expires_ms: i64,
-    /// When it expires for good.
-    pub ends_ms: i64,
+    /// The end of the token's maximum lifetime. No renewal extends the expiry beyond it.
+    pub max_expires_ms: i64,
 }
 
 impl DelegationToken {
-    /// What only the token's users and the cluster know. `secret` is the cluster's.
+    /// Computes the token's HMAC from the cluster's `secret`. Only the cluster and the token's holders know it.
     pub fn hmac(&self, secret: &[u8]) -> Vec<u8> {
         Mechanism::Sha512.sign(secret, format!("delegation token {}", self.id).as_bytes())
     }
 
-    /// By which its users log in with SCRAM: the password is the HMAC in base64. Takes about a millisecond.
+    /// Derives the SCRAM credential for logins with this token. The password is the HMAC in base64. Takes about a millisecond.
     pub fn credential(&self, mechanism: Mechanism, secret: &[u8]) -> Credential {
         let salt = Mechanism::Sha256.sign(secret, format!("salt of {}", self.id).as_bytes());
-        Credential::of_password(mechanism, &BASE64_STANDARD.encode(self.hmac(secret)), salt[..16].to_vec())
+        Credential::from_password(mechanism, &BASE64_STANDARD.encode(self.hmac(secret)), salt[..16].to_vec())
     }
 
-    /// Whether a principal may renew it, or end it.
-    pub fn is_of(&self, principal: &str) -> bool {
+    /// Returns whether a principal may renew or expire the token.
+    pub fn is_owner_or_renewer(&self, principal: &str) -> bool {
         self.owner == principal || self.renewers.iter().any(|renewer| renewer == principal)
     }
 }

@@ -1,11 +1,11 @@
-//! Who someone is, and what they may do. It has no I/O, no clock and no randomness.
+//! Authentication, authorization and quotas. The crate uses no I/O, clock or randomness.
 //!
-//! - [`Acls`] decides by access control lists, with the rules of Kafka's `StandardAuthorizer`.
-//! - [`Roles`] knows the members of roles, and [`Subject`] joins a user with its groups and roles.
-//! - [`session`] signs console sessions, and remembers the ended ones.
-//! - [`Credential`] is what is kept of a password. [`scram`] and [`plain`] are the SASL mechanisms that check it.
-//! - [`Quotas`] knows how much users and clients may do.
-//! - [`Names`] makes a principal's name of the name in a client's certificate (KIP-371).
+//! - [`Acls`] evaluates access control lists, with the rules of Kafka's `StandardAuthorizer`.
+//! - [`Roles`] stores the members of roles, and [`Subject`] combines a user with its groups and roles.
+//! - [`session`] signs console sessions, and tracks the ones that were logged out.
+//! - [`Credential`] is the stored form of a password. [`scram`] and [`plain`] are the SASL mechanisms that check it.
+//! - [`Quotas`] stores the rate limits of users, clients and addresses.
+//! - [`PrincipalMapper`] maps the subject of a client's certificate to a principal name (KIP-371).
 
 mod acl;
 mod codes;
@@ -25,12 +25,12 @@ pub use acl::{Acl, AclFilter, Acls, PrincipalAndHost, Verdict};
 pub use codes::{Operation, Pattern, Permission, ResourceType};
 pub use credential::{Credential, Mechanism};
 pub use delegation::DelegationToken;
-pub use names::{BadRule, Names};
+pub use names::{InvalidMappingRule, PrincipalMapper};
 pub use notation::resource;
-pub use quota::{Found, Named, Quota, QuotaOwner, Quotas, Rate};
+pub use quota::{EffectiveQuota, Named, Quota, QuotaOwner, Quotas, Rate};
 pub use roles::{GROUP_PREFIX, InvalidName, Membership, ROLE_PREFIX, Roles, Subject, role_principal};
 
 /// The name of the only resource of the type [`ResourceType::Cluster`].
 pub const CLUSTER: &str = "kafka-cluster";
-/// Stands for all principals, hosts or names.
+/// The wildcard that matches all principals, hosts or resource names.
 pub const ANY: &str = "*";

@@ -1,4 +1,4 @@
-//! Makes a principal's name of the name in a client's certificate, by Kafka's `ssl.principal.mapping.rules` (KIP-371).
+//! Maps the subject of a client's certificate to a principal name, by Kafka's `ssl.principal.mapping.rules` (KIP-371).
 
 mod java_regex;
 mod rewrite;
@@ -8,15 +8,15 @@ mod tests;
 use java_regex::Untranslatable;
 use rewrite::Rewrite;
 
-/// The rules, in order. The first that matches counts.
+/// An ordered list of rules that map certificate subjects to principal names. The first matching rule applies.
 #[derive(Debug, Clone, Default)]
-pub struct Names(Vec<Rule>);
+pub struct PrincipalMapper(Vec<Rule>);
 
 #[derive(Debug, Clone)]
 enum Rule {
-    /// The name as it is.
+    /// Uses the subject unchanged.
     Default,
-    /// Parts of it.
+    /// Rewrites the subject with a regular expression, and then converts its case.
     Rewrite(Box<Rewrite>, Case),
 }
 
@@ -27,16 +27,16 @@ enum Case {
     Upper,
 }
 
-/// A rule that can't be honoured.
+/// A mapping rule that is invalid or not supported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{rule:?} is not a valid rule: {problem}")]
-pub struct BadRule {
+pub struct InvalidMappingRule {
     rule: String,
-    problem: Problem,
+    problem: RuleError,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-enum Problem {
+enum RuleError {
     #[error(
         "expected DEFAULT or RULE:PATTERN/REPLACEMENT/ with an optional L or U, and commas between rules"
     )]
@@ -49,16 +49,16 @@ enum Problem {
     NoGroup(String),
 }
 
-impl Names {
-    /// Reads rules with commas between.
-    pub fn read(text: &str) -> Result<Self, BadRule> {
+impl PrincipalMapper {
+    /// Parses a comma-separated list of rules.
+    pub fn read(text: &str) -> Result<Self, InvalidMappingRule> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         let is_separator = |c: char| c == ',' || c.is_whitespace();
         while !rest.is_empty() {
-            let read = read_rule(rest.trim_start_matches(is_separator));
-            let (rule, after) = read.map_err(|problem| BadRule { rule: rest.to_owned(), problem })?;
+            let read = parse_rule(rest.trim_start_matches(is_separator));
+            let (rule, after) = read.map_err(|problem| InvalidMappingRule { rule: rest.to_owned(), problem })?;
             if !after.is_empty() && !after.trim_start().starts_with(',') {
-                return Err(BadRule { rule: rest.to_owned(), problem: Problem::Syntax });
+                return Err(InvalidMappingRule { rule: rest.to_owned(), problem: RuleError::Syntax });
             }
             rules.push(rule);
             rest = after.trim_start_matches(is_separator);
@@ -66,8 +66,8 @@ impl Names {
         Ok(Self(rules))
     }
 
-    /// The user's name for a certificate's subject. None if no rule matches, or if one exceeds the backtracking limit: a later
-    /// rule might give another name.
+    /// Returns the user name for a certificate's subject. Returns `None` if no rule matches, or if a rule exceeds the backtracking limit:
+    /// falling through to a later rule could yield a different name.
     pub fn name(&self, subject: &str) -> Option<String> {
         for rule in &self.0 {
             let Rule::Rewrite(rewrite, case) = rule else { return Some(subject.to_owned()) };
@@ -83,13 +83,13 @@ impl Names {
     }
 }
 
-/// The first rule, and what comes after it.
-fn read_rule(text: &str) -> Result<(Rule, &str), Problem> {
+/// Parses the first rule, and returns it with the remaining text.
+fn parse_rule(text: &str) -> Result<(Rule, &str), RuleError> {
     if let Some(after) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Default, after));
     }
-    let (pattern, rest) = text.strip_prefix("RULE:").and_then(split_at_slash).ok_or(Problem::Syntax)?;
-    let (replacement, after) = split_at_slash(rest).ok_or(Problem::Syntax)?;
+    let (pattern, rest) = text.strip_prefix("RULE:").and_then(split_at_slash).ok_or(RuleError::Syntax)?;
+    let (replacement, after) = split_at_slash(rest).ok_or(RuleError::Syntax)?;
     let (case, after) = match after.chars().next() {
         Some('L') => (Case::Lower, &after[1..]),
         Some('U') => (Case::Upper, &after[1..]),

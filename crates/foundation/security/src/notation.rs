@@ -1,9 +1,9 @@
-//! How people write what a rule is about: `topic:orders`, `topic:sales-*`, `group:*`, `cluster`.
+//! The text notation for an ACL's resource: `topic:orders`, `topic:sales-*`, `group:*`, `cluster`.
 
 use crate::{ANY, Acl, CLUSTER, Pattern, ResourceType};
 
 impl Acl {
-    /// What the rule is about.
+    /// Formats the ACL's resource, such as `topic:sales-*`.
     pub fn resource_text(&self) -> String {
         let star = if self.pattern == Pattern::Prefixed { ANY } else { "" };
         match self.resource {
@@ -13,7 +13,7 @@ impl Acl {
     }
 }
 
-/// What [`Acl::resource_text`] gives. None if it is no resource.
+/// Parses the notation of [`Acl::resource_text`]. Returns `None` if the text is not a valid resource.
 pub fn resource(text: &str) -> Option<(ResourceType, Pattern, &str)> {
     let (kind, name) = text.split_once(':').unwrap_or((text, CLUSTER));
     let kind = ResourceType::named(kind)?;
@@ -21,7 +21,7 @@ pub fn resource(text: &str) -> Option<(ResourceType, Pattern, &str)> {
         return None;
     }
     Some(match name.strip_suffix(ANY) {
-        Some(begins) if !begins.is_empty() => (kind, Pattern::Prefixed, begins),
+        Some(prefix) if !prefix.is_empty() => (kind, Pattern::Prefixed, prefix),
         _ => (kind, Pattern::Literal, name),
     })
 }

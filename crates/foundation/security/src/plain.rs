@@ -1,15 +1,15 @@
-//! PLAIN (RFC 4616): the password as it is. Only a connection with TLS hides it.
+//! SASL/PLAIN (RFC 4616). The password is sent in clear text, so only TLS protects it.
 
-/// What a client says.
+/// The credentials in a client's PLAIN message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Login<'a> {
-    /// The user.
+    /// The user name.
     pub user: &'a str,
-    /// The password.
+    /// The password, in clear text.
     pub password: &'a str,
 }
 
-/// Why a client's PLAIN message is rejected.
+/// The reason why a client's PLAIN message is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMessage {
     /// The bytes are not valid UTF-8.
@@ -46,7 +46,7 @@ pub fn read(message: &[u8]) -> Result<Login<'_>, InvalidMessage> {
     }
 }
 
-/// Writes what [`read`] reads.
+/// Encodes a client's message. This is the inverse of [`read`].
 pub fn write(login: Login<'_>) -> Vec<u8> {
     format!("\0{}\0{}", login.user, login.password).into_bytes()
 }

@@ -6,27 +6,27 @@ use imbl::OrdMap;
 
 use crate::{Roles, Subject};
 
-/// What is limited.
+/// The kind of rate that a quota limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Quota {
-    /// Bytes a second that are produced.
+    /// Produced bytes per second.
     Produce,
-    /// Bytes a second that are fetched.
+    /// Fetched bytes per second.
     Fetch,
-    /// Work, in percent of a processor.
+    /// Request processing time, in percent of one processor.
     Requests,
-    /// Partitions a second that are made or deleted.
+    /// Partitions created or deleted per second.
     Mutations,
-    /// Connections a second that an address opens (KIP-612).
+    /// New connections per second from one address (KIP-612).
     Connections,
 }
 
 impl Quota {
-    /// All of them.
+    /// All kinds of quota.
     pub const ALL: [Self; 5] =
         [Self::Produce, Self::Fetch, Self::Requests, Self::Mutations, Self::Connections];
 
-    /// The name in the protocol.
+    /// Returns the quota's key in Kafka's protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Produce => "producer_byte_rate",
@@ -37,76 +37,76 @@ impl Quota {
         }
     }
 
-    /// What has this name.
+    /// Returns the quota with this protocol key.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|quota| quota.name() == name)
     }
 
-    /// Whether its rate may have a fraction.
+    /// Returns whether the quota's value may be a non-integer.
     pub fn is_fractional(self) -> bool {
         matches!(self, Self::Requests | Self::Mutations)
     }
 }
 
-/// So much a second.
+/// The limit of a quota, per second. It is finite and not negative.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 pub struct Rate(f64);
 
-/// It is a number.
+/// A rate is never NaN, so equality is total.
 impl Eq for Rate {}
 
 impl Rate {
-    /// A rate; None for what is none.
+    /// Creates a rate. Returns `None` if the value is negative or not finite.
     pub fn new(value: f64) -> Option<Self> {
         (value.is_finite() && value >= 0.0).then_some(Self(value))
     }
 
-    /// The number.
+    /// Returns the rate as a number.
     pub fn get(self) -> f64 {
         self.0
     }
 }
 
-/// A name, or all that have no quota of their own.
+/// One component of a quota entity: a specific name, or the default.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Named {
-    /// The one of this name.
+    /// The user, client id or address with exactly this name.
     Exactly(String),
-    /// Each of the others.
+    /// Each user, client id or address that has no quota of its own.
     Default,
 }
 
-/// Whom a quota is for. At least one part is there.
+/// The entity that a quota applies to. At least one component is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaOwner {
-    /// The user.
+    /// The user component.
     pub user: Option<Named>,
-    /// The client id.
+    /// The client id component.
     pub client: Option<Named>,
-    /// The address; it has no other part beside it.
+    /// The IP address component. It can't be combined with the other two.
     pub address: Option<Named>,
 }
 
 impl QuotaOwner {
-    /// An address, or each address.
+    /// Creates the entity for one IP address, or for the default address.
     pub fn of_address(address: Named) -> Self {
         Self { address: Some(address), ..Self::default() }
     }
 
-    /// Whether there is such a quota for it.
+    /// Returns whether this kind of quota is valid for the entity. Addresses have only connection quotas, and only addresses have them.
     pub fn can_have(&self, quota: Quota) -> bool {
         self.address.is_some() == (quota == Quota::Connections)
     }
 }
 
-/// The quota that counts for a client.
+/// The quota that applies to a client, and how clients share it.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Found {
-    /// How much.
+pub struct EffectiveQuota {
+    /// The rate limit.
     pub rate: Rate,
-    /// Whether each user has so much; else all users together.
+    /// If true, each user gets the full rate. Otherwise all users share it.
     pub by_user: bool,
-    /// Whether each client id has so much.
+    /// If true, each client id gets the full rate. Otherwise all client ids share it.
     pub by_client: bool,
 }
 
@@ -115,12 +115,12 @@ pub struct Found {
 pub struct Quotas(OrdMap<QuotaOwner, BTreeMap<Quota, Rate>>);
 
 impl Quotas {
-    /// Whether there are none.
+    /// Returns true if no quota is set.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Sets a quota, or removes it.
+    /// Sets a quota, or removes it if `rate` is `None`.
     pub fn set(&mut self, owner: QuotaOwner, quota: Quota, rate: Option<Rate>) {
         let mut rates = self.0.get(&owner).cloned().unwrap_or_default();
         match rate {
@@ -133,18 +133,19 @@ impl Quotas {
         }
     }
 
-    /// All of them, by owner.
+    /// Iterates over all quotas, grouped by entity.
     pub fn iter(&self) -> impl Iterator<Item = (&QuotaOwner, &BTreeMap<Quota, Rate>)> {
         self.0.iter()
     }
 
-    /// How many connections a second an address may open.
+    /// Returns the number of connections per second that an address may open, if it is limited.
     pub fn connections(&self, address: &str) -> Option<Rate> {
         let rate = |address| Some(*self.0.get(&QuotaOwner::of_address(address))?.get(&Quota::Connections)?);
         rate(Named::Exactly(address.to_owned())).or_else(|| rate(Named::Default))
     }
 
-    /// The user name under which a caller's quota is found: its own if a quota names it, else that of the first of its roles that has one.
+    /// Returns the user name under which to look up a caller's quota. This is the caller's own name, unless it has no quota and one of the
+    /// caller's roles does; then it is the first such role.
     pub fn account_name<'a>(
         &self,
         quota: Quota,
@@ -154,26 +155,26 @@ impl Quotas {
     ) -> &'a str {
         if self.is_empty()
             || subject.roles.is_none_or(Roles::is_empty)
-            || self.names_user(quota, user, client)
+            || self.has_user_quota(quota, user, client)
         {
             return user;
         }
         subject
             .role_principals()
             .into_iter()
-            .find(|role| self.names_user(quota, role, client))
+            .find(|role| self.has_user_quota(quota, role, client))
             .unwrap_or(user)
     }
 
-    fn names_user(&self, quota: Quota, user: &str, client: &str) -> bool {
+    fn has_user_quota(&self, quota: Quota, user: &str, client: &str) -> bool {
         [Some(Named::Exactly(client.to_owned())), Some(Named::Default), None].into_iter().any(|client| {
             let owner = QuotaOwner { user: Some(Named::Exactly(user.to_owned())), client, address: None };
             self.0.get(&owner).is_some_and(|rates| rates.contains_key(&quota))
         })
     }
 
-    /// The quota of a client. The one that names it most closely counts, and users go before clients.
-    pub fn find(&self, quota: Quota, user: &str, client: &str) -> Option<Found> {
+    /// Finds the quota that applies to a client. The most specific entity wins, and user quotas take precedence over client id quotas.
+    pub fn find(&self, quota: Quota, user: &str, client: &str) -> Option<EffectiveQuota> {
         if self.is_empty() {
             return None;
         }
@@ -185,7 +186,7 @@ impl Quotas {
         let clients = names(client).into_iter().map(|client| QuotaOwner { client, ..QuotaOwner::default() });
         users.chain(clients).find_map(|owner| {
             let rate = *self.0.get(&owner)?.get(&quota)?;
-            Some(Found { rate, by_user: owner.user.is_some(), by_client: owner.client.is_some() })
+            Some(EffectiveQuota { rate, by_user: owner.user.is_some(), by_client: owner.client.is_some() })
         })
     }
 }

@@ -8,31 +8,31 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::{ANY, PrincipalAndHost};
 
-/// The start of a group's principal.
+/// The prefix of a group's principal.
 pub const GROUP_PREFIX: &str = "Group:";
-/// The start of a role's principal.
+/// The prefix of a role's principal.
 pub const ROLE_PREFIX: &str = "Role:";
 const USER_PREFIX: &str = "User:";
 
 const ROLE_BYTES_MAX: usize = 249;
 const MEMBER_BYTES_MAX: usize = 1000;
 
-/// A name that no role or member can have.
+/// An invalid role name or member principal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidName {
-    /// The name of a role.
+    /// The role name is invalid.
     #[error(
         "\"{0:.255}\" is not a valid role; expected 1 to {ROLE_BYTES_MAX} letters, digits, '.', '_' and '-'"
     )]
     Role(String),
-    /// The principal of a member.
+    /// The member's principal is invalid.
     #[error(
         "\"{0:.255}\" is not a valid member; expected one User:NAME or Group:NAME, of up to {MEMBER_BYTES_MAX} bytes"
     )]
     Member(String),
 }
 
-/// The principal of the role with this name.
+/// Returns the principal `Role:NAME` of the role with this name.
 ///
 /// # Errors
 /// If the name is invalid.
@@ -77,7 +77,7 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Whether no role has a member.
+    /// Returns true if no role has a member.
     pub fn is_empty(&self) -> bool {
         self.members_by_role.is_empty()
     }
@@ -96,12 +96,12 @@ impl Roles {
         remove_entry(&mut self.roles_by_member, member, role);
     }
 
-    /// Whether a membership exists.
+    /// Returns whether a membership exists.
     pub fn contains(&self, Membership { role, member }: &Membership) -> bool {
         self.members_by_role.get(role.as_str()).is_some_and(|members| members.contains(member.as_str()))
     }
 
-    /// All memberships, by role and member.
+    /// Iterates over all memberships, sorted by role and member.
     pub fn iter(&self) -> impl Iterator<Item = Membership> {
         self.members_by_role.iter().flat_map(|(role, members)| {
             members.iter().map(|member| Membership { role: role.to_string(), member: member.to_string() })
@@ -117,16 +117,16 @@ fn remove_entry(index: &mut Index, key: &str, value: &str) {
     }
 }
 
-/// A caller, as ACLs see it.
+/// A caller whose access is checked against ACLs: its user, groups, roles and host.
 #[derive(Debug, Clone, Copy)]
 pub struct Subject<'a> {
-    /// Its own principal, such as `User:alice`.
+    /// The caller's user principal, such as `User:alice`.
     pub principal: &'a str,
-    /// The principals of its groups, sorted.
+    /// The principals of the caller's groups, sorted.
     pub groups: &'a [String],
-    /// The cluster's roles.
+    /// The cluster's role memberships, in which the caller's roles are looked up.
     pub roles: Option<&'a Roles>,
-    /// The address from which it connects.
+    /// The address from which the caller connects.
     pub host: &'a str,
 }
 
@@ -137,14 +137,14 @@ impl<'a> From<PrincipalAndHost<'a>> for Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    /// The principals of the roles that the user or one of its groups is a member of.
+    /// Returns the principals of the roles that the user or one of its groups is a member of.
     pub fn role_principals(self) -> BTreeSet<&'a str> {
         let Some(roles) = self.roles else { return BTreeSet::new() };
         let members = self.groups.iter().map(String::as_str).chain([self.principal]);
         members.filter_map(|member| roles.roles_by_member.get(member)).flatten().map(|role| &**role).collect()
     }
 
-    /// Whether `principal` names the user, or one of its groups or roles.
+    /// Returns whether `principal` is the caller's user, or one of its groups or roles.
     pub fn is(self, principal: &str) -> bool {
         if principal == self.principal {
             true
@@ -155,7 +155,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// As [`Self::is`], with the wildcards of ACLs.
+    /// Works like [`Self::is`], but also accepts the ACL wildcards `User:*`, `Group:*` and `Role:*`.
     pub(crate) fn matches(self, principal: &str) -> bool {
         match principal {
             "User:*" => true,
@@ -173,7 +173,7 @@ impl<'a> Subject<'a> {
         let Some(members) = self.roles.and_then(|roles| roles.members_by_role.get(role)) else {
             return false;
         };
-        // The shorter of the two lists is scanned.
+        // Scan the shorter list, the role's members or the caller's groups, and search in the other.
         members.contains(self.principal)
             || match members.len() < self.groups.len() {
                 true => members.iter().any(|member| self.is_in_group(member)),

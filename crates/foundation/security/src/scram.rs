@@ -1,16 +1,16 @@
-//! SCRAM (RFC 5802, RFC 7677), without channel binding. Neither end sends the password, and each proves that it knows it.
+//! SCRAM (RFC 5802, RFC 7677), without channel binding. Neither side sends the password, and each proves that it knows it.
 //!
-//! A broker reads the client's [`First`] message, looks the user up, and sends what [`First::challenge`] gives. [`Pending::finish`] checks the
-//! client's last message. The other end is a [`Client`].
+//! A broker parses the client's [`ClientFirst`] message, looks up the user, and responds with the result of [`ClientFirst::challenge`].
+//! [`AwaitingClientFinal::finish`] verifies the client's final message. [`Client`] implements the client side.
 
 mod client;
 mod message;
 mod server;
 
-pub use client::{Client, Proving};
-pub use server::{First, Pending};
+pub use client::{Client, AwaitingServerFinal};
+pub use server::{ClientFirst, AwaitingClientFinal};
 
-/// A message that is none, or proves nothing.
+/// A SCRAM message is malformed, or its proof is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(pub &'static str);
+pub struct ScramError(pub &'static str);

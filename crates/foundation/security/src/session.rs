@@ -1,4 +1,4 @@
-//! Console sessions that no broker stores: their signatures, and the list of those that ended early (`docs/adr/0055`).
+//! Stateless console sessions: their signatures, and the list of sessions that were logged out before they expired (`docs/adr/0055`).
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use sha2::Sha256;
 pub const LIFETIME_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// The length of a signature.
 pub const SIGNATURE_BYTES: usize = 32;
-/// The ended sessions that are listed for one user. All sessions that are older than a full list count as ended too.
+/// The maximum number of ended sessions that are listed for one user. Once the list is full, all sessions older than its oldest entry count
+/// as ended too.
 const ENDED_PER_USER_MAX: usize = 64;
 
 fn mac(key: &[u8], binding: &[u8], claims: &[u8]) -> Hmac<Sha256> {
@@ -22,7 +23,7 @@ fn mac(key: &[u8], binding: &[u8], claims: &[u8]) -> Hmac<Sha256> {
         .chain_update(claims)
 }
 
-/// Signs a session's claims. `binding` stands for the user's credential, so the signature holds only until that changes.
+/// Signs a session's claims. `binding` identifies the user's credential, so the signature becomes invalid when the credential changes.
 pub fn sign(key: &[u8], binding: &[u8], claims: &[u8]) -> Vec<u8> {
     mac(key, binding, claims).finalize().into_bytes().to_vec()
 }
@@ -32,12 +33,12 @@ pub fn verify(key: &[u8], binding: &[u8], claims: &[u8], signature: &[u8]) -> bo
     mac(key, binding, claims).verify_slice(signature).is_ok()
 }
 
-/// Names a session among those of its user. Older sessions sort first.
+/// Identifies a session among the sessions of its user. Older sessions sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId {
-    /// When the session began, by the wall clock.
+    /// The wall-clock time at which the session started.
     pub issued_ms: i64,
-    /// A random number.
+    /// A random number that distinguishes sessions with the same start time.
     pub nonce: u64,
 }
 
@@ -46,7 +47,7 @@ pub struct SessionId {
 pub struct EndedSessions(OrdMap<Arc<str>, Arc<[SessionId]>>);
 
 impl EndedSessions {
-    /// Ends a session.
+    /// Marks a session as ended.
     pub fn insert(&mut self, user: &str, id: SessionId) {
         let mut ids = self.0.get(user).map_or_else(Vec::new, |ids| ids.to_vec());
         if let Err(index) = ids.binary_search(&id) {
@@ -55,22 +56,22 @@ impl EndedSessions {
         }
     }
 
-    /// Forgets the users whose ended sessions were all issued before this time.
-    pub fn forget_before(&mut self, issued_ms: i64) {
+    /// Removes the users whose ended sessions were all issued before this time.
+    pub fn evict_before(&mut self, issued_ms: i64) {
         let expired = self.0.iter().filter(|(_, ids)| ids.iter().all(|id| id.issued_ms < issued_ms));
         for user in expired.map(|(user, _)| Arc::clone(user)).collect::<Vec<_>>() {
             self.0.remove(&user);
         }
     }
 
-    /// Whether a session has ended.
+    /// Returns whether a session has ended: it is listed, or it is older than every entry of its user's full list.
     pub fn contains(&self, user: &str, id: SessionId) -> bool {
         self.0
             .get(user)
             .is_some_and(|ids| ids.contains(&id) || ids.len() == ENDED_PER_USER_MAX && id < ids[0])
     }
 
-    /// All listed sessions, with their users.
+    /// Iterates over all listed sessions, with their users.
     pub fn iter(&self) -> impl Iterator<Item = (&str, SessionId)> {
         self.0.iter().flat_map(|(user, ids)| ids.iter().map(|id| (&**user, *id)))
     }
@@ -101,9 +102,9 @@ mod tests {
         assert_eq!(ended.iter().count(), ENDED_PER_USER_MAX);
         assert!((1..=1000).all(|issued_ms| ended.contains("User:a", id(issued_ms))));
         assert!(!ended.contains("User:a", id(1001)) && !ended.contains("User:b", id(5)));
-        ended.forget_before(1000);
+        ended.evict_before(1000);
         assert!(ended.contains("User:a", id(1000)));
-        ended.forget_before(1001);
+        ended.evict_before(1001);
         assert_eq!(ended, EndedSessions::default());
     }
 }

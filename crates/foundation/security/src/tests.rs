@@ -1,13 +1,13 @@
-//! Rules, passwords, names and quotas, with the examples of the documents that they come from.
+//! Tests of ACLs, SASL mechanisms, principal mapping and quotas, with examples from their specifications.
 
 use crate::{
-    Acl, AclFilter, Acls, PrincipalAndHost, Credential, Mechanism, Named, Names, Operation, Pattern, Permission, Quota,
+    Acl, AclFilter, Acls, PrincipalAndHost, Credential, Mechanism, Named, PrincipalMapper, Operation, Pattern, Permission, Quota,
     QuotaOwner, Quotas, Rate, ResourceType, Verdict, plain, scram,
 };
 
 mod roles;
 
-/// `allow User:a Read Topic:orders`, with `Topic:ord*` for a prefix and a host behind it.
+/// Parses an ACL such as `allow User:a Read Topic:orders`. `Topic:ord*` is a prefix, and an optional fifth word is the host.
 fn acl(text: &str) -> Acl {
     let words: Vec<_> = text.split(' ').collect();
     let (resource, name) = words[3].split_once(':').unwrap();
@@ -29,37 +29,37 @@ fn acls(texts: &[&str]) -> Acls {
     acls
 }
 
-const A: PrincipalAndHost<'_> = PrincipalAndHost { principal: "User:a", host: "10.0.0.1" };
+const USER_A: PrincipalAndHost<'_> = PrincipalAndHost { principal: "User:a", host: "10.0.0.1" };
 
 #[track_caller]
-fn decides(rules: &[&str], operation: Operation, topic: &str, expected: Verdict) {
-    assert_eq!(acls(rules).decide(A, operation, ResourceType::Topic, topic), expected, "{rules:?}");
+fn assert_verdict(rules: &[&str], operation: Operation, topic: &str, expected: Verdict) {
+    assert_eq!(acls(rules).decide(USER_A, operation, ResourceType::Topic, topic), expected, "{rules:?}");
 }
 
 #[test]
 fn rules_allow_and_deny() {
     use Operation::{Alter, AlterConfigs, Describe, DescribeConfigs, Read, Write};
     use Verdict::{Allowed, Denied, NoAcls};
-    decides(&[], Read, "t", NoAcls);
-    decides(&["allow User:a Read Topic:other"], Read, "t", NoAcls);
-    decides(&["allow User:b Read Topic:t"], Read, "t", Denied);
-    decides(&["allow User:a Read Topic:t"], Read, "t", Allowed);
-    decides(&["allow User:* Read Topic:*"], Read, "t", Allowed);
-    decides(&["allow User:a All Topic:t"], Write, "t", Allowed);
-    decides(&["allow User:a Read Topic:t 10.0.0.2"], Read, "t", Denied);
-    decides(&["allow User:a Read Topic:t 10.0.0.1"], Read, "t", Allowed);
-    decides(&["allow User:a Read Topic:*", "deny User:a Read Topic:t"], Read, "t", Denied);
-    decides(&["allow User:a Read Topic:t", "deny User:* All Topic:*"], Read, "t", Denied);
-    decides(&["allow User:a Read Topic:t"], Describe, "t", Allowed);
-    decides(&["allow User:a Read Topic:t"], Alter, "t", Denied);
-    decides(&["allow User:a AlterConfigs Topic:t"], DescribeConfigs, "t", Allowed);
-    decides(&["allow User:a DescribeConfigs Topic:t"], AlterConfigs, "t", Denied);
-    // A rule that denies reading does not deny that one sees the topic.
-    decides(&["allow User:a Write Topic:t", "deny User:a Read Topic:t"], Describe, "t", Allowed);
+    assert_verdict(&[], Read, "t", NoAcls);
+    assert_verdict(&["allow User:a Read Topic:other"], Read, "t", NoAcls);
+    assert_verdict(&["allow User:b Read Topic:t"], Read, "t", Denied);
+    assert_verdict(&["allow User:a Read Topic:t"], Read, "t", Allowed);
+    assert_verdict(&["allow User:* Read Topic:*"], Read, "t", Allowed);
+    assert_verdict(&["allow User:a All Topic:t"], Write, "t", Allowed);
+    assert_verdict(&["allow User:a Read Topic:t 10.0.0.2"], Read, "t", Denied);
+    assert_verdict(&["allow User:a Read Topic:t 10.0.0.1"], Read, "t", Allowed);
+    assert_verdict(&["allow User:a Read Topic:*", "deny User:a Read Topic:t"], Read, "t", Denied);
+    assert_verdict(&["allow User:a Read Topic:t", "deny User:* All Topic:*"], Read, "t", Denied);
+    assert_verdict(&["allow User:a Read Topic:t"], Describe, "t", Allowed);
+    assert_verdict(&["allow User:a Read Topic:t"], Alter, "t", Denied);
+    assert_verdict(&["allow User:a AlterConfigs Topic:t"], DescribeConfigs, "t", Allowed);
+    assert_verdict(&["allow User:a DescribeConfigs Topic:t"], AlterConfigs, "t", Denied);
+    // Denying `Read` does not deny the `Describe` that `Write` implies.
+    assert_verdict(&["allow User:a Write Topic:t", "deny User:a Read Topic:t"], Describe, "t", Allowed);
 }
 
 #[test]
-fn prefixes_are_found_among_others() {
+fn finds_every_matching_prefix() {
     use Verdict::{Allowed, Denied, NoAcls};
     let read = Operation::Read;
     let rules =
@@ -67,28 +67,28 @@ fn prefixes_are_found_among_others() {
     for (topic, expected) in
         [("abcd", Allowed), ("ab", Allowed), ("abz", Allowed), ("a", NoAcls), ("b", NoAcls)]
     {
-        decides(&rules, read, topic, expected);
+        assert_verdict(&rules, read, topic, expected);
     }
-    decides(&["deny User:a Read Topic:a*", "allow User:a Read Topic:abc*"], read, "abcd", Denied);
-    decides(&["allow User:a Read Topic:ä*"], read, "äö", Allowed);
-    decides(&["allow User:a Read Topic:äö*"], read, "äß", NoAcls);
+    assert_verdict(&["deny User:a Read Topic:a*", "allow User:a Read Topic:abc*"], read, "abcd", Denied);
+    assert_verdict(&["allow User:a Read Topic:ä*"], read, "äö", Allowed);
+    assert_verdict(&["allow User:a Read Topic:äö*"], read, "äß", NoAcls);
 }
 
 #[test]
-fn any_topic() {
-    let may = |rules: &[&str]| acls(rules).allows_any(A, Operation::Write, ResourceType::Topic);
-    assert!(!may(&[]));
-    assert!(may(&["allow User:a Write Topic:t"]));
-    assert!(!may(&["allow User:a Read Topic:t"]));
-    assert!(!may(&["allow User:a Write Topic:t", "deny User:a Write Topic:*"]));
-    assert!(!may(&["allow User:a Write Topic:t", "deny User:a Write Topic:t"]));
-    assert!(!may(&["allow User:a Write Topic:ta*", "deny User:a Write Topic:t*"]));
-    assert!(may(&["allow User:a Write Topic:t*", "deny User:a Write Topic:ta*"]));
-    assert!(may(&["allow User:a Write Topic:*", "deny User:a Write Topic:t*"]));
+fn allows_any_needs_an_allow_that_no_deny_covers() {
+    let allows_any = |rules: &[&str]| acls(rules).allows_any(USER_A, Operation::Write, ResourceType::Topic);
+    assert!(!allows_any(&[]));
+    assert!(allows_any(&["allow User:a Write Topic:t"]));
+    assert!(!allows_any(&["allow User:a Read Topic:t"]));
+    assert!(!allows_any(&["allow User:a Write Topic:t", "deny User:a Write Topic:*"]));
+    assert!(!allows_any(&["allow User:a Write Topic:t", "deny User:a Write Topic:t"]));
+    assert!(!allows_any(&["allow User:a Write Topic:ta*", "deny User:a Write Topic:t*"]));
+    assert!(allows_any(&["allow User:a Write Topic:t*", "deny User:a Write Topic:ta*"]));
+    assert!(allows_any(&["allow User:a Write Topic:*", "deny User:a Write Topic:t*"]));
 }
 
 #[test]
-fn rules_go_and_are_chosen() {
+fn filters_and_removes_acls() {
     let mut all =
         acls(&["allow User:a Read Topic:t", "allow User:a Read Topic:t*", "deny User:b Write Group:t"]);
     let count = |all: &Acls, filter: &AclFilter| all.iter().filter(|acl| filter.matches(acl)).count();
@@ -105,40 +105,40 @@ fn rules_go_and_are_chosen() {
     assert_eq!(all, acls(&["deny User:b Write Group:t", "allow User:a Read Topic:t"]));
 }
 
-/// The example of RFC 7677.
+/// Uses the example of RFC 7677.
 #[test]
-fn scram_as_in_its_rfc() {
+fn scram_matches_rfc_7677() {
     let salt = [91, 109, 153, 104, 157, 18, 53, 142, 236, 160, 75, 20, 18, 54, 250, 129];
-    let credential = Credential::of_password(Mechanism::Sha256, "pencil", salt.to_vec());
-    let first = scram::First::read(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").unwrap();
+    let credential = Credential::from_password(Mechanism::Sha256, "pencil", salt.to_vec());
+    let first = scram::ClientFirst::read(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").unwrap();
     assert_eq!(first.user, "user");
     let random = [0; 16];
     let (pending, message) = first.clone().challenge(Mechanism::Sha256, credential.clone(), random);
     let nonce = "rOprNGfwEbeRWgbNEkqOAAAAAAAAAAAAAAAAAAAAAA==";
     assert_eq!(message, format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096").as_bytes());
     let refused = pending.finish(format!("c=biws,r={nonce},p=AAAA").as_bytes());
-    assert_eq!(refused, Err(scram::Refused("invalid credentials")));
+    assert_eq!(refused, Err(scram::ScramError("invalid credentials")));
     for bad in ["", "n", "p=tls-unique,,n=u,r=x", "n,a=other,n=u,r=x", "n,,n=u", "n,,n=u,r="] {
-        assert!(scram::First::read(bad.as_bytes()).is_err(), "{bad}");
+        assert!(scram::ClientFirst::read(bad.as_bytes()).is_err(), "{bad}");
     }
     assert!(credential.accepts(Mechanism::Sha256, "pencil"));
     assert!(!credential.accepts(Mechanism::Sha256, "pen"));
 }
 
 #[test]
-fn both_ends_of_scram_agree() {
+fn scram_client_and_server_interoperate() {
     for mechanism in Mechanism::ALL {
-        let credential = Credential::of_password(mechanism, "a secret", vec![7; 20]);
-        let log_in = |password, nonce_of: fn(Vec<u8>) -> Vec<u8>| {
+        let credential = Credential::from_password(mechanism, "a secret", vec![7; 20]);
+        let log_in = |password, tamper: fn(Vec<u8>) -> Vec<u8>| {
             let (client, message) = scram::Client::new(mechanism, "a=b,c", password, [1; 16]);
-            let first = scram::First::read(&message).unwrap();
+            let first = scram::ClientFirst::read(&message).unwrap();
             assert_eq!(first.user, "a=b,c");
             let (pending, challenge) = first.challenge(mechanism, credential.clone(), [2; 16]);
-            let (proving, message) = client.answer(&challenge).unwrap();
-            proving.finish(&pending.finish(&nonce_of(message))?)
+            let (awaiting_final, message) = client.respond(&challenge).unwrap();
+            awaiting_final.finish(&pending.finish(&tamper(message))?)
         };
         assert_eq!(log_in("a secret", |message| message), Ok(()));
-        assert_eq!(log_in("another", |message| message), Err(scram::Refused("invalid credentials")));
+        assert_eq!(log_in("another", |message| message), Err(scram::ScramError("invalid credentials")));
         let replayed =
             |message: Vec<u8>| String::from_utf8(message).unwrap().replace(",r=", ",r=x").into_bytes();
         assert!(log_in("a secret", replayed).unwrap_err().to_string().contains("nonce"));
@@ -146,7 +146,7 @@ fn both_ends_of_scram_agree() {
 }
 
 #[test]
-fn plain_messages() {
+fn parses_and_encodes_plain_messages() {
     assert_eq!(plain::read(b"\0a\0b"), Ok(plain::Login { user: "a", password: "b" }));
     assert_eq!(plain::read(b"a\0a\0b"), Ok(plain::Login { user: "a", password: "b" }));
     for bad in [&b"b\0a\0b"[..], b"\0\0b", b"\0a\0", b"a\0b", b"\0a\0b\0", b"\0\xff\0b"] {
@@ -157,9 +157,9 @@ fn plain_messages() {
 }
 
 #[test]
-fn names_of_certificates() {
+fn maps_certificate_subjects_to_names() {
     let check = |rules: &str, subject: &str, expected: Option<&str>| {
-        assert_eq!(Names::read(rules).unwrap().name(subject).as_deref(), expected, "{rules}");
+        assert_eq!(PrincipalMapper::read(rules).unwrap().name(subject).as_deref(), expected, "{rules}");
     };
     let subject = "CN=Duke,OU=Java,O=Sun,C=US";
     check("", subject, Some(subject));
@@ -169,12 +169,12 @@ fn names_of_certificates() {
     check("RULE:^OU=(.*?)$/$1/U,DEFAULT", subject, Some(subject));
     check("RULE:^OU=(.*?)$/$1/U", subject, None);
     for bad in ["RULE", "RULE:a/b", "RULE:(/b/", "DEFAULT DEFAULT", "x"] {
-        assert!(Names::read(bad).is_err(), "{bad}");
+        assert!(PrincipalMapper::read(bad).is_err(), "{bad}");
     }
 }
 
 #[test]
-fn the_closest_quota_counts() {
+fn most_specific_quota_wins() {
     let named = |name: &str| match name {
         "" => None,
         "*" => Some(Named::Default),

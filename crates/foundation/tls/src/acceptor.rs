@@ -1,4 +1,4 @@
-//! A broker's end of TLS.
+//! The server side of TLS.
 
 use std::{io, net::SocketAddr, sync::Arc};
 
@@ -9,31 +9,31 @@ use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
 use crate::{
-    BadPem, CipherSuites, connection::Secured, pem, refusal::RefusalLog, trust_store::TrustStore,
+    BadPem, CipherSuites, connection::TlsConnection, pem, refusal::RefusalLog, trust_store::TrustStore,
     verifier::ClientVerifier,
 };
 
-/// A certificate with those that vouch for it, and its key; both PEM.
+/// A certificate chain and its private key, both in PEM.
 #[derive(Clone, Copy)]
 pub struct Identity<'a> {
-    /// The certificates, one's own first.
+    /// The certificate chain, with the leaf certificate first.
     pub certificates: &'a [u8],
-    /// The key.
+    /// The private key of the leaf certificate.
     pub key: &'a [u8],
 }
 
-/// What is asked of clients.
+/// The policy for client certificates, as in `ssl.client.auth`.
 #[derive(Clone, Copy)]
-pub enum Clients<'a> {
-    /// No certificate.
-    Anyone,
-    /// A certificate that one of these vouches for, or none.
-    MayHave(&'a [u8]),
-    /// A certificate that one of these vouches for.
-    MustHave(&'a [u8]),
+pub enum ClientAuth<'a> {
+    /// The server does not request a client certificate.
+    Disabled,
+    /// A client certificate is optional. If one is presented, it must validate against these trusted certificates in PEM.
+    Optional(&'a [u8]),
+    /// The client must present a certificate that validates against these trusted certificates in PEM.
+    Required(&'a [u8]),
 }
 
-/// Makes TLS connections of those that come in.
+/// Wraps incoming connections in TLS.
 pub struct Acceptor {
     config: ArcSwap<ServerConfig>,
     suites: CipherSuites,
@@ -41,40 +41,41 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// An acceptor.
+    /// Creates an acceptor with all supported cipher suites.
     ///
     /// # Errors
-    /// If the text has no certificate or key, or they don't belong together.
-    pub fn new(identity: Identity<'_>, clients: Clients<'_>) -> Result<Self, BadPem> {
+    /// If the PEM text has no certificate or key, or the key does not match the certificate.
+    pub fn new(identity: Identity<'_>, clients: ClientAuth<'_>) -> Result<Self, BadPem> {
         Self::with_suites(identity, clients, CipherSuites::default())
     }
 
-    /// An acceptor that agrees only to these cipher suites, also after [`Self::replace`].
+    /// Creates an acceptor that negotiates only these cipher suites, even after [`Self::replace`].
     ///
     /// # Errors
-    /// As [`Self::new`].
+    /// The same as for [`Self::new`].
     pub fn with_suites(
         identity: Identity<'_>,
-        clients: Clients<'_>,
+        clients: ClientAuth<'_>,
         suites: CipherSuites,
     ) -> Result<Self, BadPem> {
         let config = ArcSwap::new(config(identity, clients, &suites)?);
         Ok(Self { config, suites, refusals: Arc::new(RefusalLog::new()) })
     }
 
-    /// Has new connections get another certificate. Open ones go on as they are.
+    /// Replaces the certificate and the client policy for new connections. Open connections are not affected.
     ///
     /// # Errors
-    /// As [`Self::new`]; then everything stays as it was.
-    pub fn replace(&self, identity: Identity<'_>, clients: Clients<'_>) -> Result<(), BadPem> {
+    /// The same as for [`Self::new`]. The previous configuration then stays in use.
+    pub fn replace(&self, identity: Identity<'_>, clients: ClientAuth<'_>) -> Result<(), BadPem> {
         self.config.store(config(identity, clients, &self.suites)?);
         Ok(())
     }
 
-    /// The connection inside TLS. The handshake happens when it is first used. `protocol` is what ALPN agrees on (RFC 7301).
+    /// Wraps an accepted connection in TLS. The handshake runs on its first read or write. `protocol` is the ALPN protocol to negotiate
+    /// (RFC 7301).
     ///
     /// # Errors
-    /// If the other end is gone already.
+    /// If the peer has already disconnected.
     pub fn accept(
         &self,
         inner: Box<dyn Connection>,
@@ -86,15 +87,15 @@ impl Acceptor {
             Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
         }
         let accept = TlsAcceptor::from(config).accept(inner);
-        Ok(Box::new(Secured::accepting(accept, Arc::clone(&self.refusals), local, peer)))
+        Ok(Box::new(TlsConnection::accepting(accept, Arc::clone(&self.refusals), local, peer)))
     }
 
-    /// A listener whose connections are inside TLS.
+    /// Wraps a listener so that all its connections use TLS.
     pub fn secure(self: Arc<Self>, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         Box::new(SecureListener { acceptor: self, listener, protocol: None })
     }
 
-    /// The same for HTTP/2, whose clients refuse a server that does not agree on it.
+    /// Wraps a listener in TLS, and negotiates HTTP/2 by ALPN. HTTP/2 clients reject a server that does not negotiate it.
     pub fn secure_http2(self: Arc<Self>, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         Box::new(SecureListener { acceptor: self, listener, protocol: Some("h2") })
     }
@@ -102,15 +103,15 @@ impl Acceptor {
 
 fn config(
     identity: Identity<'_>,
-    clients: Clients<'_>,
+    clients: ClientAuth<'_>,
     suites: &CipherSuites,
 ) -> Result<Arc<ServerConfig>, BadPem> {
     let builder = ServerConfig::builder_with_provider(Arc::clone(&suites.0));
     let builder = builder.with_safe_default_protocol_versions().map_err(BadPem::unfit)?;
     let builder = match clients {
-        Clients::Anyone => builder.with_no_client_auth(),
-        Clients::MayHave(trusted) | Clients::MustHave(trusted) => {
-            let is_mandatory = matches!(clients, Clients::MustHave(_));
+        ClientAuth::Disabled => builder.with_no_client_auth(),
+        ClientAuth::Optional(trusted) | ClientAuth::Required(trusted) => {
+            let is_mandatory = matches!(clients, ClientAuth::Required(_));
             let verifier = ClientVerifier { trusted: TrustStore::read(trusted)?, is_mandatory };
             builder.with_client_cert_verifier(Arc::new(verifier))
         }

@@ -1,4 +1,4 @@
-//! The cipher suites that an acceptor agrees to. Each belongs to one version of TLS, so they also decide the versions.
+//! The cipher suites that an acceptor negotiates. Each belongs to one TLS version, so they also determine the enabled versions.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use rustls::{ProtocolVersion, SupportedCipherSuite, crypto::CryptoProvider};
 
 use crate::provider::provider;
 
-/// At least one cipher suite. The default has all.
+/// A non-empty set of cipher suites. The default contains all supported suites.
 #[derive(Clone)]
 pub struct CipherSuites(pub(crate) Arc<CryptoProvider>);
 
@@ -17,10 +17,10 @@ impl Default for CipherSuites {
 }
 
 impl CipherSuites {
-    /// The versions of TLS, by Java's names.
+    /// The supported TLS versions, as Java names them.
     pub const PROTOCOLS: &'static [&'static str] = &["TLSv1.2", "TLSv1.3"];
 
-    /// All suites, by the names of IANA and Java. The first three are those of TLS 1.3.
+    /// All supported suites, as IANA and Java name them. The first three belong to TLS 1.3.
     pub const NAMES: &'static [&'static str] = &[
         "TLS_AES_256_GCM_SHA384",
         "TLS_AES_128_GCM_SHA256",
@@ -33,8 +33,8 @@ impl CipherSuites {
         "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
     ];
 
-    /// The suites among `names` that belong to one of `protocols`; None if there are none. Both are comma-separated lists, and an
-    /// empty one stands for all.
+    /// Selects the suites in `names` that belong to one of `protocols`, or returns `None` if there are none. Both arguments are
+    /// comma-separated lists, and an empty list allows everything.
     pub fn select(protocols: &str, names: &str) -> Option<Self> {
         let allows = |list: &str, wanted: &str| {
             list.trim().is_empty() || list.split(',').any(|entry| entry.trim() == wanted)
@@ -51,14 +51,14 @@ fn protocol(suite: &SupportedCipherSuite) -> &'static str {
     if suite.version().version == ProtocolVersion::TLSv1_3 { "TLSv1.3" } else { "TLSv1.2" }
 }
 
-/// rustls has a prefix of its own for the suites of TLS 1.3.
+/// Returns the suite's IANA name. rustls uses its own prefix for the suites of TLS 1.3.
 fn name(suite: &SupportedCipherSuite) -> String {
     suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
 }
 
 #[cfg(test)]
 #[test]
-fn the_names_are_those_of_the_provider() {
+fn suite_names_match_the_provider() {
     let names: Vec<_> = provider().cipher_suites.iter().map(name).collect();
     assert_eq!(names, CipherSuites::NAMES);
 }

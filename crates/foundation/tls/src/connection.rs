@@ -1,4 +1,4 @@
-//! A connection inside TLS. The handshake is part of the first reads and writes, so that a slow peer keeps nobody else waiting.
+//! A TLS connection. The server's handshake runs during the first read or write, so that a slow peer does not block the accept loop.
 
 use std::{
     io::{self, IoSlice},
@@ -16,8 +16,8 @@ use crate::{names, refusal::RefusalLog};
 
 type Inner = Box<dyn Connection>;
 
-/// A connection inside TLS.
-pub(crate) struct Secured {
+/// A connection that is wrapped in TLS.
+pub(crate) struct TlsConnection {
     state: State,
     local: SocketAddr,
     peer: SocketAddr,
@@ -29,7 +29,7 @@ enum State {
     Failed,
 }
 
-impl Secured {
+impl TlsConnection {
     pub(crate) fn accepting(
         accept: Accept<Inner>,
         refusals: Arc<RefusalLog>,
@@ -43,7 +43,7 @@ impl Secured {
         Self { state: State::Open(Box::new(stream)), local, peer }
     }
 
-    /// The stream, once the handshake is done.
+    /// Drives the handshake to completion, and then returns the TLS stream.
     fn stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Inner>>>> {
         if let State::Accepting(accept, refusals) = &mut self.state {
             match ready!(Pin::new(&mut **accept).poll(cx)) {
@@ -62,14 +62,14 @@ impl Secured {
     }
 }
 
-impl AsyncRead for Secured {
+impl AsyncRead for TlsConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = ready!(self.stream(cx))?.poll_read(cx, buf);
-        // Many clients end without a word of TLS.
+        // Many clients close the socket without a TLS `close_notify`. Treat that as a normal end of stream.
         match read {
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => read,
@@ -77,7 +77,7 @@ impl AsyncRead for Secured {
     }
 }
 
-impl AsyncWrite for Secured {
+impl AsyncWrite for TlsConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.stream(cx))?.poll_write(cx, buf)
     }
@@ -106,7 +106,7 @@ impl AsyncWrite for Secured {
     }
 }
 
-impl Connection for Secured {
+impl Connection for TlsConnection {
     fn local_address(&self) -> io::Result<SocketAddr> {
         Ok(self.local)
     }

@@ -1,4 +1,4 @@
-//! A client's end of TLS.
+//! The client side of TLS.
 
 use std::{io, sync::Arc};
 
@@ -7,27 +7,27 @@ use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    BadPem, Identity, connection::Secured, pem, provider::provider, refusal::explain, server_verifier,
+    BadPem, Identity, connection::TlsConnection, pem, provider::provider, refusal::explain, server_verifier,
 };
 
-/// Whom a client believes.
+/// The certificates that a client trusts when it verifies a server.
 #[derive(Clone, Copy)]
 pub enum Trust<'a> {
-    /// Those that the system trusts.
+    /// The operating system's root certificates.
     System,
-    /// These, in PEM text.
+    /// Only these certificates, in PEM.
     Only(&'a [u8]),
 }
 
-/// Makes TLS connections to brokers.
+/// Wraps outgoing connections to brokers in TLS.
 #[derive(Clone)]
 pub struct Connector(TlsConnector);
 
 impl Connector {
-    /// A connector, which shows a certificate if it has one.
+    /// Creates a connector. If `identity` is given, the connector presents it as its client certificate.
     ///
     /// # Errors
-    /// If the text has no certificate or key, or they don't belong together.
+    /// If the PEM text has no certificate or key, or the key does not match the certificate.
     pub fn new(trust: Trust<'_>, identity: Option<Identity<'_>>) -> Result<Self, BadPem> {
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(BadPem::unfit)?;
@@ -49,15 +49,16 @@ impl Connector {
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 
-    /// Makes sure that the other end is `host`, and hides what is said from now on.
+    /// Performs the TLS handshake, verifies that the server is `host`, and returns the encrypted connection.
     ///
     /// # Errors
-    /// If the other end is not believed, or speaks no TLS.
+    /// If the server's certificate is not trusted, or the server does not speak TLS.
     pub async fn secure(&self, stream: Box<dyn Connection>, host: &str) -> io::Result<Box<dyn Connection>> {
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        // A server that refuses the client resets the socket, which then has no peer: that error would hide the refusal.
+        // Read the addresses before the handshake. A server that rejects the client resets the socket, and the error from `peer_address`
+        // would then hide the rejection.
         let (local, peer) = (stream.local_address()?, stream.peer_address()?);
         let stream = self.0.connect(host, stream).await.map_err(explain)?;
-        Ok(Box::new(Secured::open(stream.into(), local, peer)))
+        Ok(Box::new(TlsConnection::open(stream.into(), local, peer)))
     }
 }

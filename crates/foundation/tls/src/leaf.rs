@@ -1,7 +1,7 @@
-//! A peer's own certificate, in a form that webpki can validate.
+//! A peer's leaf certificate, in a form that webpki can validate.
 //!
-//! webpki parses X.509 version 3 only. A version 1 certificate means the same as one of version 3 without extensions, so it is
-//! re-encoded as that, and its issuer's signature is checked against the original bytes. All path validation stays in webpki.
+//! webpki parses only X.509 version 3. A version 1 certificate is equivalent to a version 3 certificate without extensions, so it is
+//! re-encoded as one, and its issuer's signature is checked against the original bytes. All path validation stays in webpki.
 
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, TrustAnchor,
@@ -24,7 +24,7 @@ const VERSION_3: &[u8] = &[0xa0, 3, 2, 1, 2];
 pub(crate) struct Leaf<'a> {
     /// The certificate as the peer sent it.
     pub(crate) parsed: X509Certificate<'a>,
-    /// Its encoding as version 3.
+    /// The certificate, encoded as version 3.
     pub(crate) der: CertificateDer<'a>,
     /// The to-be-signed part of `der`, if it differs from the original.
     reencoded_tbs: Option<Vec<u8>>,
@@ -54,7 +54,7 @@ impl<'a> Leaf<'a> {
         let wrapped: Vec<_> = provider::algorithms()
             .all
             .iter()
-            .map(|&inner| OverOriginal { inner, reencoded, original })
+            .map(|&inner| OriginalBytesVerifier { inner, reencoded, original })
             .collect();
         let algorithms: Vec<_> =
             wrapped.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
@@ -64,7 +64,7 @@ impl<'a> Leaf<'a> {
     }
 }
 
-/// The contents of the first DER value, and what follows it.
+/// Returns the contents of the first DER value, and the bytes after it.
 fn split(der: &[u8]) -> Result<(&[u8], &[u8]), Error> {
     let (rest, value) = <Any<'_> as FromDer<'_, asn1_rs::Error>>::from_der(der).map_err(|_| Error::BadDer)?;
     Ok((value.data, rest))
@@ -76,13 +76,13 @@ fn sequence(first: &[u8], second: &[u8]) -> Result<Vec<u8>, Error> {
 
 /// An algorithm that checks the signature of a re-encoded certificate against the bytes that its issuer signed.
 #[derive(Debug)]
-struct OverOriginal<'a> {
+struct OriginalBytesVerifier<'a> {
     inner: &'static dyn SignatureVerificationAlgorithm,
     reencoded: Option<&'a [u8]>,
     original: &'a [u8],
 }
 
-impl SignatureVerificationAlgorithm for OverOriginal<'_> {
+impl SignatureVerificationAlgorithm for OriginalBytesVerifier<'_> {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
         let signed = if self.reencoded == Some(message) { self.original } else { message };
         self.inner.verify_signature(key, signed, signature)

@@ -1,7 +1,7 @@
-//! TLS around listeners and connections. The crate reads no files: its callers hand it PEM text.
+//! TLS for listeners and connections. The crate reads no files: its callers pass in PEM text.
 //!
-//! [`Acceptor`] is a broker's end. Its certificate can be replaced while connections go on. [`Connector`] is a client's end.
-//! [`SecuredNet`] has both. [`open_key_store`] and [`open_trust_store`] make PEM of PKCS12 and JKS.
+//! [`Acceptor`] is the server side. Its certificate can be replaced without affecting open connections. [`Connector`] is the client side.
+//! [`SecuredNet`] combines both. [`open_key_store`] and [`open_trust_store`] convert PKCS12 and JKS to PEM.
 
 mod acceptor;
 mod cipher_suites;
@@ -19,13 +19,13 @@ mod tests;
 mod trust_store;
 mod verifier;
 
-pub use acceptor::{Acceptor, Clients, Identity};
+pub use acceptor::{Acceptor, ClientAuth, Identity};
 pub use cipher_suites::CipherSuites;
 pub use connector::{Connector, Trust};
 pub use key_store::{
     KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_store, open_trust_store, rewrap_pem,
 };
-pub use names::expires;
+pub use names::expiry_time;
 pub use net::SecuredNet;
 pub use pem::BadPem;
 pub use verifier::server_verifier;

@@ -1,4 +1,4 @@
-//! What a certificate says: whose it is, and until when.
+//! Extracts the subject and the expiry time of a certificate.
 
 use x509_parser::{
     asn1_rs::{Any, Class, Tag, ToDer as _},
@@ -9,8 +9,8 @@ use x509_parser::{
 
 use crate::{BadPem, pem};
 
-/// The attributes that RFC 2253 knows by name.
-const NAMES: [(&str, &str); 9] = [
+/// The object identifiers of the attributes that have a keyword in RFC 2253.
+const ATTRIBUTE_KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.7", "L"),
     ("2.5.4.8", "ST"),
@@ -22,8 +22,8 @@ const NAMES: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// The types whose bytes Java reads as UTF-8, whatever their own encoding is.
-const STRINGS: [Tag; 6] = [
+/// The ASN.1 string types whose bytes Java reads as UTF-8, regardless of their actual encoding.
+const STRING_TAGS: [Tag; 6] = [
     Tag::Utf8String,
     Tag::PrintableString,
     Tag::Ia5String,
@@ -32,7 +32,8 @@ const STRINGS: [Tag; 6] = [
     Tag::BmpString,
 ];
 
-/// The subject of a certificate as Java writes it (`X500Principal.getName()`): `CN=alice,OU=sales`. So Kafka's rules fit it.
+/// Formats a certificate's subject like Java's `X500Principal.getName()`, as in `CN=alice,OU=sales`, so that Kafka's mapping rules match
+/// it.
 pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let mut parts = Vec::new();
@@ -45,15 +46,16 @@ pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let (id, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
-    Some(match NAMES.iter().find(|(known, _)| *known == id) {
+    Some(match ATTRIBUTE_KEYWORDS.iter().find(|(known, _)| *known == id) {
         Some((_, name)) => format!("{name}={}", text(value).or_else(|| hex(value))?),
         None => format!("{id}={}", hex(value)?),
     })
 }
 
-/// The escaped text of a string. None if it is not UTF-8: Java substitutes U+FFFD there, and so gives different subjects one name.
+/// Returns the escaped text of a string attribute, or `None` if it is not a UTF-8 string. Java substitutes U+FFFD for invalid bytes, which
+/// gives different subjects the same name.
 fn text(value: &Any<'_>) -> Option<String> {
-    let is_string = value.class() == Class::Universal && STRINGS.contains(&value.tag());
+    let is_string = value.class() == Class::Universal && STRING_TAGS.contains(&value.tag());
     let value = std::str::from_utf8(value.data).ok().filter(|_| is_string)?;
     let blank = [' ', '\r'];
     let inner = value.len() - value.trim_start_matches(blank).len()..value.trim_end_matches(blank).len();
@@ -68,17 +70,17 @@ fn text(value: &Any<'_>) -> Option<String> {
     Some(out)
 }
 
-/// The whole value, with its type and length.
+/// Formats a value as `#` and the hex of its DER encoding, including its tag and length.
 fn hex(value: &Any<'_>) -> Option<String> {
     let digits: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
     Some(format!("#{digits}"))
 }
 
-/// When the first certificate of a PEM text expires, in seconds since 1970.
+/// Returns the expiry time of the first certificate in a PEM text, in seconds since 1970.
 ///
 /// # Errors
 /// If there is no certificate.
-pub fn expires(pem: &[u8]) -> Result<i64, BadPem> {
+pub fn expiry_time(pem: &[u8]) -> Result<i64, BadPem> {
     let all = pem::certificates(pem)?;
     let (_, certificate) = X509Certificate::from_der(&all[0]).map_err(BadPem::unfit)?;
     Ok(certificate.validity().not_after.timestamp())
@@ -86,7 +88,7 @@ pub fn expires(pem: &[u8]) -> Result<i64, BadPem> {
 
 #[cfg(test)]
 #[test]
-fn values_are_written_as_by_java() {
+fn formats_attribute_values_like_java() {
     let check = |tag, bytes: &[u8], expected: &str| {
         let value = Any::from_tag_and_data(tag, bytes);
         assert_eq!(text(&value).or_else(|| hex(&value)).unwrap(), expected);
@@ -98,6 +100,6 @@ fn values_are_written_as_by_java() {
     check(Tag::BmpString, b"\0a\0b", r"\00a\00b");
     check(Tag::NumericString, b"1", "#120131");
     check(Tag::OctetString, &[0; 128], &format!("#048180{}", "00".repeat(128)));
-    // The exception: Java drops the difference between Latin-1 letters.
+    // This case deliberately differs from Java, which maps all non-ASCII Latin-1 letters to the same character.
     check(Tag::T61String, b"M\xfcl", "#14034dfc6c");
 }

@@ -1,4 +1,4 @@
-//! A network whose connections are inside TLS, at both ends.
+//! A `Net` that uses TLS for both incoming and outgoing connections.
 
 use std::{io, sync::Arc};
 
@@ -6,9 +6,9 @@ use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use klamm_env::{Connection, Listener, Net};
 
-use crate::{Acceptor, BadPem, Clients, Connector, Identity};
+use crate::{Acceptor, BadPem, ClientAuth, Connector, Identity};
 
-/// A network whose connections are inside TLS.
+/// A `Net` that wraps all its connections in TLS.
 pub struct SecuredNet {
     inner: Arc<dyn Net>,
     acceptor: Arc<Acceptor>,
@@ -16,17 +16,17 @@ pub struct SecuredNet {
 }
 
 impl SecuredNet {
-    /// The same network, with TLS.
+    /// Wraps `inner`, with `acceptor` for incoming connections and `connector` for outgoing ones.
     pub fn new(inner: Arc<dyn Net>, acceptor: Arc<Acceptor>, connector: Connector) -> Self {
         Self { inner, acceptor, connector: ArcSwap::from_pointee(connector) }
     }
 
-    /// Has new connections use another certificate and another connector.
+    /// Replaces the server certificate and the connector for new connections.
     ///
     /// # Errors
-    /// As [`Acceptor::replace`]; then everything stays as it was.
+    /// The same as for [`Acceptor::replace`]. The previous certificate and connector then stay in use.
     pub fn replace(&self, identity: Identity<'_>, connector: Connector) -> Result<(), BadPem> {
-        self.acceptor.replace(identity, Clients::Anyone)?;
+        self.acceptor.replace(identity, ClientAuth::Disabled)?;
         self.connector.store(Arc::new(connector));
         Ok(())
     }

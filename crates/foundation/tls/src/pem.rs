@@ -10,16 +10,16 @@ use x509_parser::parse_x509_certificate;
 
 use crate::{Identity, provider};
 
-/// Text that does not have what it should, or has what does not fit.
+/// PEM text that lacks a certificate or key, or contains an unusable one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadPem {
-    /// No certificate is in it.
+    /// The text contains no certificate.
     #[error("there is no certificate in it (-----BEGIN CERTIFICATE-----)")]
     NoCertificate,
-    /// No key is in it.
+    /// The text contains no private key.
     #[error("there is no private key in it (-----BEGIN PRIVATE KEY-----)")]
     NoKey,
-    /// It is damaged, or the key belongs to another certificate.
+    /// A certificate or key is malformed or unsupported, or the key belongs to another certificate.
     #[error("{0}")]
     Unfit(String),
 }
@@ -40,7 +40,7 @@ pub(crate) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, BadPem> {
     PrivateKeyDer::from_pem_slice(pem).map_err(|_| BadPem::NoKey)
 }
 
-/// A certificate chain with its key. rustls's own check that they match can't read version 1.
+/// Loads a certificate chain and its key, and checks that they match. rustls's own check can't parse X.509 version 1.
 pub(crate) fn certified_key(identity: Identity<'_>) -> Result<Arc<SingleCertAndKey>, BadPem> {
     let chain = certificates(identity.certificates)?;
     let key = provider::signing_key(&key(identity.key)?).ok_or_else(|| {

@@ -16,8 +16,9 @@ use sha2::{Digest as _, Sha256, Sha384, Sha512};
 
 type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 
-/// TLS 1.3 uses only the first algorithm of a scheme. In TLS 1.2 a scheme fixes the hash, but not the curve.
-const ADDED: [(SignatureScheme, Algorithms); 3] = [
+/// The signature algorithms that are added to ring's, by scheme. TLS 1.3 uses only the first algorithm of a scheme. In TLS 1.2 a scheme
+/// fixes the hash, but not the curve.
+const EXTRA_ALGORITHMS: [(SignatureScheme, Algorithms); 3] = [
     (SignatureScheme::ECDSA_NISTP256_SHA256, &[&Ecdsa(Curve::P521, Hash::Sha256)]),
     (SignatureScheme::ECDSA_NISTP384_SHA384, &[&Ecdsa(Curve::P521, Hash::Sha384)]),
     (
@@ -38,7 +39,7 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let mut provider = ring::default_provider();
     let of_ring = provider.signature_verification_algorithms;
     let (mut all, mut mapping) = (of_ring.all.to_vec(), of_ring.mapping.to_vec());
-    for (scheme, added) in ADDED {
+    for (scheme, added) in EXTRA_ALGORITHMS {
         all.extend_from_slice(added);
         match mapping.iter_mut().find(|entry| entry.0 == scheme) {
             Some(entry) => entry.1 = [entry.1, added].concat().leak(),
@@ -58,7 +59,7 @@ pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
     PROVIDER.signature_verification_algorithms
 }
 
-/// None if the key is damaged or of an unsupported type.
+/// Loads a private key for signing. Returns `None` if the key is malformed or of an unsupported type.
 pub(crate) fn signing_key(der: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
     if let Ok(key) = PROVIDER.key_provider.load_private_key(der.clone_key()) {
         return Some(key);

@@ -1,4 +1,4 @@
-//! Why a handshake failed and what to do about it, and the rate-limited log of that.
+//! Explains failed TLS handshakes, with a remedy for each, and logs them at a limited rate.
 
 use std::{fmt, io, net::SocketAddr, sync::Arc};
 
@@ -7,12 +7,12 @@ use rustls::{CertificateError, Error, OtherError};
 
 use crate::names;
 
-/// Peers choose their subjects, so messages cut them to this length.
+/// The length to which a certificate's subject is truncated in messages, because the peer controls it.
 const SUBJECT_CHARS_MAX: usize = 256;
 
-/// What is wrong with a certificate. Each message continues "the certificate of …" and ends with the remedy.
+/// The reason why a certificate is rejected. Each message continues "the certificate of …" and ends with the remedy.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Cause {
+pub(crate) enum RejectionCause {
     #[error("has expired, or an intermediate has; renew it")]
     Expired,
     #[error("is not valid yet; check the clocks of this machine and of the issuer")]
@@ -48,7 +48,7 @@ pub(crate) enum Cause {
     Invalid(webpki::Error),
 }
 
-impl From<webpki::Error> for Cause {
+impl From<webpki::Error> for RejectionCause {
     fn from(error: webpki::Error) -> Self {
         use webpki::Error as Pki;
         match error {
@@ -71,18 +71,18 @@ impl From<webpki::Error> for Cause {
 #[error("the certificate of '{subject}' {cause}")]
 struct Refusal {
     subject: String,
-    cause: Cause,
+    cause: RejectionCause,
 }
 
-/// rustls displays foreign errors by their `Debug`.
+/// Delegates to `Display`, because rustls formats custom errors with `Debug`.
 impl fmt::Debug for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-/// The error that ends a handshake because of this certificate.
-pub(crate) fn refuse(der: &[u8], cause: Cause) -> Error {
+/// Returns the rustls error that aborts a handshake because of this certificate.
+pub(crate) fn refuse(der: &[u8], cause: RejectionCause) -> Error {
     let subject = names::subject(der).unwrap_or_default();
     let subject = subject.chars().filter(|c| !c.is_control()).take(SUBJECT_CHARS_MAX).collect();
     CertificateError::Other(OtherError(Arc::new(Refusal { subject, cause }))).into()
@@ -92,7 +92,7 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Adds the remedy to the error of a handshake. Errors of the network stay as they are.
+/// Adds the remedy to a handshake error. Network errors are returned unchanged.
 pub(crate) fn explain(error: io::Error) -> io::Error {
     let remedy = match tls_error(&error) {
         None => return error,
@@ -118,11 +118,11 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {remedy}"))
 }
 
-/// Logs the failed handshakes of an acceptor. Certificates have their own limit, so that port scans can't hide them.
+/// Logs the failed handshakes of an acceptor. Certificate errors have their own rate limit, so that port scans can't suppress them.
 pub(crate) struct RefusalLog {
     clock: OsClock,
-    certificates: LogLimit,
-    others: LogLimit,
+    certificate_errors: LogLimit,
+    other_errors: LogLimit,
 }
 
 impl RefusalLog {
@@ -133,9 +133,9 @@ impl RefusalLog {
     /// Logs the error, and returns it with its remedy.
     pub(crate) fn report(&self, error: io::Error, address: SocketAddr) -> io::Error {
         let limit = match tls_error(&error) {
-            Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) => &self.certificates,
-            Some(_) => &self.others,
-            // Health checks connect and leave.
+            Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) => &self.certificate_errors,
+            Some(_) => &self.other_errors,
+            // This is not a TLS error. Health checks connect and disconnect without a handshake, so log only at debug level.
             None => {
                 tracing::debug!(%error, %address, "connection closed during the TLS handshake");
                 return error;

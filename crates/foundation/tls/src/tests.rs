@@ -1,4 +1,4 @@
-//! Which certificates are accepted and refused. OpenSSL makes them; every client is tried with TLS 1.2 and 1.3.
+//! Tests of which certificates are accepted or rejected. OpenSSL generates them, and every client is tested with TLS 1.2 and 1.3.
 #![allow(clippy::disallowed_methods, reason = "tests read the files that OpenSSL writes")]
 
 use std::{
@@ -19,14 +19,14 @@ use rustls::{
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio_rustls::TlsConnector;
 
-use crate::{Acceptor, CipherSuites, Clients, Connector, Identity, Trust, pem, provider, server_verifier};
+use crate::{Acceptor, CipherSuites, ClientAuth, Connector, Identity, Trust, pem, provider, server_verifier};
 
-/// Without extensions, OpenSSL before 3.2 writes version 1.
+/// An empty list of extensions, for which OpenSSL before 3.2 writes an X.509 version 1 certificate.
 const V1: &str = "";
 const CA: &str = "basicConstraints=CA:TRUE";
 const LEAF: &str = "basicConstraints=CA:FALSE";
 
-/// Certificates in `NAME.pem` with keys in `NAME.key`. The common name is NAME up to its first dash.
+/// A directory of test certificates in `NAME.pem`, with keys in `NAME.key`. The common name is NAME up to its first dash.
 struct Pki(TempDir);
 
 impl Pki {
@@ -70,11 +70,11 @@ impl Pki {
             .collect()
     }
 
-    /// The broker's end of a connection, and the client's socket.
+    /// Opens a loopback connection, and returns the broker's TLS side and the client's plain socket.
     async fn connect(
         &self,
         broker: &str,
-        clients: Clients<'_>,
+        clients: ClientAuth<'_>,
     ) -> (Box<dyn Connection>, Box<dyn Connection>) {
         let (certificates, key) = (self.read(broker, "pem"), self.read(broker, "key"));
         let acceptor = Acceptor::new(Identity { certificates: &certificates, key: &key }, clients).unwrap();
@@ -84,7 +84,7 @@ impl Pki {
         (acceptor.accept(listener.accept().await.unwrap(), None).unwrap(), client)
     }
 
-    /// Expects the subject that a broker sees of a client, or a part of its error.
+    /// Connects with a client certificate chain. `expected` is the subject that the broker sees, or a substring of the broker's error.
     async fn check_client(&self, chain: &str, trusted: &str, expected: Result<&str, &str>) {
         for &version in ALL_VERSIONS {
             let key = provider::signing_key(&pem::key(&self.read(chain, "key")).unwrap()).unwrap();
@@ -97,19 +97,19 @@ impl Pki {
                 .dangerous()
                 .with_custom_certificate_verifier(verifier)
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
-            let (served, socket) = self.connect("broker", Clients::MayHave(&self.read(trusted, "pem"))).await;
+            let (served, socket) = self.connect("broker", ClientAuth::Optional(&self.read(trusted, "pem"))).await;
             let client = async {
                 let connector = TlsConnector::from(Arc::new(config));
                 connector.connect("localhost".try_into().unwrap(), socket).await?.read_u8().await
             };
-            let (seen, _) = tokio::join!(greet(served), client);
-            compare(&format!("{chain} with {version:?}"), seen, expected);
+            let (actual, _) = tokio::join!(greet(served), client);
+            compare(&format!("{chain} with {version:?}"), actual, expected);
         }
     }
 
     async fn check_broker(&self, broker: &str, trusted: &str, expected: Result<&str, &str>) {
         let connector = Connector::new(Trust::Only(&self.read(trusted, "pem")), None).unwrap();
-        let (served, socket) = self.connect(broker, Clients::Anyone).await;
+        let (served, socket) = self.connect(broker, ClientAuth::Disabled).await;
         let (_, stream) = tokio::join!(greet(served), connector.secure(socket, "localhost"));
         compare(broker, stream.map(|stream| stream.peer_name()), expected);
     }
@@ -121,16 +121,16 @@ async fn greet(mut stream: Box<dyn Connection>) -> io::Result<Option<String>> {
     Ok(stream.peer_name())
 }
 
-fn compare(case: &str, seen: io::Result<Option<String>>, expected: Result<&str, &str>) {
-    match (&seen, expected) {
+fn compare(case: &str, actual: io::Result<Option<String>>, expected: Result<&str, &str>) {
+    match (&actual, expected) {
         (Ok(Some(subject)), Ok(expected)) if subject == expected => {}
         (Err(error), Err(part)) if error.to_string().contains(part) => {}
-        _ => panic!("{case}: {seen:?}, expected {expected:?}"),
+        _ => panic!("{case}: {actual:?}, expected {expected:?}"),
     }
 }
 
-/// A good certificate of this form is accepted, and each bad one is refused.
-async fn check_form(extensions: &str, curve: &str) {
+/// Checks that a valid certificate with these extensions and this curve is accepted, and that each invalid variant is rejected.
+async fn check_certificate_kind(extensions: &str, curve: &str) {
     let pki = Pki::new();
     pki.issue_with("ca", "root", CA, curve, "");
     pki.issue_with("ca-other", "ca-other", CA, curve, "");
@@ -152,12 +152,12 @@ async fn check_form(extensions: &str, curve: &str) {
 
 #[tokio::test]
 async fn verifies_version_1() {
-    check_form(V1, "P-256").await;
+    check_certificate_kind(V1, "P-256").await;
 }
 
 #[tokio::test]
 async fn verifies_p521() {
-    check_form(LEAF, "P-521").await;
+    check_certificate_kind(LEAF, "P-521").await;
 }
 
 #[tokio::test]
@@ -188,7 +188,7 @@ async fn verifies_directly_trusted_certificates() {
 }
 
 #[tokio::test]
-async fn a_trusted_leaf_is_no_authority() {
+async fn trusted_leaf_cannot_act_as_a_ca() {
     let pki = Pki::new();
     pki.issue("app", "app", LEAF);
     pki.issue("admin", "app", LEAF);
@@ -216,14 +216,14 @@ async fn verifies_brokers() {
 }
 
 #[tokio::test]
-async fn only_the_selected_versions_and_suites_are_agreed() {
+async fn negotiates_only_the_selected_versions_and_suites() {
     const AES: &str = "TLS_AES_128_GCM_SHA256";
     const ECDHE: &str = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
     let pki = Pki::new();
     let (certificates, key) = (pki.read("broker", "pem"), pki.read("broker", "key"));
     let identity = Identity { certificates: &certificates, key: &key };
     let select = |(protocols, names): (&str, &str)| CipherSuites::select(protocols, names).unwrap();
-    for (of_broker, of_client, connects) in [
+    for (broker_suites, client_suites, connects) in [
         (("TLSv1.3", ""), ("TLSv1.2", ""), false),
         (("TLSv1.3", ""), ("", ""), true),
         (("TLSv1.2", ""), ("TLSv1.3", ""), false),
@@ -232,11 +232,11 @@ async fn only_the_selected_versions_and_suites_are_agreed() {
         (("", AES), ("", AES), true),
         (("TLSv1.2, TLSv1.3", ECDHE), ("", ""), true),
     ] {
-        let acceptor = Acceptor::with_suites(identity, Clients::Anyone, select(of_broker)).unwrap();
-        acceptor.replace(identity, Clients::Anyone).unwrap();
+        let acceptor = Acceptor::with_suites(identity, ClientAuth::Disabled, select(broker_suites)).unwrap();
+        acceptor.replace(identity, ClientAuth::Disabled).unwrap();
         let verifier =
             server_verifier(Some(pem::certificates(&pki.read("root", "pem")).unwrap()), true).unwrap();
-        let config = ClientConfig::builder_with_provider(select(of_client).0)
+        let config = ClientConfig::builder_with_provider(select(client_suites).0)
             .with_safe_default_protocol_versions()
             .unwrap()
             .dangerous()
@@ -251,18 +251,18 @@ async fn only_the_selected_versions_and_suites_are_agreed() {
             connector.connect("localhost".try_into().unwrap(), socket).await?.read_u8().await
         };
         let (_, greeted) = tokio::join!(greet(served), client);
-        assert_eq!(greeted.is_ok(), connects, "{of_broker:?} with {of_client:?}: {greeted:?}");
+        assert_eq!(greeted.is_ok(), connects, "{broker_suites:?} with {client_suites:?}: {greeted:?}");
     }
     assert!(CipherSuites::select("TLSv1.3", ECDHE).is_none());
 }
 
-/// A socket that has no peer once it has written, as after a reset.
-struct LosesPeer {
+/// A socket whose `peer_address` fails after its first write, as it does after a reset.
+struct ResetAfterWrite {
     socket: Box<dyn Connection>,
     has_written: bool,
 }
 
-impl Connection for LosesPeer {
+impl Connection for ResetAfterWrite {
     fn local_address(&self) -> io::Result<SocketAddr> {
         self.socket.local_address()
     }
@@ -272,7 +272,7 @@ impl Connection for LosesPeer {
     }
 }
 
-impl AsyncRead for LosesPeer {
+impl AsyncRead for ResetAfterWrite {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -282,7 +282,7 @@ impl AsyncRead for LosesPeer {
     }
 }
 
-impl AsyncWrite for LosesPeer {
+impl AsyncWrite for ResetAfterWrite {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.has_written = true;
         Pin::new(&mut self.socket).poll_write(cx, bytes)
@@ -298,11 +298,11 @@ impl AsyncWrite for LosesPeer {
 }
 
 #[tokio::test]
-async fn a_reset_right_after_the_handshake_is_no_failure_of_the_handshake() {
+async fn reset_after_the_handshake_does_not_fail_the_handshake() {
     let pki = Pki::new();
     let connector = Connector::new(Trust::Only(&pki.read("root", "pem")), None).unwrap();
-    let (served, socket) = pki.connect("broker", Clients::Anyone).await;
-    let socket = Box::new(LosesPeer { socket, has_written: false });
+    let (served, socket) = pki.connect("broker", ClientAuth::Disabled).await;
+    let socket = Box::new(ResetAfterWrite { socket, has_written: false });
     let (_, stream) = tokio::join!(greet(served), connector.secure(socket, "localhost"));
     assert!(stream.unwrap().peer_address().unwrap().ip().is_loopback());
 }

@@ -1,7 +1,7 @@
-//! Which certificates a file of trusted certificates admits: those in it, and those that its authorities signed.
+//! Validates certificates against a trust store. A certificate is trusted if it is in the store, or if a CA in the store signed it.
 //!
-//! As in Java, a version 3 certificate in the file is an authority only if its extensions say so. Unlike in Java, a certificate
-//! that is trusted directly still expires.
+//! As in Java, a version 3 certificate in the store is a CA only if its extensions mark it as one. Unlike in Java, a certificate that is
+//! trusted directly still expires.
 
 use rustls::{
     DistinguishedName, RootCertStore,
@@ -10,14 +10,14 @@ use rustls::{
 use webpki::{EndEntityCert, Error, KeyUsage};
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate, x509::X509Version};
 
-use crate::{BadPem, leaf::Leaf, pem, refusal::Cause};
+use crate::{BadPem, leaf::Leaf, pem, refusal::RejectionCause};
 
 /// The contents of a file of trusted certificates.
 #[derive(Debug)]
 pub(crate) struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
     authorities: Vec<TrustAnchor<'static>>,
-    /// The issuers by which clients choose their certificate.
+    /// The issuer names that the server sends to clients, which select their certificate by them.
     pub(crate) hints: Vec<DistinguishedName>,
 }
 
@@ -48,21 +48,21 @@ impl TrustStore {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         usage: KeyUsage,
-    ) -> Result<(), Cause> {
+    ) -> Result<(), RejectionCause> {
         if self.certificates.iter().any(|trusted| **trusted == *leaf.parsed.as_raw()) {
             return verify_pinned(&leaf.parsed, now, usage);
         }
         Ok(leaf.verify_path(&self.authorities, intermediates, now, usage)?)
     }
 
-    /// Checks that a server's certificate names the host. Without subject alternative names, which version 1 can't have, the
-    /// common name counts (RFC 6125, 6.4.4), unless that would evade name constraints.
+    /// Checks that a server's certificate is valid for the host. If it has no subject alternative names, which version 1 can't have, the
+    /// common name is used (RFC 6125, 6.4.4), unless that would evade name constraints.
     pub(crate) fn verify_host(
         &self,
         leaf: &Leaf<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
-    ) -> Result<(), Cause> {
+    ) -> Result<(), RejectionCause> {
         if let ServerName::DnsName(host) = host
             && matches!(leaf.parsed.subject_alternative_name(), Ok(None))
             && let Some(name) = leaf.parsed.subject().iter_common_name().last()
@@ -87,19 +87,19 @@ fn is_unconstrained(der: &[u8]) -> bool {
         .is_ok_and(|(_, certificate)| matches!(certificate.name_constraints(), Ok(None)))
 }
 
-/// A certificate that is in the file needs no issuer.
-fn verify_pinned(certificate: &X509Certificate<'_>, now: UnixTime, usage: KeyUsage) -> Result<(), Cause> {
+/// Checks the validity period and key usage of a certificate that is itself in the trust store, and so needs no issuer.
+fn verify_pinned(certificate: &X509Certificate<'_>, now: UnixTime, usage: KeyUsage) -> Result<(), RejectionCause> {
     let (validity, now_s) = (certificate.validity(), now.as_secs().cast_signed());
     if now_s > validity.not_after.timestamp() {
-        return Err(Cause::Expired);
+        return Err(RejectionCause::Expired);
     }
     if now_s < validity.not_before.timestamp() {
-        return Err(Cause::NotValidYet);
+        return Err(RejectionCause::NotValidYet);
     }
     let is_allowed = match certificate.extended_key_usage().map_err(|_| Error::MalformedExtensions)? {
         None => true,
         Some(allowed) if usage == KeyUsage::client_auth() => allowed.value.any || allowed.value.client_auth,
         Some(allowed) => allowed.value.any || allowed.value.server_auth,
     };
-    if is_allowed { Ok(()) } else { Err(Cause::Usage) }
+    if is_allowed { Ok(()) } else { Err(RejectionCause::Usage) }
 }

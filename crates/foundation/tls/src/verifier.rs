@@ -1,4 +1,4 @@
-//! Connects a [`TrustStore`] to rustls, for both ends of a handshake.
+//! Implements rustls's client and server certificate verifiers on top of a [`TrustStore`].
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
     BadPem,
     leaf::Leaf,
     provider::algorithms,
-    refusal::{Cause, refuse},
+    refusal::{RejectionCause, refuse},
     trust_store::TrustStore,
 };
 
@@ -33,8 +33,8 @@ struct ServerVerifier {
     checks_host: bool,
 }
 
-/// A verifier for clients with their own rustls configuration. Without `trusted` the server is not authenticated: any certificate
-/// passes whose key it holds, whatever `checks_host` says.
+/// Creates a server certificate verifier, for clients with their own rustls configuration. Without `trusted`, the server is not
+/// authenticated: any certificate is accepted if the server holds its key, regardless of `checks_host`.
 ///
 /// # Errors
 /// If a trusted certificate is malformed.
@@ -45,12 +45,12 @@ pub fn server_verifier(
     Ok(Arc::new(ServerVerifier { trusted: trusted.map(TrustStore::new).transpose()?, checks_host }))
 }
 
-/// Runs a check of a certificate. Its failure names the certificate.
-fn check<T>(der: &[u8], verify: impl FnOnce(&Leaf<'_>) -> Result<T, Cause>) -> Result<T, Error> {
-    Leaf::parse(der).map_err(Cause::from).and_then(|leaf| verify(&leaf)).map_err(|cause| refuse(der, cause))
+/// Parses a certificate and runs `verify` on it. An error includes the certificate's subject.
+fn check<T>(der: &[u8], verify: impl FnOnce(&Leaf<'_>) -> Result<T, RejectionCause>) -> Result<T, Error> {
+    Leaf::parse(der).map_err(RejectionCause::from).and_then(|leaf| verify(&leaf)).map_err(|cause| refuse(der, cause))
 }
 
-/// The methods that both traits share: the peer proves that it holds its certificate's key.
+/// Generates the methods that both verifier traits share. They check that the peer holds its certificate's private key.
 macro_rules! proof_of_possession {
     () => {
         proof_of_possession!(verify_tls12_signature);
@@ -68,7 +68,7 @@ macro_rules! proof_of_possession {
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             check(der, |leaf| {
-                crypto::$method(message, &leaf.der, signature, &algorithms()).map_err(Cause::Possession)
+                crypto::$method(message, &leaf.der, signature, &algorithms()).map_err(RejectionCause::Possession)
             })
         }
     };

@@ -187,7 +187,7 @@ impl SecurityChange {
                     .for_each(|text| out.bytes(text.as_bytes()));
                 out.u32(token.renewers.len() as u32);
                 token.renewers.iter().for_each(|renewer| out.bytes(renewer.as_bytes()));
-                [token.issued_ms, token.expires_ms, token.ends_ms].iter().for_each(|ms| out.i64(*ms));
+                [token.issued_ms, token.expires_ms, token.max_expires_ms].iter().for_each(|ms| out.i64(*ms));
             }
             Self::RenewToken { id, expires_ms } => {
                 out.u8(TOKEN_RENEWED);
@@ -246,9 +246,9 @@ impl SecurityChange {
             TOKEN_SET => {
                 let (id, owner, requester) = (input.text()?, input.text()?, input.text()?);
                 let renewers = (0..input.count(4)?).map(|_| input.text()).collect::<Result<_, _>>()?;
-                let (issued_ms, expires_ms, ends_ms) = (input.i64()?, input.i64()?, input.i64()?);
+                let (issued_ms, expires_ms, max_expires_ms) = (input.i64()?, input.i64()?, input.i64()?);
                 let token =
-                    DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, ends_ms };
+                    DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, max_expires_ms };
                 Ok(Self::SetToken(token))
             }
             TOKEN_RENEWED => Ok(Self::RenewToken { id: input.text()?, expires_ms: input.i64()? }),
@@ -414,7 +414,7 @@ impl Cluster {
             SecurityChange::AddMember(membership) => self.roles.add(membership),
             SecurityChange::RemoveMember(membership) => self.roles.remove(membership),
             SecurityChange::EndSession { user, id, expired_before_ms } => {
-                self.ended_sessions.forget_before(*expired_before_ms);
+                self.ended_sessions.evict_before(*expired_before_ms);
                 self.ended_sessions.insert(user, *id);
             }
         }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use klamm_env::Env;
-use klamm_tls::{Acceptor, BadPem, CipherSuites, Clients, Connector, SecuredNet, Trust};
+use klamm_tls::{Acceptor, BadPem, CipherSuites, ClientAuth, Connector, SecuredNet, Trust};
 use tokio::{sync::Mutex, task::JoinHandle};
 
 use self::material::{Material, Pem, Stored};
@@ -78,7 +78,7 @@ pub async fn certificate_expiries(
     let mut all = BTreeMap::new();
     for material in config.and_of_listeners().map(|config| Material::of(&config)) {
         let expires =
-            |pem: Vec<u8>| klamm_tls::expires(&pem).map_err(|error| CertificateError(error.to_string()));
+            |pem: Vec<u8>| klamm_tls::expiry_time(&pem).map_err(|error| CertificateError(error.to_string()));
         let [own, roots] = material.names();
         if !own.is_empty() {
             all.insert(own.to_owned(), material.certificates(env).await.and_then(expires));
@@ -225,7 +225,7 @@ impl Certificate {
 impl Pem {
     /// Brokers show certificates when they are called. They know each other by the cluster's secret.
     fn peers(&self, env: &Env, suites: CipherSuites) -> Result<SecuredNet, BadPem> {
-        let acceptor = Arc::new(Acceptor::with_suites(self.own.identity(), Clients::Anyone, suites)?);
+        let acceptor = Arc::new(Acceptor::with_suites(self.own.identity(), ClientAuth::Disabled, suites)?);
         let connector = Connector::new(Trust::Only(&self.roots), None)?;
         Ok(SecuredNet::new(Arc::clone(&env.net), acceptor, connector))
     }
@@ -234,11 +234,11 @@ impl Pem {
         peers.replace(self.own.identity(), Connector::new(Trust::Only(&self.roots), None)?)
     }
 
-    fn clients(&self, files: &Files) -> Clients<'_> {
+    fn clients(&self, files: &Files) -> ClientAuth<'_> {
         match files.client_auth.as_str() {
-            "required" => Clients::MustHave(&self.roots),
-            "requested" => Clients::MayHave(&self.roots),
-            _ => Clients::Anyone,
+            "required" => ClientAuth::Required(&self.roots),
+            "requested" => ClientAuth::Optional(&self.roots),
+            _ => ClientAuth::Disabled,
         }
     }
 }
@@ -255,7 +255,7 @@ impl Files {
 
     fn open(&self, stored: &Stored) -> Result<Pem, CertificateError> {
         let pem = self.material.open(stored)?;
-        if let Some(alias) = &pem.own.chosen {
+        if let Some(alias) = &pem.own.selected_alias {
             let file = self.material.names()[0];
             tracing::warn!(file, alias, "the key store has several keys; only this one is used");
         }

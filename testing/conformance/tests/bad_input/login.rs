@@ -88,7 +88,7 @@ fn scram_tells_nothing_of_users() {
         let (client, first) = scram::Client::new(Mechanism::Sha256, user, password, [7; 16]);
         let (code, challenge) = say(&mut raw, &first);
         assert_eq!(code, ErrorCode::NONE, "{user}");
-        let (_, last) = client.answer(&challenge).expect("a challenge");
+        let (_, last) = client.respond(&challenge).expect("a challenge");
         let parts = String::from_utf8(challenge).expect("text");
         let salt = parts.split(',').nth(1).expect("a salt").to_owned();
         (say(&mut raw, &change(last)).0, salt)
@@ -124,7 +124,7 @@ fn a_missing_credential_fits_no_password() {
         assert_eq!(choose(&mut raw, "SCRAM-SHA-256"), ErrorCode::NONE);
         let (client, first) = scram::Client::new(Mechanism::Sha256, user, "", [7; 16]);
         let (_, challenge) = say(&mut raw, &first);
-        let (_, last) = client.answer(&challenge).expect("a challenge");
+        let (_, last) = client.respond(&challenge).expect("a challenge");
         assert_eq!(say(&mut raw, &last).0, ErrorCode::SASL_AUTHENTICATION_FAILED, "{user}");
     }
 }

@@ -116,10 +116,10 @@ impl Exchange<'_> {
             let message = plain::write(plain::Login { user: &login.user, password: &login.password });
             return Ok(self.send(message).await?.1);
         };
-        let refused = |refused: scram::Refused| Error::Other(format!("{}: {refused}", self.what));
+        let refused = |refused: scram::ScramError| Error::Other(format!("{}: {refused}", self.what));
         let (client, first) = scram::Client::new(mechanism, &login.user, &login.password, nonce);
         let (challenge, _) = self.send(first).await?;
-        let (proving, last) = client.answer(&challenge).map_err(refused)?;
+        let (proving, last) = client.respond(&challenge).map_err(refused)?;
         let (signature, lifetime_ms) = self.send(last).await?;
         proving.finish(&signature).map_err(refused)?;
         Ok(lifetime_ms)

@@ -10,7 +10,7 @@ use std::{
 
 use async_trait::async_trait;
 use klamm_env::{Connection, Env, Listener, Net, OsNet};
-use klamm_tls::{Acceptor, Clients, Connector, Identity, Trust};
+use klamm_tls::{Acceptor, ClientAuth, Connector, Identity, Trust};
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
@@ -122,7 +122,7 @@ pub(crate) fn certificates() -> (Acceptor, Connector) {
     let key = KeyPair::generate().unwrap();
     let (certificate, key) = (params.signed_by(&key, &ca).unwrap().pem(), key.serialize_pem());
     let identity = Identity { certificates: certificate.as_bytes(), key: key.as_bytes() };
-    let acceptor = Acceptor::new(identity, Clients::Anyone).unwrap();
+    let acceptor = Acceptor::new(identity, ClientAuth::Disabled).unwrap();
     let connector = Connector::new(Trust::Only(ca.pem().as_bytes()), None).unwrap();
     (acceptor, connector)
 }

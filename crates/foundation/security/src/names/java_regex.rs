@@ -1,9 +1,9 @@
 //! Translates the syntax of `java.util.regex.Pattern` to that of fancy-regex.
 //!
-//! The two read much of the same text differently: in Java `\w` and `(?i)` are ASCII only, `\h` is a space, `\<` is a literal and
-//! `[\w-.]` is valid. So nothing is passed through unread, and a construct without an exact translation is an error.
+//! The two interpret many patterns differently: in Java `\w` and `(?i)` are ASCII only, `\h` is a space, `\<` is a literal and `[\w-.]` is
+//! valid. So every construct is parsed instead of passed through, and one without an exact translation is an error.
 
-/// Java's line terminators, as the contents of a class.
+/// Java's line terminators, as the contents of a character class.
 const TERMINATORS: &str = r"\n\r\x{85}\x{2028}\x{2029}";
 const POSIX_CLASSES: [&str; 13] = [
     "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank", "Cntrl",
@@ -23,20 +23,20 @@ struct Flags {
     dot_all: bool,
 }
 
-/// What matches one character.
+/// A regex element that matches exactly one character.
 enum Atom {
     Literal(char),
     Class(String),
 }
 
-/// Its methods return None for what is [`Untranslatable`].
+/// The state of a translation. Its methods return `None` for input that is [`Untranslatable`].
 #[derive(Default)]
 struct Translator<'a> {
     rest: &'a str,
     flags: Flags,
-    /// The flags outside each open group.
-    outer: Vec<Flags>,
-    /// Whether a quantifier may follow.
+    /// For each open group, the flags to restore when it closes.
+    outer_flags: Vec<Flags>,
+    /// True if a quantifier may follow the previous token.
     is_repeatable: bool,
 }
 
@@ -72,7 +72,7 @@ impl<'a> Translator<'a> {
         self.take(c.len_utf8()).map(|_| c)
     }
 
-    fn until(&mut self, end: &str) -> Option<&'a str> {
+    fn take_until(&mut self, end: &str) -> Option<&'a str> {
         let (taken, rest) = self.rest.split_once(end)?;
         self.rest = rest;
         Some(taken)
@@ -90,19 +90,19 @@ impl<'a> Translator<'a> {
         Some(match self.eat_any(&["(", ")", "$", r"\Z", ".", r"\Q"]) {
             Some("(") => self.group()?,
             Some(")") => {
-                self.flags = self.outer.pop()?;
+                self.flags = self.outer_flags.pop()?;
                 ")".to_owned()
             }
             Some("$" | r"\Z") => format!(r"(?=(?:\r\n|[{TERMINATORS}])?\z)"),
             Some(".") if self.flags.dot_all => "(?s:.)".to_owned(),
             Some(".") => format!("[^{TERMINATORS}]"),
             Some(_) => {
-                let quoted = self.until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
-                quoted.chars().map(|c| self.single(Atom::Literal(c))).collect()
+                let quoted = self.take_until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
+                quoted.chars().map(|c| self.standalone_atom(Atom::Literal(c))).collect()
             }
             None => match self.rest.as_bytes() {
                 [b'\\', b'1'..=b'9' | b'k', ..] => self.back_reference()?,
-                _ => self.atom().map(|atom| self.single(atom))?,
+                _ => self.atom().map(|atom| self.standalone_atom(atom))?,
             },
         })
     }
@@ -111,7 +111,7 @@ impl<'a> Translator<'a> {
         self.is_repeatable = false;
         let mut out = start.to_owned();
         if start == "{" {
-            let bounds = self.until("}")?;
+            let bounds = self.take_until("}")?;
             let (min, max) = bounds.split_once(',').unwrap_or((bounds, ""));
             let min: u32 = min.parse().ok()?;
             if bounds.contains('+') || (!max.is_empty() && max.parse::<u32>().ok()? < min) {
@@ -122,10 +122,10 @@ impl<'a> Translator<'a> {
         Some(out + self.eat_any(&["?", "+"]).unwrap_or_default())
     }
 
-    /// What follows `(`.
+    /// Translates the start of a group, after its `(`.
     fn group(&mut self) -> Option<String> {
         self.is_repeatable = false;
-        self.outer.push(self.flags);
+        self.outer_flags.push(self.flags);
         if !self.eat("?") {
             return Some("(".to_owned());
         }
@@ -133,7 +133,7 @@ impl<'a> Translator<'a> {
             return Some(format!("(?{kind}"));
         }
         if self.eat_any(&["<", "P<"]).is_some() {
-            return Some(format!("(?<{}>", self.until(">")?));
+            return Some(format!("(?<{}>", self.take_until(">")?));
         }
         let mut on = true;
         loop {
@@ -144,7 +144,7 @@ impl<'a> Translator<'a> {
                 'u' => self.flags.unicode_case = on,
                 'U' => (self.flags.unicode_classes, self.flags.unicode_case) = (on, on),
                 ':' => return Some("(?:".to_owned()),
-                ')' => return self.outer.pop().map(|_| String::new()),
+                ')' => return self.outer_flags.pop().map(|_| String::new()),
                 _ => return None,
             }
         }
@@ -152,7 +152,7 @@ impl<'a> Translator<'a> {
 
     fn back_reference(&mut self) -> Option<String> {
         let reference = match self.eat(r"\k<") {
-            true => format!(r"\k<{}>", self.until(">")?),
+            true => format!(r"\k<{}>", self.take_until(">")?),
             false => {
                 self.take(2).filter(|_| !self.rest.starts_with(|c: char| c.is_ascii_digit()))?.to_owned()
             }
@@ -160,8 +160,8 @@ impl<'a> Translator<'a> {
         (!self.flags.ignore_case).then_some(reference)
     }
 
-    /// An atom outside a class.
-    fn single(&self, atom: Atom) -> String {
+    /// Translates an atom that is outside a character class.
+    fn standalone_atom(&self, atom: Atom) -> String {
         let class = match atom {
             Atom::Literal(c) => format!("[{}]", self.range(c, c)),
             Atom::Class(class) => class,
@@ -169,7 +169,7 @@ impl<'a> Translator<'a> {
         if self.flags.ignore_case && self.flags.unicode_case { format!("(?i:{class})") } else { class }
     }
 
-    /// A range as the contents of a class, with the other case of its ASCII letters if case is ignored.
+    /// Formats a range as the contents of a character class. If case is ignored, adds both cases of its ASCII letters.
     fn range(&self, first: char, last: char) -> String {
         let mut out = format!(r"\x{{{:x}}}-\x{{{:x}}}", u32::from(first), u32::from(last));
         if self.flags.ignore_case {
@@ -187,7 +187,7 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// What follows `[`.
+    /// Translates a character class, after its `[`.
     fn class(&mut self) -> Option<String> {
         let negation = self.eat_any(&["^"]).unwrap_or_default();
         let mut items = String::new();
@@ -215,7 +215,7 @@ impl<'a> Translator<'a> {
         Some(format!("[{negation}{items}]"))
     }
 
-    /// What follows a backslash.
+    /// Translates an escape sequence, after its backslash.
     fn escape(&mut self) -> Option<Atom> {
         let code = |digits: &str| u32::from_str_radix(digits, 16).ok().and_then(char::from_u32);
         Some(Atom::Literal(match self.take_char()? {
@@ -225,21 +225,21 @@ impl<'a> Translator<'a> {
             'f' => '\x0c',
             'a' => '\x07',
             'e' => '\x1b',
-            'x' => code(if self.eat("{") { self.until("}")? } else { self.take(2)? })?,
+            'x' => code(if self.eat("{") { self.take_until("}")? } else { self.take(2)? })?,
             'u' => code(self.take(4)?)?,
             c if c.is_ascii_alphanumeric() => {
                 let negation = if c.is_ascii_uppercase() { "^" } else { "" };
                 return Some(Atom::Class(format!(
                     "[{negation}{}]",
-                    self.predefined(c.to_ascii_lowercase())?
+                    self.predefined_class(c.to_ascii_lowercase())?
                 )));
             }
             c => c,
         }))
     }
 
-    /// The contents of a class like `\d`.
-    fn predefined(&mut self, letter: char) -> Option<String> {
+    /// Returns the contents of a predefined character class such as `\d`.
+    fn predefined_class(&mut self, letter: char) -> Option<String> {
         let items = match letter {
             'd' | 's' | 'w' if self.flags.unicode_classes => return Some(format!(r"\{letter}")),
             'p' => return self.property(),
@@ -253,9 +253,9 @@ impl<'a> Translator<'a> {
         Some(items.to_owned())
     }
 
-    /// What follows `\p`: a POSIX class, a general category or a script.
+    /// Translates the name after `\p`: a POSIX class, a general category or a script.
     fn property(&mut self) -> Option<String> {
-        let name = if self.eat("{") { self.until("}")? } else { self.take(1)? };
+        let name = if self.eat("{") { self.take_until("}")? } else { self.take(1)? };
         if POSIX_CLASSES.contains(&name) {
             let name =
                 if self.flags.ignore_case && matches!(name, "Lower" | "Upper") { "Alpha" } else { name };

@@ -3,34 +3,34 @@
 
 use fancy_regex::Regex;
 
-use super::{Problem, java_regex::translate};
+use super::{RuleError, java_regex::translate};
 
 #[derive(Debug, Clone)]
 pub(super) struct Rewrite {
     anchored: Regex,
     pattern: Regex,
-    replacement: Vec<Piece>,
+    replacement: Vec<ReplacementPart>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Piece {
+enum ReplacementPart {
     Literal(char),
     Group(usize),
 }
 
-/// Matching gave up, so it is unknown whether the rule applies.
+/// The regex engine hit its backtracking limit, so it is unknown whether the rule applies.
 pub(super) struct BacktrackLimit;
 
 impl Rewrite {
-    pub(super) fn new(pattern: &str, replacement: &str) -> Result<Self, Problem> {
-        let compile = |text: &str| Regex::new(text).map_err(|error| Problem::Pattern(error.to_string()));
+    pub(super) fn new(pattern: &str, replacement: &str) -> Result<Self, RuleError> {
+        let compile = |text: &str| Regex::new(text).map_err(|error| RuleError::Pattern(error.to_string()));
         let translated = translate(pattern)?;
         let pattern = compile(&translated)?;
         let anchored = compile(&format!(r"\A(?:{translated})\z"))?;
-        Ok(Self { anchored, replacement: pieces(replacement, &pattern)?, pattern })
+        Ok(Self { anchored, replacement: parse_replacement(replacement, &pattern)?, pattern })
     }
 
-    /// None if the pattern does not match.
+    /// Returns the rewritten subject, or `None` if the pattern does not match the whole subject.
     pub(super) fn apply(&self, subject: &str) -> Result<Option<String>, BacktrackLimit> {
         if !self.anchored.is_match(subject).map_err(|_| BacktrackLimit)? {
             return Ok(None);
@@ -44,8 +44,8 @@ impl Rewrite {
             name += &subject[copied..found.start()];
             for piece in &self.replacement {
                 match *piece {
-                    Piece::Literal(c) => name.push(c),
-                    Piece::Group(index) => name += groups.get(index).map_or("", |group| group.as_str()),
+                    ReplacementPart::Literal(c) => name.push(c),
+                    ReplacementPart::Group(index) => name += groups.get(index).map_or("", |group| group.as_str()),
                 }
             }
             (copied, from) = (found.end(), found.end());
@@ -57,25 +57,26 @@ impl Rewrite {
     }
 }
 
-fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, Problem> {
+fn parse_replacement(replacement: &str, pattern: &Regex) -> Result<Vec<ReplacementPart>, RuleError> {
     let (mut pieces, mut chars) = (Vec::new(), replacement.chars());
     while let Some(c) = chars.next() {
         pieces.push(match c {
-            '\\' => Piece::Literal(chars.next().ok_or(Problem::Syntax)?),
+            '\\' => ReplacementPart::Literal(chars.next().ok_or(RuleError::Syntax)?),
             '$' => {
                 let text = chars.as_str();
-                let (index, rest) = group(text, pattern).ok_or_else(|| Problem::NoGroup(text.to_owned()))?;
+                let (index, rest) = parse_group_reference(text, pattern).ok_or_else(|| RuleError::NoGroup(text.to_owned()))?;
                 chars = rest.chars();
-                Piece::Group(index)
+                ReplacementPart::Group(index)
             }
-            c => Piece::Literal(c),
+            c => ReplacementPart::Literal(c),
         });
     }
     Ok(pieces)
 }
 
-/// The group that the text after `$` refers to, and the remaining text. A number takes as many digits as still name a group.
-fn group<'a>(text: &'a str, pattern: &Regex) -> Option<(usize, &'a str)> {
+/// Parses the group reference after a `$`, and returns the group's index and the remaining text. A number consumes as many digits as still
+/// refer to an existing group.
+fn parse_group_reference<'a>(text: &'a str, pattern: &Regex) -> Option<(usize, &'a str)> {
     if let Some(named) = text.strip_prefix('{') {
         let (name, rest) = named.split_once('}')?;
         return Some((pattern.capture_names().position(|known| known == Some(name))?, rest));

@@ -1,9 +1,9 @@
-//! Mapping rules, with the names that Kafka's `SslPrincipalMapper` gives.
+//! Tests of mapping rules, against the names that Kafka's `SslPrincipalMapper` returns.
 
-use super::Names;
+use super::PrincipalMapper;
 
-/// Rules, subject and name; `-` if no rule applies.
-const AS_IN_KAFKA: &str = r"
+/// One case per line: the rules, the subject, and the expected name, or `-` if no rule applies.
+const KAFKA_CASES: &str = r"
 RULE:^CN=(?<n>[^,]*),OU=x$/${n}/ | CN=app,OU=x | app
 RULE:^CN=svc\/(.*)$/a\/$1/ | CN=svc/orders | a/orders
 RULE:^CN=([\w-.]+)$/$1/ | CN=a-b.c | a-b.c
@@ -35,16 +35,16 @@ RULE:OU=(.*)/$1/ ,, DEFAULT, | CN=a,OU=b | CN=a,OU=b
 
 #[test]
 fn maps_as_kafka_does() {
-    for line in AS_IN_KAFKA.trim().lines() {
+    for line in KAFKA_CASES.trim().lines() {
         let fields: Vec<_> = line.split(" | ").collect();
-        let name = Names::read(fields[0]).unwrap().name(fields[1]);
+        let name = PrincipalMapper::read(fields[0]).unwrap().name(fields[1]);
         assert_eq!(name.as_deref().unwrap_or("-"), fields[2], "{line}");
     }
 }
 
 #[test]
-fn refuses_rules_that_it_cannot_honour() {
-    for (rule, why) in [
+fn rejects_invalid_and_unsupported_rules() {
+    for (rule, reason) in [
         ("RULE:(.*)/$2/", "no group"),
         ("RULE:(?<n>.*)/${m}/", "no group"),
         ("RULE:(?<n>.*)/$n/", "no group"),
@@ -57,13 +57,13 @@ fn refuses_rules_that_it_cannot_honour() {
         ("RULE:a/b/l", "expected DEFAULT"),
         (",", "expected DEFAULT"),
     ] {
-        let error = Names::read(rule).unwrap_err().to_string();
-        assert!(error.contains(why), "{rule}: {error}");
+        let error = PrincipalMapper::read(rule).unwrap_err().to_string();
+        assert!(error.contains(reason), "{rule}: {error}");
     }
 }
 
 #[test]
-fn an_undecided_rule_does_not_fall_through() {
-    let names = Names::read(r"RULE:((?!b)a|a)*\1b/x/,DEFAULT").unwrap();
+fn backtrack_limit_does_not_fall_through_to_the_next_rule() {
+    let names = PrincipalMapper::read(r"RULE:((?!b)a|a)*\1b/x/,DEFAULT").unwrap();
     assert_eq!(names.name(&"a".repeat(64)), None);
 }

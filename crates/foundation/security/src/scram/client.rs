@@ -1,72 +1,72 @@
-//! The client's end.
+//! The client side of SCRAM.
 
 use std::num::NonZeroU32;
 
 use super::{
-    Refused,
+    ScramError,
     message::{decode, encode, take, text, xor},
 };
 use crate::{Credential, Mechanism};
 
-/// More iterations than any broker asks for would only keep the client busy.
+/// The highest iteration count that the client accepts. No real broker requests more, and it would only waste the client's CPU.
 const ITERATIONS_MAX: u32 = 1 << 20;
 
-/// A client that has a password.
+/// A SCRAM client that has sent its first message, and waits for the broker's challenge.
 pub struct Client {
     mechanism: Mechanism,
     password: String,
     nonce: String,
-    bare: String,
+    client_first_bare: String,
 }
 
-/// A client that has sent its last message.
-pub struct Proving(String);
+/// A SCRAM client that has sent its final message. It holds the expected final message of the broker.
+pub struct AwaitingServerFinal(String);
 
 impl Client {
-    /// A client, and its first message. `random` must not come twice.
+    /// Creates a client, and returns it with its first message. `random` is the nonce, and must never be reused.
     pub fn new(mechanism: Mechanism, user: &str, password: &str, random: [u8; 16]) -> (Self, Vec<u8>) {
         let nonce = encode(&random);
-        let bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
-        let message = format!("n,,{bare}").into_bytes();
-        (Self { mechanism, password: password.to_owned(), nonce, bare }, message)
+        let client_first_bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
+        let message = format!("n,,{client_first_bare}").into_bytes();
+        (Self { mechanism, password: password.to_owned(), nonce, client_first_bare }, message)
     }
 
-    /// Answers the broker's first message.
+    /// Processes the broker's challenge, and returns the client's final message.
     ///
     /// # Errors
-    /// If it does not belong to this exchange.
-    pub fn answer(self, message: &[u8]) -> Result<(Proving, Vec<u8>), Refused> {
+    /// If the challenge is malformed, or does not belong to this exchange.
+    pub fn respond(self, message: &[u8]) -> Result<(AwaitingServerFinal, Vec<u8>), ScramError> {
         let text = text(message)?;
         let mut rest = text;
         let (nonce, salt, iterations) =
             (take(&mut rest, 'r')?, decode(take(&mut rest, 's')?)?, take(&mut rest, 'i')?);
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
-            return Err(Refused("the broker's SCRAM nonce does not match"));
+            return Err(ScramError("the broker's SCRAM nonce does not match"));
         }
         let iterations = iterations.parse().ok().filter(|count: &NonZeroU32| count.get() <= ITERATIONS_MAX);
         let iterations =
-            iterations.ok_or(Refused("the broker's SCRAM message has a bad number of iterations"))?;
+            iterations.ok_or(ScramError("the broker's SCRAM message has a bad number of iterations"))?;
         let salted = self.mechanism.salt(&self.password, &salt, iterations);
         let Credential { stored_key, server_key, .. } =
-            Credential::of_salted(self.mechanism, &salted, salt, iterations);
+            Credential::from_salted_password(self.mechanism, &salted, salt, iterations);
         let without_proof = format!("c={},r={nonce}", encode(b"n,,"));
-        let said = format!("{},{text},{without_proof}", self.bare);
-        let signature = self.mechanism.sign(&stored_key, said.as_bytes());
+        let auth_message = format!("{},{text},{without_proof}", self.client_first_bare);
+        let signature = self.mechanism.sign(&stored_key, auth_message.as_bytes());
         let proof = xor(&self.mechanism.sign(&salted, b"Client Key"), &signature);
-        let expected = format!("v={}", encode(&self.mechanism.sign(&server_key, said.as_bytes())));
-        Ok((Proving(expected), format!("{without_proof},p={}", encode(&proof)).into_bytes()))
+        let expected = format!("v={}", encode(&self.mechanism.sign(&server_key, auth_message.as_bytes())));
+        Ok((AwaitingServerFinal(expected), format!("{without_proof},p={}", encode(&proof)).into_bytes()))
     }
 }
 
-impl Proving {
-    /// Checks the broker's last message.
+impl AwaitingServerFinal {
+    /// Verifies the server signature in the broker's final message.
     ///
     /// # Errors
-    /// If the broker does not know the user.
-    pub fn finish(self, message: &[u8]) -> Result<(), Refused> {
+    /// If the signature is invalid, which means that the broker does not have the user's credential.
+    pub fn finish(self, message: &[u8]) -> Result<(), ScramError> {
         match message == self.0.as_bytes() {
             true => Ok(()),
-            false => Err(Refused("the broker does not know this user's password")),
+            false => Err(ScramError("the broker does not know this user's password")),
         }
     }
 }

@@ -1,111 +1,112 @@
-//! The broker's end.
+//! The server side of SCRAM.
 
 use super::{
-    Refused,
+    ScramError,
     message::{decode, encode, take, text, xor},
 };
 use crate::{Credential, Mechanism};
 
-/// A client's first message is kept until its last one.
+/// The size limit of a client's first message, which the broker holds in memory until the final message arrives.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
-/// A client's first message.
+/// The parsed first message of a SCRAM client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct First {
-    /// Who logs in.
+pub struct ClientFirst {
+    /// The name of the user that is authenticating.
     pub user: String,
-    /// Whether the user is the id of a delegation token (KIP-48).
+    /// True if `user` is the id of a delegation token (KIP-48).
     pub is_token: bool,
     nonce: String,
-    /// What the client said of channel binding, and says again.
-    head: String,
-    bare: String,
+    /// The GS2 header, with the channel binding flag. The client must repeat it in its final message.
+    gs2_header: String,
+    client_first_bare: String,
 }
 
-/// An exchange of which the client's last message is to come.
+/// A SCRAM exchange in which the broker has sent its challenge, and waits for the client's final message.
 #[derive(Debug)]
-pub struct Pending {
+pub struct AwaitingClientFinal {
     mechanism: Mechanism,
     credential: Credential,
     nonce: String,
-    head: String,
-    /// Both first messages.
-    said: String,
+    gs2_header: String,
+    /// The client's first message without its GS2 header, followed by the challenge. SCRAM's `AuthMessage` starts with them.
+    first_messages: String,
 }
 
-impl First {
-    /// Reads it.
+impl ClientFirst {
+    /// Parses a client's first message.
     ///
     /// # Errors
-    /// If it is none, or if the client wants what is not served: channel binding, another name than its own.
-    pub fn read(message: &[u8]) -> Result<Self, Refused> {
+    /// If the message is malformed, or requests an unsupported feature: channel binding, or an authorization id other than the user name.
+    pub fn read(message: &[u8]) -> Result<Self, ScramError> {
         if message.len() > MESSAGE_BYTES_MAX {
-            return Err(Refused("the first SCRAM message is too long"));
+            return Err(ScramError("the first SCRAM message is too long"));
         }
         let text = text(message)?;
         let mut parts = text.splitn(3, ',');
-        let (Some(binding), Some(in_name_of), Some(bare)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(Refused("the first SCRAM message is too short"));
+        let (Some(binding), Some(authorization_id), Some(bare)) = (parts.next(), parts.next(), parts.next()) else {
+            return Err(ScramError("the first SCRAM message is too short"));
         };
         if !["n", "y"].contains(&binding) {
-            return Err(Refused("SCRAM with channel binding is not supported"));
+            return Err(ScramError("SCRAM with channel binding is not supported"));
         }
         let mut rest = bare;
         let user = take(&mut rest, 'n')?;
-        if user.is_empty() || !in_name_of.is_empty() && in_name_of.strip_prefix("a=") != Some(user) {
-            return Err(Refused("the authorization id differs from the user name"));
+        if user.is_empty() || !authorization_id.is_empty() && authorization_id.strip_prefix("a=") != Some(user) {
+            return Err(ScramError("the authorization id differs from the user name"));
         }
         let nonce = take(&mut rest, 'r')?;
         if nonce.is_empty() {
-            return Err(Refused("the client's SCRAM nonce is empty"));
+            return Err(ScramError("the client's SCRAM nonce is empty"));
         }
         Ok(Self {
             is_token: rest.split(',').any(|part| part == "tokenauth=true"),
             user: user.replace("=2C", ",").replace("=3D", "="),
             nonce: nonce.to_owned(),
-            head: format!("{binding},{in_name_of},"),
-            bare: bare.to_owned(),
+            gs2_header: format!("{binding},{authorization_id},"),
+            client_first_bare: bare.to_owned(),
         })
     }
 
-    /// The broker's first message. `random` must not come twice.
+    /// Returns the broker's challenge, with the state for the next step. `random` is the broker's part of the nonce, and must never be
+    /// reused.
     pub fn challenge(
         self,
         mechanism: Mechanism,
         credential: Credential,
         random: [u8; 16],
-    ) -> (Pending, Vec<u8>) {
+    ) -> (AwaitingClientFinal, Vec<u8>) {
         let nonce = format!("{}{}", self.nonce, encode(&random));
         let message = format!("r={nonce},s={},i={}", encode(&credential.salt), credential.iterations);
-        let said = format!("{},{message}", self.bare);
-        (Pending { mechanism, credential, nonce, head: self.head, said }, message.into_bytes())
+        let first_messages = format!("{},{message}", self.client_first_bare);
+        (AwaitingClientFinal { mechanism, credential, nonce, gs2_header: self.gs2_header, first_messages }, message.into_bytes())
     }
 }
 
-impl Pending {
-    /// Checks the client's last message, and gives the broker's: it proves that the broker knows the user.
+impl AwaitingClientFinal {
+    /// Verifies the client's final message. Returns the broker's final message, which proves that the broker has the user's credential.
     ///
     /// # Errors
-    /// If the client does not have the password.
-    pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, Refused> {
+    /// If the message is malformed, or does not prove that the client has the password.
+    pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let text = text(message)?;
         let mut rest = text;
         let (head, nonce) = (take(&mut rest, 'c')?, take(&mut rest, 'r')?);
-        if decode(head)? != self.head.as_bytes() {
-            return Err(Refused("the client's SCRAM messages contradict each other"));
+        if decode(head)? != self.gs2_header.as_bytes() {
+            return Err(ScramError("the client's SCRAM messages contradict each other"));
         }
         if nonce != self.nonce {
-            return Err(Refused("the client's SCRAM nonce does not match"));
+            return Err(ScramError("the client's SCRAM nonce does not match"));
         }
         let (without_proof, proof) =
-            text.rsplit_once(",p=").ok_or(Refused("the last SCRAM message has no proof"))?;
-        let said = format!("{},{without_proof}", self.said);
+            text.rsplit_once(",p=").ok_or(ScramError("the last SCRAM message has no proof"))?;
+        let auth_message = format!("{},{without_proof}", self.first_messages);
         let Credential { stored_key, server_key, .. } = &self.credential;
-        let signature = self.mechanism.sign(stored_key, said.as_bytes());
+        let signature = self.mechanism.sign(stored_key, auth_message.as_bytes());
         let proof = decode(proof)?;
         if proof.len() != signature.len() || self.mechanism.hash(&xor(&proof, &signature)) != *stored_key {
-            return Err(Refused("invalid credentials"));
+            return Err(ScramError("invalid credentials"));
         }
-        Ok(format!("v={}", encode(&self.mechanism.sign(server_key, said.as_bytes()))).into_bytes())
+        Ok(format!("v={}", encode(&self.mechanism.sign(server_key, auth_message.as_bytes()))).into_bytes())
     }
 }

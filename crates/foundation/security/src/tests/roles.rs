@@ -1,4 +1,4 @@
-//! Rights and quotas that callers have through groups and roles.
+//! Tests of the permissions and quotas that callers get through groups and roles.
 
 use super::{acl, acls};
 use crate::{

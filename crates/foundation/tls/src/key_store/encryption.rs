@@ -1,4 +1,5 @@
-//! Encryption by passwords: PBES2 (RFC 8018), and the older schemes and the MAC of PKCS12 (RFC 7292). All work is paid from a [`Budget`].
+//! Password-based encryption: PBES2 (RFC 8018), and the older schemes and the MAC of PKCS12 (RFC 7292). Every key derivation is charged to
+//! a [`IterationBudget`].
 
 use cbc::cipher::{
     BlockCipherDecrypt, BlockModeDecrypt as _, InnerIvInit as _, KeyInit, block_padding::Pkcs7,
@@ -24,39 +25,40 @@ use sha2::{Sha224, Sha256, Sha384, Sha512};
 
 use super::StoreError;
 
-/// The iterations of one file together: some seconds. keytool writes 10,000 for each part, and OpenSSL 2,048.
+/// The limit on the total key derivation iterations of one file, which take a few seconds. keytool uses 10,000 for each part, and OpenSSL
+/// 2,048.
 pub(super) const ROUNDS_MAX: u64 = 10_000_000;
-/// Of 128 bytes each: 256 MiB.
+/// The limit on scrypt's memory, in blocks of 128 bytes: 256 MiB.
 const SCRYPT_BLOCKS_MAX: u64 = 1 << 21;
 const DAMAGED: StoreError = StoreError::Damaged("encrypted as PKCS#8 and PKCS12 define");
 
-/// The iterations that a file has cost so far.
+/// The number of key derivation iterations that one file has used so far.
 #[derive(Default)]
-pub(super) struct Budget(u64);
+pub(super) struct IterationBudget(u64);
 
-impl Budget {
-    fn pay(&mut self, rounds: u64) -> Result<(), StoreError> {
+impl IterationBudget {
+    fn charge(&mut self, rounds: u64) -> Result<(), StoreError> {
         self.0 = self.0.saturating_add(rounds);
         if self.0 > ROUNDS_MAX { Err(StoreError::TooCostly) } else { Ok(()) }
     }
 }
 
-/// Decrypts an `EncryptedPrivateKeyInfo`. None if the password is wrong.
+/// Decrypts an `EncryptedPrivateKeyInfo`. Returns `None` if the password is wrong.
 pub(super) fn decrypt_pkcs8(
     der: &[u8],
     password: &str,
-    budget: &mut Budget,
+    budget: &mut IterationBudget,
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| DAMAGED)?;
     decrypt(&info.encryption_algorithm, info.encrypted_data.as_bytes(), password, budget)
 }
 
-/// None if the padding shows that the password is wrong.
+/// Decrypts `data` with a password-based scheme. Returns `None` if the padding shows that the password is wrong.
 pub(super) fn decrypt(
     algorithm: &AlgorithmIdentifierOwned,
     data: &[u8],
     password: &str,
-    budget: &mut Budget,
+    budget: &mut IterationBudget,
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let parameters = algorithm.parameters.as_ref().ok_or(DAMAGED);
     let key_bytes = match algorithm.oid {
@@ -66,7 +68,7 @@ pub(super) fn decrypt(
                 ErrorKind::OidUnknown { oid } => unsupported(oid),
                 _ => unsupported(algorithm.oid),
             })?;
-            budget.pay(rounds(&parameters.kdf))?;
+            budget.charge(rounds(&parameters.kdf))?;
             return Ok(parameters.decrypt(password, data).ok());
         }
         SHA1_3DES => 24,
@@ -75,7 +77,7 @@ pub(super) fn decrypt(
         other => return Err(unsupported(other)),
     };
     let Pkcs12PbeParams { salt, iterations } = parameters?.decode_as().map_err(|_| DAMAGED)?;
-    for password in forms(password) {
+    for password in password_encodings(password) {
         let mut derive =
             |purpose, bytes| derive::<Sha1>(&password, salt.as_bytes(), purpose, iterations, bytes, budget);
         let (key, iv) = (derive(Pkcs12KeyType::EncryptionKey, key_bytes)?, derive(Pkcs12KeyType::Iv, 8)?);
@@ -83,7 +85,7 @@ pub(super) fn decrypt(
             SHA1_3DES => decrypt_cbc::<des::TdesEde3>(&key, &iv, data),
             _ => decrypt_cbc::<rc2::Rc2>(&key, &iv, data),
         };
-        // All that is encrypted is DER, which tells the right form from a padding that is valid by chance.
+        // The plaintext is always DER. Parsing it distinguishes the right password encoding from padding that is valid by chance.
         if let Some(plain) = plain.filter(|plain| der::AnyRef::from_der(plain).is_ok()) {
             return Ok(Some(plain));
         }
@@ -91,12 +93,12 @@ pub(super) fn decrypt(
     Ok(None)
 }
 
-/// Whether the MAC of a PKCS12 store fits the password.
+/// Returns whether the MAC of a PKCS12 store is valid for this password.
 pub(super) fn verify(
     mac: &MacData,
     data: &[u8],
     password: &str,
-    budget: &mut Budget,
+    budget: &mut IterationBudget,
 ) -> Result<bool, StoreError> {
     let verify = match mac.mac.algorithm.oid.to_string().as_str() {
         "1.3.14.3.2.26" => verify_with::<Sha1>,
@@ -106,28 +108,29 @@ pub(super) fn verify(
         "2.16.840.1.101.3.4.2.4" => verify_with::<Sha224>,
         _ => return Err(unsupported(mac.mac.algorithm.oid)),
     };
-    verify(mac, data, &terminated(password), budget)
+    verify(mac, data, &null_terminated(password), budget)
 }
 
-/// As Java has its characters, big-endian.
+/// Encodes a password as big-endian UTF-16, like Java's characters.
 pub(super) fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-fn terminated(password: &str) -> Vec<u8> {
+fn null_terminated(password: &str) -> Vec<u8> {
     [utf16(password), vec![0, 0]].concat()
 }
 
-/// PKCS12 ends a password with a zero, but some writers leave that out of the empty one.
-fn forms(password: &str) -> impl Iterator<Item = Vec<u8>> {
-    std::iter::once(terminated(password)).chain(password.is_empty().then(Vec::new))
+/// Returns the password encodings to try. PKCS12 terminates a password with a null character, but some writers omit it for the empty
+/// password.
+fn password_encodings(password: &str) -> impl Iterator<Item = Vec<u8>> {
+    std::iter::once(null_terminated(password)).chain(password.is_empty().then(Vec::new))
 }
 
 fn verify_with<D: Digest + FixedOutputReset + BlockSizeUser>(
     mac: &MacData,
     data: &[u8],
     password: &[u8],
-    budget: &mut Budget,
+    budget: &mut IterationBudget,
 ) -> Result<bool, StoreError> {
     let (salt, bytes) = (mac.mac_salt.as_bytes(), <D as Digest>::output_size());
     let key = derive::<D>(password, salt, Pkcs12KeyType::Mac, mac.iterations, bytes, budget)?;
@@ -141,9 +144,9 @@ fn derive<D: Digest + FixedOutputReset + BlockSizeUser>(
     purpose: Pkcs12KeyType,
     iterations: i32,
     bytes: usize,
-    budget: &mut Budget,
+    budget: &mut IterationBudget,
 ) -> Result<Vec<u8>, StoreError> {
-    budget.pay(iterations.try_into().map_err(|_| DAMAGED)?)?;
+    budget.charge(iterations.try_into().map_err(|_| DAMAGED)?)?;
     derive_key::<D>(password, salt, purpose, iterations, bytes).map_err(|_| DAMAGED)
 }
 

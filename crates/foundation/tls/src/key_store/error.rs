@@ -1,15 +1,15 @@
-//! Why a store or a key can't be opened.
+//! Errors from opening key stores, trust stores and encrypted keys.
 
 use super::encryption::ROUNDS_MAX;
 
-/// Why a store or a key can't be opened.
+/// The reason why a key store, a trust store or a private key can't be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
     /// The store is encrypted, and no password was given.
     #[error("the store needs a password")]
     StorePasswordMissing,
-    /// The store's checksum does not fit the password.
+    /// The store's integrity check or decryption fails with this password.
     #[error("the store's password is wrong, or the file was changed")]
     StorePasswordWrong,
     /// The key is encrypted, and no password was given.
@@ -24,7 +24,7 @@ pub enum StoreError {
     /// A trust store is empty.
     #[error("there is no certificate in it")]
     NoCertificate,
-    /// The bytes are of no known format.
+    /// The file is in no known format.
     #[error("it is neither PEM (-----BEGIN …), nor PKCS12, nor JKS")]
     UnknownFormat,
     /// The store is of Java's type JCEKS.
@@ -35,26 +35,27 @@ pub enum StoreError {
         "keys with `Proc-Type: 4,ENCRYPTED` are not read; convert it with `openssl pkcs8 -topk8 -in OLD -out NEW`"
     )]
     TraditionalEncryption,
-    /// An algorithm, by its object identifier, is not supported.
+    /// The algorithm with this object identifier is not supported.
     #[error(
         "it is protected by an algorithm that is not supported ({0}); write it again with the defaults of \
          `keytool -importkeystore`, `openssl pkcs12 -export` or `openssl pkcs8 -topk8`"
     )]
     Unsupported(String),
-    /// Deriving its keys would take too long, or too much memory.
+    /// The key derivation would take too much time or memory.
     #[error("its passwords take more than {ROUNDS_MAX} iterations or 256 MiB; write it again with fewer")]
     TooCostly,
-    /// It can't be parsed as what it seems to be.
+    /// The file can't be parsed in its detected format, which the string describes.
     #[error("it is damaged, or not {0}")]
     Damaged(&'static str),
 }
 
 impl StoreError {
-    /// Of the names under which the two passwords are configured, the one that must be corrected.
-    pub fn password_to_correct<'a>(&self, of_store: &'a str, of_key: &'a str) -> Option<&'a str> {
+    /// Returns the name of the setting with the wrong or missing password: `store_setting` or `key_setting`. Returns `None` for other
+    /// errors.
+    pub fn password_to_correct<'a>(&self, store_setting: &'a str, key_setting: &'a str) -> Option<&'a str> {
         match self {
-            Self::StorePasswordMissing | Self::StorePasswordWrong => Some(of_store),
-            Self::KeyPasswordMissing | Self::KeyPasswordWrong => Some(of_key),
+            Self::StorePasswordMissing | Self::StorePasswordWrong => Some(store_setting),
+            Self::KeyPasswordMissing | Self::KeyPasswordWrong => Some(key_setting),
             _ => None,
         }
     }

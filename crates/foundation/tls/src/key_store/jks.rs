@@ -17,7 +17,7 @@ use super::{Entries, KeyEntry, StoreError, StoredKey, encryption::utf16};
 const DAMAGED: StoreError = StoreError::Damaged("a JKS store");
 const SALT: &[u8] = b"Mighty Aphrodite";
 const DIGEST_BYTES: usize = 20;
-/// Sun's own encryption of keys, the only one in JKS.
+/// The object identifier of Sun's proprietary key encryption, the only scheme in JKS.
 const KEY_PROTECTOR: &str = "1.3.6.1.4.1.42.2.17.1.1";
 
 pub(super) fn read(bytes: &[u8], password: &str) -> Result<Entries, StoreError> {
@@ -31,7 +31,7 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Entries, StoreError> 
     Ok(entries)
 }
 
-/// None if the password is wrong. The key stream is a chain of hashes that starts from a salt.
+/// Decrypts a JKS private key, or returns `None` if the password is wrong. The key stream is a chain of hashes that starts from a salt.
 pub(super) fn decrypt_key(der: &[u8], password: &str) -> Result<Option<Vec<u8>>, StoreError> {
     let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| DAMAGED)?;
     let algorithm = info.encryption_algorithm.oid.to_string();
@@ -50,7 +50,7 @@ fn sha1(parts: &[&[u8]]) -> [u8; DIGEST_BYTES] {
     parts.iter().fold(Sha1::new(), |hash, part| hash.chain_update(part)).finalize().into()
 }
 
-/// Nothing is allocated by a count, so a false one only ends the input early.
+/// A JKS parser. It never preallocates from a count field, so a forged count only exhausts the input.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -59,10 +59,10 @@ impl<'a> Reader<'a> {
         let has_types = matches!(version, 1 | 2).then_some(version == 2)?;
         let mut entries = Entries::default();
         for _ in 0..count {
-            let (tag, alias, _date) = (self.number(4)?, self.sized(2)?, self.take(8)?);
+            let (tag, alias, _date) = (self.number(4)?, self.length_prefixed(2)?, self.take(8)?);
             match tag {
                 1 => {
-                    let key = StoredKey::Jks(self.sized(4)?.to_vec());
+                    let key = StoredKey::Jks(self.length_prefixed(4)?.to_vec());
                     let chain: Vec<_> =
                         (0..self.number(4)?).map(|_| self.certificate(has_types)).collect::<Option<_>>()?;
                     let alias = String::from_utf8_lossy(alias).into_owned();
@@ -77,12 +77,12 @@ impl<'a> Reader<'a> {
 
     fn certificate(&mut self, has_type: bool) -> Option<Vec<u8>> {
         if has_type {
-            self.sized(2)?;
+            self.length_prefixed(2)?;
         }
-        self.sized(4).map(<[u8]>::to_vec)
+        self.length_prefixed(4).map(<[u8]>::to_vec)
     }
 
-    fn sized(&mut self, length_bytes: usize) -> Option<&'a [u8]> {
+    fn length_prefixed(&mut self, length_bytes: usize) -> Option<&'a [u8]> {
         let length = self.number(length_bytes)?;
         self.take(length)
     }

@@ -1,4 +1,5 @@
-//! PKCS12 (RFC 7292) in DER: safes with bags of keys and certificates. The crate `pkcs12` parses them, and this links them as Java does.
+//! Reads PKCS12 stores (RFC 7292) in DER, whose safes contain bags of keys and certificates. The `pkcs12` crate parses them, and this
+//! module links keys to certificates as Java does.
 
 use der::{
     Any, Decode as _, Encode as _,
@@ -14,14 +15,14 @@ use x509_parser::parse_x509_certificate;
 
 use super::{
     Entries, KeyEntry, StoreError, StoredKey,
-    encryption::{self, Budget},
+    encryption::{self, IterationBudget},
 };
 
 const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
 const ENCRYPTED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.6");
 const FRIENDLY_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.20");
 const LOCAL_KEY_ID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.21");
-/// Java's mark of a trusted certificate.
+/// The bag attribute with which Java marks a trusted certificate.
 const TRUSTED: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113894.746875.1.1");
 
 struct Certificate<'a> {
@@ -31,7 +32,7 @@ struct Certificate<'a> {
     issuer: Vec<u8>,
 }
 
-pub(super) fn read(bytes: &[u8], password: &str, budget: &mut Budget) -> Result<Entries, StoreError> {
+pub(super) fn read(bytes: &[u8], password: &str, budget: &mut IterationBudget) -> Result<Entries, StoreError> {
     let store = Pfx::from_der(bytes).map_err(damaged)?;
     let safes: OctetString = store.auth_safe.content.decode_as().map_err(damaged)?;
     if let Some(mac) = store.mac_data.filter(|_| !password.is_empty())
@@ -41,12 +42,12 @@ pub(super) fn read(bytes: &[u8], password: &str, budget: &mut Budget) -> Result<
     }
     let mut bags = Vec::new();
     for safe in AuthenticatedSafe::from_der(safes.as_bytes()).map_err(damaged)? {
-        bags.extend(open(&safe, password, budget)?);
+        bags.extend(open_safe(&safe, password, budget)?);
     }
-    link(&bags)
+    link_entries(&bags)
 }
 
-fn open(safe: &ContentInfo, password: &str, budget: &mut Budget) -> Result<SafeContents, StoreError> {
+fn open_safe(safe: &ContentInfo, password: &str, budget: &mut IterationBudget) -> Result<SafeContents, StoreError> {
     match safe.content_type {
         DATA => {
             let plain: OctetString = safe.content.decode_as().map_err(damaged)?;
@@ -65,7 +66,7 @@ fn open(safe: &ContentInfo, password: &str, budget: &mut Budget) -> Result<SafeC
     }
 }
 
-fn link(bags: &[SafeBag]) -> Result<Entries, StoreError> {
+fn link_entries(bags: &[SafeBag]) -> Result<Entries, StoreError> {
     let certificates = bags.iter().filter(|bag| bag.bag_id == PKCS_12_CERT_BAG_OID).map(certificate);
     let certificates: Vec<_> = certificates.collect::<Result<_, _>>()?;
     let mut entries = Entries::default();
@@ -80,12 +81,12 @@ fn link(bags: &[SafeBag]) -> Result<Entries, StoreError> {
             certificates.iter().find(|one| attribute(one.bag, name) == Some(wanted))
         };
         let first = certificates.first().filter(|_| attribute(bag, LOCAL_KEY_ID).is_none());
-        let Some(own) = with_same(LOCAL_KEY_ID).or_else(|| with_same(FRIENDLY_NAME)).or(first) else {
+        let Some(leaf) = with_same(LOCAL_KEY_ID).or_else(|| with_same(FRIENDLY_NAME)).or(first) else {
             continue;
         };
         let alias = attribute(bag, FRIENDLY_NAME).and_then(|name| name.decode_as::<BmpString>().ok());
         let alias = alias.map_or_else(|| (entries.keys.len() + 1).to_string(), |alias| alias.to_string());
-        entries.keys.push(KeyEntry { alias, key, chain: chain(own, &certificates) });
+        entries.keys.push(KeyEntry { alias, key, chain: chain(leaf, &certificates) });
     }
     for Certificate { bag, der, .. } in certificates {
         match attribute(bag, TRUSTED) {
@@ -96,10 +97,11 @@ fn link(bags: &[SafeBag]) -> Result<Entries, StoreError> {
     Ok(entries)
 }
 
-/// A certificate and its issuers. The format has no order; writers put the issuers after it, where a renewed authority's namesake is not.
-fn chain(own: &Certificate<'_>, all: &[Certificate<'_>]) -> Vec<Vec<u8>> {
-    let (before, after) = all.split_at(all.iter().position(|one| one.der == own.der).unwrap_or(0));
-    let (mut chain, mut last) = (vec![own.der.clone()], own);
+/// Builds the chain from a certificate to its root. PKCS12 defines no order, but writers put the issuers after the certificate. Searching
+/// there first avoids picking a renewed CA's other certificate with the same subject.
+fn chain(leaf: &Certificate<'_>, all: &[Certificate<'_>]) -> Vec<Vec<u8>> {
+    let (before, after) = all.split_at(all.iter().position(|one| one.der == leaf.der).unwrap_or(0));
+    let (mut chain, mut last) = (vec![leaf.der.clone()], leaf);
     while last.issuer != last.subject
         && let Some(issuer) =
             after.iter().chain(before).find(|one| one.subject == last.issuer && !chain.contains(&one.der))
@@ -117,7 +119,7 @@ fn certificate(bag: &SafeBag) -> Result<Certificate<'_>, StoreError> {
     Ok(Certificate { bag, der, subject, issuer })
 }
 
-/// The DER inside a bag's tag.
+/// Returns the DER value inside a bag's context-specific tag.
 fn content(bag: &SafeBag) -> Result<Vec<u8>, StoreError> {
     ContextSpecific::<Any>::from_der(&bag.bag_value).and_then(|tagged| tagged.value.to_der()).map_err(damaged)
 }

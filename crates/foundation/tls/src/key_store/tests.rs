@@ -1,13 +1,13 @@
-//! The stores of keytool and OpenSSL, which `fixtures/make` wrote.
+//! Tests with stores that `fixtures/make` generated with keytool and OpenSSL.
 #![allow(clippy::disallowed_methods, reason = "tests read their fixtures")]
 
 use pkcs12::{Pfx, pbe_params::EncryptedPrivateKeyInfo};
 
 use super::{StoreError::*, *};
-use crate::{Acceptor, Clients, names::subject, pem};
+use crate::{Acceptor, ClientAuth, names::subject, pem};
 
 const STORE: &str = "store-secret";
-const KEY: &str = "key-secret";
+const KEY_PASSWORD: &str = "key-secret";
 
 fn fixture(name: &str) -> Vec<u8> {
     std::fs::read(klamm_testing::in_repository("crates/foundation/tls/fixtures").join(name)).unwrap()
@@ -22,11 +22,11 @@ fn subjects(pem: &[u8]) -> String {
     all.join(" ")
 }
 
-/// The acceptor checks that the key belongs to the first certificate.
-fn check_is_brokers(pair: &KeyPair, name: &str) {
+/// Asserts that the pair holds the broker's chain and key. The acceptor verifies that the key matches the first certificate.
+fn assert_is_broker_pair(pair: &KeyPair, name: &str) {
     assert_eq!(subjects(&pair.certificates), "CN=broker CN=middle CN=root", "{name}");
     assert!(!text::has_key(&pair.certificates), "{name}");
-    assert_eq!(Acceptor::new(pair.identity(), Clients::Anyone).err(), None, "{name}");
+    assert_eq!(Acceptor::new(pair.identity(), ClientAuth::Disabled).err(), None, "{name}");
 }
 
 #[test]
@@ -34,8 +34,8 @@ fn key_stores_open() {
     for (name, store, key) in [
         ("keytool.p12", STORE, ""),
         ("keytool-legacy.p12", STORE, STORE),
-        ("keytool.jks", STORE, KEY),
-        ("keytool.jks", "", KEY),
+        ("keytool.jks", STORE, KEY_PASSWORD),
+        ("keytool.jks", "", KEY_PASSWORD),
         ("keytool-unicode.jks", "pä€😀-secret", ""),
         ("openssl.p12", STORE, ""),
         ("openssl-legacy.p12", STORE, ""),
@@ -45,21 +45,21 @@ fn key_stores_open() {
         ("openssl-legacy-unicode.p12", "pä€😀", ""),
     ] {
         let pair = open(&fixture(name), store, key).unwrap_or_else(|error| panic!("{name}: {error}"));
-        check_is_brokers(&pair, name);
-        assert_eq!(pair.chosen, None);
+        assert_is_broker_pair(&pair, name);
+        assert_eq!(pair.selected_alias, None);
     }
 }
 
 #[test]
-fn of_several_keys_the_latest_for_the_role_is_chosen() {
+fn selects_the_latest_expiring_key_for_the_role() {
     for name in ["several.p12", "several.jks"] {
-        let pair = open(&fixture(name), STORE, KEY).unwrap();
-        check_is_brokers(&pair, name);
-        assert_eq!(pair.chosen.unwrap(), "broker");
+        let pair = open(&fixture(name), STORE, KEY_PASSWORD).unwrap();
+        assert_is_broker_pair(&pair, name);
+        assert_eq!(pair.selected_alias.unwrap(), "broker");
         let pair =
-            open_key_store(&fixture(name), Passwords { store: STORE, key: KEY }, Role::Client).unwrap();
-        assert_eq!(Acceptor::new(pair.identity(), Clients::Anyone).err(), None);
-        assert_eq!(pair.chosen.unwrap(), "client");
+            open_key_store(&fixture(name), Passwords { store: STORE, key: KEY_PASSWORD }, Role::Client).unwrap();
+        assert_eq!(Acceptor::new(pair.identity(), ClientAuth::Disabled).err(), None);
+        assert_eq!(pair.selected_alias.unwrap(), "client");
     }
 }
 
@@ -67,10 +67,10 @@ fn of_several_keys_the_latest_for_the_role_is_chosen() {
 fn pem_keys_are_decrypted() {
     for name in ["broker.key", "aes.key", "des3.key", "pbe-sha1-3des.key", "scrypt.key"] {
         let both = [fixture(name), fixture("chain.pem")].concat();
-        check_is_brokers(&open(&both, "", KEY).unwrap(), name);
-        // As a value of a properties file.
+        assert_is_broker_pair(&open(&both, "", KEY_PASSWORD).unwrap(), name);
+        // The same PEM on one line, as in a value of a properties file.
         let one_line = String::from_utf8(both).unwrap().replace('\n', " ");
-        check_is_brokers(&open(&rewrap_pem(&one_line), "", KEY).unwrap(), name);
+        assert_is_broker_pair(&open(&rewrap_pem(&one_line), "", KEY_PASSWORD).unwrap(), name);
     }
 }
 
@@ -90,24 +90,24 @@ fn trust_stores_trust_what_java_trusts() {
         assert_eq!(subjects(&open_trust_store(&fixture(name), password).unwrap()), expected, "{name}");
     }
     assert_eq!(open_trust_store(&fixture("trust.p12"), ""), Err(StorePasswordMissing));
-    assert_eq!(open_trust_store(&fixture("trust.jks"), KEY), Err(StorePasswordWrong));
+    assert_eq!(open_trust_store(&fixture("trust.jks"), KEY_PASSWORD), Err(StorePasswordWrong));
 }
 
 #[test]
 fn refusals_name_their_cause() {
     for (name, store, key, expected) in [
-        ("openssl.p12", KEY, "", StorePasswordWrong),
+        ("openssl.p12", KEY_PASSWORD, "", StorePasswordWrong),
         ("openssl.p12", "", "", StorePasswordMissing),
         ("openssl-legacy.p12", "", "", StorePasswordMissing),
-        ("openssl-plain.p12", KEY, "", StorePasswordWrong),
-        ("openssl.p12", STORE, KEY, KeyPasswordWrong),
-        ("keytool.jks", KEY, KEY, StorePasswordWrong),
+        ("openssl-plain.p12", KEY_PASSWORD, "", StorePasswordWrong),
+        ("openssl.p12", STORE, KEY_PASSWORD, KeyPasswordWrong),
+        ("keytool.jks", KEY_PASSWORD, KEY_PASSWORD, StorePasswordWrong),
         ("keytool.jks", STORE, "", KeyPasswordWrong),
         ("keytool.jks", "", "", KeyPasswordMissing),
         ("aes.key", "", "", KeyPasswordMissing),
         ("aes.key", "", STORE, KeyPasswordWrong),
         ("pbe-sha1-3des.key", "", STORE, KeyPasswordWrong),
-        ("traditional.key", "", KEY, TraditionalEncryption),
+        ("traditional.key", "", KEY_PASSWORD, TraditionalEncryption),
         ("openssl-rc4.p12", STORE, "", Unsupported("1.2.840.113549.1.12.1.1".to_owned())),
         ("trust.jks", STORE, "", NoKey),
         ("chain.pem", "", "", NoKey),
@@ -138,20 +138,20 @@ fn iterations_are_bounded() {
         }
         *stored = Any::encode_from(&parameters).unwrap();
         let pem = text::encode("ENCRYPTED PRIVATE KEY", &[info.to_der().unwrap()]);
-        assert_eq!(decrypt_key(&pem, KEY), Err(TooCostly), "{name}");
+        assert_eq!(decrypt_key(&pem, KEY_PASSWORD), Err(TooCostly), "{name}");
     }
 }
 
-/// Without a store's password no checksum guards the parsers.
+/// Without a store password no checksum is verified, so corrupt bytes reach the parsers.
 #[test]
 fn damaged_stores_do_not_panic() {
     for name in ["keytool.jks", "openssl-plain.p12"] {
-        let whole = fixture(name);
-        for at in 0..whole.len() {
-            assert!(open(&whole[..at], "", KEY).is_err(), "{name} cut at {at}");
-            let mut changed = whole.clone();
+        let intact = fixture(name);
+        for at in 0..intact.len() {
+            assert!(open(&intact[..at], "", KEY_PASSWORD).is_err(), "{name} cut at {at}");
+            let mut changed = intact.clone();
             changed[at] ^= 0xff;
-            let _ = open(&changed, "", KEY);
+            let _ = open(&changed, "", KEY_PASSWORD);
         }
     }
 }

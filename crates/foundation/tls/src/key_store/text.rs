@@ -1,4 +1,5 @@
-//! The PEM that stores are turned into, and the PEM that rustls does not read: encrypted keys, and text that lost its line breaks.
+//! Encodes the contents of stores as PEM, and parses the PEM that rustls can't read: encrypted keys, and text that has lost its line
+//! breaks.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
@@ -11,12 +12,12 @@ pub(super) fn is_pem(bytes: &[u8]) -> bool {
     String::from_utf8_lossy(bytes).contains(BEGIN)
 }
 
-/// One section for each item.
+/// Encodes each DER item as a PEM section with this label.
 pub(super) fn encode(label: &str, items: &[impl AsRef<[u8]>]) -> Vec<u8> {
     items.iter().flat_map(|der| section(label, &STANDARD.encode(der))).collect()
 }
 
-/// PEM with its line breaks, from a value of Kafka's such as `ssl.keystore.key`, where they are spaces or missing.
+/// Restores the line breaks of PEM from a Kafka setting such as `ssl.keystore.key`, where they are replaced by spaces or missing.
 pub fn rewrap_pem(text: &str) -> Vec<u8> {
     sections(text).flat_map(|(label, body)| section(label, &body)).collect()
 }
@@ -25,14 +26,14 @@ pub(super) fn has_key(pem: &[u8]) -> bool {
     sections(&String::from_utf8_lossy(pem)).any(|(label, _)| label.ends_with("PRIVATE KEY"))
 }
 
-/// The certificates without the key.
+/// Returns only the certificate sections of a PEM text.
 pub(super) fn certificates(pem: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);
     let certificates = sections(&text).filter(|(label, _)| *label == "CERTIFICATE");
     certificates.flat_map(|(label, body)| section(label, &body)).collect()
 }
 
-/// The DER of the first key, if that is encrypted.
+/// Returns the DER of the first private key, if that key is encrypted.
 pub(super) fn encrypted_key(pem: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let text = String::from_utf8_lossy(pem);
     match sections(&text).find(|(label, _)| label.ends_with("PRIVATE KEY")) {
@@ -44,7 +45,7 @@ pub(super) fn encrypted_key(pem: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     }
 }
 
-/// Each section's label, and its body without white space.
+/// Iterates over the PEM sections, yielding each label and its body without white space.
 fn sections(text: &str) -> impl Iterator<Item = (&str, String)> {
     text.split(BEGIN).skip(1).map(|section| {
         let (label, rest) = section.split_once("-----").unwrap_or(("", section));

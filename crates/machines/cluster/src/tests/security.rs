@@ -24,7 +24,7 @@ fn acl(name: &str) -> Acl {
 
 fn password(user: &str, text: &str) -> SecurityChange {
     let mechanism = Mechanism::Sha256;
-    let credential = Credential::of_password(mechanism, text, vec![1; 16]);
+    let credential = Credential::from_password(mechanism, text, vec![1; 16]);
     SecurityChange::SetCredential { user: user.to_owned(), mechanism, credential }
 }
 

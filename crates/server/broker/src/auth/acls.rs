@@ -120,7 +120,7 @@ impl Broker {
         let Ok(cluster) = self.parts.cluster() else { return };
         let new = |(user, password): &(String, String), mechanism| {
             let salt = self.env.entropy.bytes16().to_vec();
-            let credential = Credential::of_password(mechanism, password, salt);
+            let credential = Credential::from_password(mechanism, password, salt);
             SecurityChange::SetCredential { user: user.clone(), mechanism, credential }
         };
         let changes =

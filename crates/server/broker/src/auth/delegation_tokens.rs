@@ -41,7 +41,7 @@ pub(crate) fn find(incoming: &Incoming, hmac: &[u8]) -> Result<Arc<DelegationTok
     let (image, secret) = (incoming.broker.parts.image.load(), incoming.broker.token_secret());
     let token = image.tokens().find(|token| token.hmac(&secret) == hmac);
     let token = token.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)?;
-    if !token.is_of(incoming.principal.as_str()) {
+    if !token.is_owner_or_renewer(incoming.principal.as_str()) {
         return Err(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH);
     }
     if token.expires_ms < incoming.broker.env.clock.wall_ms() {

@@ -52,7 +52,7 @@ enum Exchange {
     Scram {
         /// Who it is if the proof is right; None if there is no such user.
         known: Option<Known>,
-        pending: Box<scram::Pending>,
+        pending: Box<scram::AwaitingClientFinal>,
     },
     /// The client was told that its token is not believed. It has to answer before the login fails (RFC 7628).
     BadToken(TokenError),
@@ -240,7 +240,7 @@ impl State {
                 }
             }
             Exchange::Chosen(Sasl::Scram(mechanism)) => {
-                let first = scram::First::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
+                let first = scram::ClientFirst::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
                 let (user, secret) = (first.user.clone(), image.secret().unwrap_or_default());
                 self.attempt.1 = Some(user.clone());
                 let token = image.token(&user).filter(|token| token.expires_ms > broker.env.clock.wall_ms());

@@ -143,7 +143,7 @@ impl Broker {
         let is_new = {
             let mut ended = self.sessions.ended.lock();
             let is_new = !ended.contains(principal.as_str(), id);
-            ended.forget_before(expired_before_ms);
+            ended.evict_before(expired_before_ms);
             ended.insert(principal.as_str(), id);
             is_new
         };

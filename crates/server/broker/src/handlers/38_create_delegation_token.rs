@@ -65,7 +65,7 @@ pub(crate) async fn handle<'a>(
         renewers: renewers.collect(),
         issued_ms,
         expires_ms: issued_ms + lifetime_ms.min(EXPIRY_MS),
-        ends_ms: issued_ms + lifetime_ms,
+        max_expires_ms: issued_ms + lifetime_ms,
     };
     let refused = match refused {
         Some(code) => Some(code),
@@ -85,7 +85,7 @@ pub(crate) async fn handle<'a>(
             hmac = token.hmac(&broker.token_secret());
         }
         Some(_) => {
-            (token.id, token.issued_ms, token.expires_ms, token.ends_ms) = (String::new(), -1, -1, -1);
+            (token.id, token.issued_ms, token.expires_ms, token.max_expires_ms) = (String::new(), -1, -1, -1);
         }
     }
     let (principal_type, principal_name) = parts(&token.owner);
@@ -99,7 +99,7 @@ pub(crate) async fn handle<'a>(
         token_requester_principal_name,
         issue_timestamp_ms: token.issued_ms,
         expiry_timestamp_ms: token.expires_ms,
-        max_timestamp_ms: token.ends_ms,
+        max_timestamp_ms: token.max_expires_ms,
         token_id: token.id.into(),
         hmac: hmac.into(),
         ..Default::default()

@@ -30,7 +30,7 @@ pub(crate) async fn handle<'a>(
     });
     let (image, secret) = (incoming.broker.parts.image.load(), incoming.broker.token_secret());
     let may_see = |token: &DelegationToken| {
-        token.is_of(incoming.principal.as_str())
+        token.is_owner_or_renewer(incoming.principal.as_str())
             || incoming.may(Operation::Describe, Resource::Token(&token.id))
             || incoming.may(Operation::DescribeTokens, Resource::User(&token.owner))
     };
@@ -52,7 +52,7 @@ pub(crate) async fn handle<'a>(
             token_requester_principal_name,
             issue_timestamp: token.issued_ms,
             expiry_timestamp: token.expires_ms,
-            max_timestamp: token.ends_ms,
+            max_timestamp: token.max_expires_ms,
             token_id: token.id.clone().into(),
             hmac: token.hmac(&secret).into(),
             renewers: token.renewers.iter().map(renewer).collect(),

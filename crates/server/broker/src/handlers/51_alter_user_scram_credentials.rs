@@ -102,6 +102,6 @@ fn upsertion(new: &ScramCredentialUpsertion<'_>) -> Result<SecurityChange, Refus
         _ => return refuse("Too few iterations"),
     };
     let salt = new.salt.as_ref().to_vec();
-    let credential = Credential::of_salted(mechanism, &new.salted_password, salt, iterations);
+    let credential = Credential::from_salted_password(mechanism, &new.salted_password, salt, iterations);
     Ok(SecurityChange::SetCredential { user: new.name.as_ref().to_owned(), mechanism, credential })
 }

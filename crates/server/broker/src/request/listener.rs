@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use klamm_bearer::Bearer;
-use klamm_security::{Mechanism, Names};
+use klamm_security::{Mechanism, PrincipalMapper};
 
 use crate::auth::plain_users::PlainUsers;
 
@@ -82,7 +82,7 @@ pub struct Listener {
     /// After this time a client has to log in again (`connections.max.reauth.ms`, KIP-368).
     pub login_valid_for: Option<Duration>,
     /// Makes principals of the names in clients' certificates.
-    pub names: Names,
+    pub names: PrincipalMapper,
 }
 
 /// Where a client came in.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, iter};
 
-use klamm_security::Names;
+use klamm_security::PrincipalMapper;
 use klamm_tls::CipherSuites;
 
 use super::{
@@ -155,9 +155,9 @@ impl Config {
     ///
     /// # Errors
     /// If a rule is none.
-    pub(crate) fn names(&self) -> Result<Names, ConfigError> {
+    pub(crate) fn names(&self) -> Result<PrincipalMapper, ConfigError> {
         const KEY: &str = "ssl.principal.mapping.rules";
-        Names::read(&self.ssl_principal_mapping_rules).map_err(|error| ConfigError::BadValue {
+        PrincipalMapper::read(&self.ssl_principal_mapping_rules).map_err(|error| ConfigError::BadValue {
             key: KEY,
             value: self.ssl_principal_mapping_rules.clone(),
             expected: error.to_string(),
