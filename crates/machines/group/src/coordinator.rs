@@ -1,11 +1,10 @@
-//! The group coordinator: the state in memory of a shard's owner. It is a pure engine: it takes events and
-//! returns outputs, and the time is an argument. Its rules are those of Kafka's classic group coordinator
-//! (KIP-134, 211, 345, 389, 394, 496, 559, 814). The machine decides about consumer groups (`consumers`) and share groups (`shares`).
+//! The group coordinator: the in-memory state that a shard's owner keeps for its groups. It is a pure engine: it takes events and returns
+//! outputs, and the time is an argument. It follows the rules of Kafka's classic group coordinator (KIP-134, 211, 345, 389, 394, 496, 559,
+//! 814). Requests about consumer groups (`consumers`) and share groups (`shares`) are forwarded to the state machine, which decides them.
 //!
-//! Replies of the machine must come in the order of their commands.
+//! The state machine's replies must arrive in the order of their commands.
 //!
-//! When a client gives up a request and sends it again, the new request replaces the old one. The old one is
-//! answered with REBALANCE_IN_PROGRESS.
+//! When a client abandons a request and retries it, the new request replaces the old one, which fails with REBALANCE_IN_PROGRESS.
 
 mod config;
 mod consumers;
@@ -46,7 +45,7 @@ pub use group::GroupState;
 pub use notice::{Notice, Removal};
 pub use output::{Answer, JoinRefused, Joined, JoinedMember, Left, Output, Synced};
 
-/// The coordinator of a shard's groups, in one epoch.
+/// The coordinator of a shard's groups, for one epoch of the shard.
 #[derive(Debug)]
 pub struct Coordinator {
     /// The classic groups.
@@ -55,19 +54,19 @@ pub struct Coordinator {
     shares: BTreeMap<GroupId, Shares>,
     topics: Topics,
     context: Context,
-    /// Where looking for offsets to expire goes on; None between the rounds.
+    /// The group after which the running scan for expired offsets continues; None between scans.
     expiring: Option<GroupId>,
 }
 
 impl Coordinator {
-    /// The coordinator of an epoch, from the groups as of the epoch's beginning. Members get new session timers.
+    /// Creates the coordinator for an epoch from the state of the groups at the start of that epoch. All session timers restart.
     pub fn load(epoch: Epoch, config: GroupConfig, groups: &Groups, now_ms: u64) -> (Self, Vec<Output>) {
         let (classic, consumers, shares, topics) = <_>::default();
         let context = Context::new(epoch, config, now_ms);
         let mut coordinator = Self { groups: classic, consumers, shares, topics, context, expiring: None };
         groups.iter().for_each(|(id, group)| coordinator.follow(id, Some(group)));
         groups.share_groups().for_each(|(id, group)| coordinator.load_share(id, group));
-        // A group whose only offsets are pending must be listed, deleted and expired like any other.
+        // A group that has only pending transactional offsets must be listed, deleted and expired like any other.
         for id in groups.transactional.open_groups().filter(|id| groups.get(id.as_str()).is_none()) {
             coordinator.groups.entry(id.clone()).or_default();
         }
@@ -82,21 +81,21 @@ impl Coordinator {
         let members: Vec<MemberId> = turn.group.members.keys().cloned().collect();
         members.iter().for_each(|member| turn.expect_heartbeat(member));
         if must_rebalance {
-            // In the consumer group each member had its own protocol, which its SyncGroup may still name.
+            // After a downgrade, a member's SyncGroup may still name the protocol that it had in the consumer group, so accept any.
             turn.group.protocol = None;
         }
-        // If some must go, all get the chance to commit first.
+        // An oversized group rebalances instead of evicting members at once, so that all members can commit their offsets first.
         if must_rebalance || members.len() > turn.context.config.members_max {
             turn.prepare_rebalance();
         }
     }
 
-    /// The cluster's topics, for the steps that follow.
+    /// Sets the snapshot of the cluster's topics that subsequent steps use.
     pub fn set_topics(&mut self, topics: Topics) {
         self.topics = topics;
     }
 
-    /// Takes an event in; `now_ms` is monotonic.
+    /// Handles an event and returns the resulting outputs. `now_ms` is from the monotonic clock.
     pub fn step(&mut self, event: Event, now_ms: u64) -> Vec<Output> {
         self.context.now_ms = self.context.now_ms.max(now_ms);
         match event {
@@ -123,7 +122,7 @@ impl Coordinator {
             Event::Leave(token, leave) => {
                 let result = match self.turn_of(&leave.group) {
                     Ok(mut turn) => Ok(turn.leave(&leave.members)),
-                    // Each that leaves is answered, not the request.
+                    // For an unknown group, the error is reported for each member, not as the top-level error.
                     Err(GroupError::UnknownMemberId) => {
                         Ok(vec![Err(GroupError::UnknownMemberId); leave.members.len()])
                     }
@@ -140,12 +139,12 @@ impl Coordinator {
         self.context.take()
     }
 
-    /// When [`Event::Tick`] is due next, on the clock of [`Coordinator::step`].
+    /// Returns the time at which the next [`Event::Tick`] is due, on the clock of [`Coordinator::step`].
     pub fn deadline_ms(&self) -> Option<u64> {
         self.context.timers.next()
     }
 
-    /// The epoch is over: answers all who wait.
+    /// Shuts the coordinator down at the end of its epoch. All waiting requests fail with NOT_COORDINATOR.
     pub fn unload(mut self) -> Vec<Output> {
         let Self { groups, context, .. } = &mut self;
         for (id, group) in groups {
@@ -157,7 +156,7 @@ impl Coordinator {
         self.context.take()
     }
 
-    /// A group's turn; the errors are those of a member's request.
+    /// Borrows a classic group together with the shared context. The errors are the ones to return for a member's request.
     fn turn_of(&mut self, id: &GroupId) -> Result<Turn<'_>, GroupError> {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
@@ -214,7 +213,7 @@ impl Coordinator {
         self.context.set_timer(Timer::Expire, every_ms);
     }
 
-    /// Forgets a group that nobody is in and of which nothing was ever written.
+    /// Drops a classic group that has no members or pending members and was never written to the journal.
     fn forget_if_new(&mut self, id: &GroupId) {
         let new = |group: &Group| group.is_deserted() && !group.was_written;
         if self.groups.get(id).is_some_and(new) {
@@ -230,7 +229,7 @@ impl Coordinator {
         assert!(others.all(|id| !self.groups.contains_key(id)), "a group has one type");
     }
 
-    /// A group's state, generation and leader.
+    /// Returns a classic group's state, generation and leader.
     #[cfg(test)]
     pub(crate) fn look(&self, group: &str) -> Option<(GroupState, i32, Option<MemberId>)> {
         let group = self.groups.get(group)?;

@@ -1,5 +1,5 @@
 //! The subscriptions and assignments that classic consumers embed in JoinGroup and SyncGroup (`ConsumerProtocolSubscription` and
-//! `ConsumerProtocolAssignment`). Later versions only append fields. Anything malformed gives None.
+//! `ConsumerProtocolAssignment`). Later versions only append fields. The decoders return None for malformed input.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use klamm_model::PartitionId;
 
 use super::{Partitions, TOPICS_MAX, Topics};
 
-/// The newest version of both structures.
+/// The newest supported version of `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`.
 const VERSION_MAX: i16 = 3;
 
 struct Reader<'a>(&'a [u8]);
@@ -37,7 +37,7 @@ impl<'a> Reader<'a> {
         str::from_utf8(self.take(length)?).ok()
     }
 
-    /// Null reads as empty.
+    /// Reads a nullable byte string. Null is returned as an empty slice.
     fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.i32()?;
         self.take(usize::try_from(length).unwrap_or(0))
@@ -47,7 +47,7 @@ impl<'a> Reader<'a> {
         (0..self.i32()?).try_for_each(|_| self.text().map(&mut add))
     }
 
-    /// Those that exist.
+    /// Reads a list of topics with their partitions, and drops the partitions that do not exist.
     fn partitions(&mut self, topics: &Topics) -> Option<Partitions> {
         let mut partitions = Partitions::new();
         for _ in 0..self.i32()? {
@@ -62,17 +62,17 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Adds the topics of a subscription, and reads no further.
+/// Adds the topic names of an encoded subscription to `topics`. The fields after the topic list are not read.
 pub(crate) fn add_topics(metadata: &[u8], topics: &mut BTreeSet<String>) -> Option<()> {
     let mut input = Reader(metadata);
     input.version()?;
     input.topics(|name| topics.extend([name.to_owned()]))
 }
 
-/// What a classic consumer says in its join.
+/// The decoded subscription from a classic consumer's JoinGroup request.
 pub(super) struct Subscription<'a> {
     pub(super) topics: BTreeSet<&'a str>,
-    /// Empty unless it rebalances cooperatively.
+    /// The partitions that the consumer still owns. Empty unless it rebalances cooperatively.
     pub(super) owned: Partitions,
     pub(super) rack: Option<&'a str>,
 }
@@ -101,7 +101,7 @@ pub(super) fn subscription<'a>(metadata: &'a [u8], topics: &Topics) -> Option<Su
     Some(subscription)
 }
 
-/// The partitions of an assignment, and whether it has user data. No bytes are no partitions.
+/// Decodes an assignment into its partitions and whether it has user data. Empty input is an assignment without partitions.
 pub(crate) fn assignment(assignment: &[u8], topics: &Topics) -> Option<(Partitions, bool)> {
     if assignment.is_empty() {
         return Some((Partitions::new(), false));
@@ -111,7 +111,7 @@ pub(crate) fn assignment(assignment: &[u8], topics: &Topics) -> Option<(Partitio
     Some((input.partitions(topics)?, input.bytes().is_some_and(|user_data| !user_data.is_empty())))
 }
 
-/// An assignment in the version of a member's subscription. Deleted topics are left out.
+/// Encodes an assignment in the same version as the member's `subscription`. Deleted topics are left out.
 pub(crate) fn encode_assignment<'a>(
     partitions: impl Iterator<Item = &'a PartitionId>,
     subscription: &[u8],
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_of_a_subscription() {
+    fn reads_topics_of_a_subscription() {
         let good = b"\0\x01\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff";
         let mut topics = BTreeSet::new();
         assert_eq!(add_topics(good, &mut topics), Some(()));

@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat: members join, report what they own, and leave. A static member (KIP-345) takes over the partitions of
-//! its predecessor, but only after that has left.
+//! ConsumerGroupHeartbeat: members join, report the partitions that they own, and leave. A static member (KIP-345) takes over the
+//! partitions of its predecessor, but only after the predecessor has left.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl Draft<'_> {
             }
         };
         let before = Arc::clone(&member.progress);
-        let profile = updated(&member.profile, request);
+        let profile = updated_profile(&member.profile, request);
         let matches =
             request.matches.as_ref().filter(|(pattern, _)| profile.pattern.as_ref() == Some(pattern));
         if *member.profile != profile {
@@ -34,41 +34,41 @@ impl Draft<'_> {
             self.set_matches(pattern, names);
         }
         let after = self.reconcile(id, request.owned.as_ref());
-        // Clients send all fields after an error or a timeout, when they may have missed a response.
+        // Clients send all fields after an error or a timeout. They may have missed a response, so the assignment is sent again.
         let is_full = request.rebalance_timeout_ms.is_some()
             && (request.topics.is_some() || request.pattern.is_some())
             && request.owned.is_some();
-        let is_news = request.epoch != before.epoch || !before.assigned.keys().eq(after.assigned.keys());
-        let assigned = (is_full || is_news).then(|| after.assigned.keys().copied().collect());
+        let has_changed = request.epoch != before.epoch || !before.assigned.keys().eq(after.assigned.keys());
+        let assigned = (is_full || has_changed).then(|| after.assigned.keys().copied().collect());
         Ok(ConsumerProgress { epoch: after.epoch, assigned })
     }
 
-    /// The member that a join begins with, and whose place it takes. A known member joins again after it was fenced, or if it
-    /// missed the response.
+    /// Returns the initial state of a joining member, and the id of the member that it replaces, if any. An existing member replaces
+    /// itself: it rejoins after it was fenced, or if it missed the response.
     fn admit(&self, request: &ConsumerHeartbeat) -> Result<(ConsumerMember, Option<MemberId>), Refusal> {
         let id = &request.member;
-        let bearer = request
+        let holder = request
             .instance
             .as_ref()
             .and_then(|instance| Some((instance, self.group.statics.get(instance)?)));
-        if let Some((instance, bearer)) = bearer.filter(|(_, bearer)| *bearer != id) {
-            let predecessor = &self.group.members[bearer];
+        if let Some((instance, holder)) = holder.filter(|(_, holder)| *holder != id) {
+            let predecessor = &self.group.members[holder];
             let has_left =
                 predecessor.progress.epoch == STATIC_LEAVE_EPOCH || predecessor.profile.is_classic();
             if !has_left || self.group.members.contains_key(id) {
-                let why = format!(
+                let message = format!(
                     "Static member {id} with instance id {instance} cannot join the group because the instance id is \
-                     owned by {bearer} member."
+                     owned by {holder} member."
                 );
-                return Err(Refusal::new(GroupError::UnreleasedInstanceId, why));
+                return Err(Refusal::new(GroupError::UnreleasedInstanceId, message));
             }
-            return Ok((successor(predecessor), Some(bearer.clone())));
+            return Ok((successor(predecessor), Some(holder.clone())));
         }
         match self.group.members.get(id) {
-            Some(known) if known.progress.epoch == STATIC_LEAVE_EPOCH => {
-                Ok((successor(known), Some(id.clone())))
+            Some(existing) if existing.progress.epoch == STATIC_LEAVE_EPOCH => {
+                Ok((successor(existing), Some(id.clone())))
             }
-            Some(known) => Ok((known.clone(), Some(id.clone()))),
+            Some(existing) => Ok((existing.clone(), Some(id.clone()))),
             None => self.check_room().map(|()| (ConsumerMember::default(), None)),
         }
     }
@@ -92,13 +92,14 @@ impl Draft<'_> {
     }
 }
 
-/// A static member's next incarnation. It has the partitions, but no epoch yet.
+/// Returns the initial state of a static member that replaces `predecessor`: the same partitions, but epoch 0.
 pub(super) fn successor(predecessor: &ConsumerMember) -> ConsumerMember {
     let progress = Progress { epoch: 0, previous_epoch: 0, ..Progress::clone(&predecessor.progress) };
     ConsumerMember { progress: Arc::new(progress), ..predecessor.clone() }
 }
 
-/// The previous epoch is good if the member owns nothing that it has lost since: it only missed a response.
+/// Checks the member epoch of a heartbeat. The previous epoch is accepted if all partitions that the member owns are still assigned to it,
+/// because then it only missed a response.
 fn check_epoch(progress: &Progress, request: &ConsumerHeartbeat) -> Result<(), Refusal> {
     let (sent, known) = (request.epoch, progress.epoch);
     let is_assigned = |owned: &Partitions| owned.iter().all(|id| progress.assigned.contains_key(id));
@@ -106,15 +107,15 @@ fn check_epoch(progress: &Progress, request: &ConsumerHeartbeat) -> Result<(), R
         return Ok(());
     }
     let relation = if sent > known { "greater" } else { "smaller" };
-    let why = format!(
+    let message = format!(
         "The consumer group member has a {relation} member epoch ({sent}) than the one known by the group coordinator \
          ({known}). The member must abandon all its partitions and rejoin."
     );
-    Err(Refusal::new(GroupError::FencedMemberEpoch, why))
+    Err(Refusal::new(GroupError::FencedMemberEpoch, message))
 }
 
-/// A join states everything. Later heartbeats state what changed.
-fn updated(profile: &Profile, request: &ConsumerHeartbeat) -> Profile {
+/// Applies a heartbeat to the member's profile. A join (epoch 0) replaces all fields; later heartbeats carry only the changed ones.
+fn updated_profile(profile: &Profile, request: &ConsumerHeartbeat) -> Profile {
     let old = if request.epoch == 0 { Profile::default() } else { profile.clone() };
     Profile {
         instance: request.instance.clone().or(old.instance),

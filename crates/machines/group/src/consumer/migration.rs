@@ -1,5 +1,5 @@
-//! Online migration. A classic group becomes a consumer group when a member of the consumer protocol joins, and a classic group
-//! again when the last such member is gone. Members keep their partitions through both.
+//! Online migration. A classic group is upgraded to a consumer group when a member that uses the consumer protocol joins, and downgraded
+//! when the last such member has left. Members keep their partitions in both directions.
 
 use std::sync::Arc;
 
@@ -9,19 +9,20 @@ use super::{
 };
 use crate::{CONSUMER, Generation, GenerationMember, MemberId, Protocol};
 
-/// Their user data only helps the next leader, and may be dropped. librdkafka's assignments have some.
+/// The assignors whose user data may be dropped in an upgrade, because it is only a hint for the next leader. librdkafka's assignments
+/// contain such data.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
-/// Why a classic member can't be part of a consumer group.
+/// The reason that a classic member can't be converted to a member of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Incompatible {
-    /// Its subscription or assignment can't be read.
+    /// The member's subscription or assignment can't be decoded.
     Malformed,
-    /// Its assignment has user data, which the broker's assignors would drop.
+    /// The member's assignment has user data of a custom assignor, which the broker's assignors would drop.
     CustomAssignor,
 }
 
-/// A classic member as a member of a consumer group. `protocols` begins with the one that it expects in responses.
+/// Converts a classic member to a member of a consumer group. The first of `protocols` is the one that the member expects in responses.
 pub(crate) fn upgraded(
     member: &GenerationMember,
     protocols: Vec<Protocol>,
@@ -36,7 +37,7 @@ pub(crate) fn upgraded(
     if has_user_data && !STANDARD_ASSIGNORS.contains(&&*name) {
         return Err(Incompatible::CustomAssignor);
     }
-    // A cooperative member may still read partitions that its last assignment lacks.
+    // A cooperative member may still be consuming partitions that are not in its last assignment.
     let revoking: Held = subscription.owned.difference(&target).map(|id| (*id, generation)).collect();
     let progress = Progress {
         epoch: generation,
@@ -59,14 +60,14 @@ pub(crate) fn upgraded(
     Ok(ConsumerMember { profile: Arc::new(profile), progress: Arc::new(progress), target: Arc::new(target) })
 }
 
-/// The generation of a classic group that replaces an empty consumer group.
+/// Returns the first generation of a classic group that replaces an empty consumer group.
 pub(super) fn empty_generation() -> Generation {
     Generation { id: 0, protocol_type: CONSUMER.into(), protocol: None, leader: None, members: Vec::new() }
 }
 
 impl Draft<'_> {
-    /// The classic generation that replaces the group, if only classic members are left and the policy allows it. Its number is
-    /// the newest epoch that a member knows.
+    /// Returns the classic generation to downgrade the group to, if only classic members are left and the migration policy allows it. The
+    /// generation id is the highest member epoch.
     pub(super) fn downgraded(&self) -> Option<Generation> {
         let members = &self.group.members;
         if members.len() != self.group.classic_members

@@ -1,5 +1,5 @@
-//! Brings a member one step nearer to its target. It first revokes what it loses, within its epoch. Then it gets the assignment
-//! epoch, and each new partition as soon as no other member holds it.
+//! Moves a member one step toward its target assignment. The member first revokes the partitions that it loses, and keeps its epoch
+//! meanwhile. Then it advances to the assignment epoch, and receives each new partition as soon as no other member holds it.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -9,8 +9,8 @@ use super::{ConsumerMember, Held, MemberState, Partitions, Progress, draft::Draf
 use crate::MemberId;
 
 impl Draft<'_> {
-    /// Updates the group's epoch and targets, and then the member's progress, which it returns. `owned` is what the member says that
-    /// it owns; if it says nothing, it still owns all.
+    /// Updates the group epoch and the target assignments, then advances the member and returns its new progress. `owned` lists the
+    /// partitions that the member reports as owned; None means that it has not revoked any.
     pub(super) fn reconcile(&mut self, id: &MemberId, owned: Option<&Partitions>) -> Arc<Progress> {
         self.update_epoch();
         self.update_targets();
@@ -21,7 +21,7 @@ impl Draft<'_> {
         progress
     }
 
-    /// None if the member stays as it is.
+    /// Computes the member's next reconciliation step. Returns None if nothing changes.
     fn next_progress(&self, member: &ConsumerMember, owned: Option<&Partitions>) -> Option<Progress> {
         let (old, epoch) = (&*member.progress, self.group.header.assignment_epoch);
         let owns_any = |held: &Held| held.keys().any(|id| owned.is_none_or(|owned| owned.contains(id)));
@@ -50,7 +50,8 @@ impl Draft<'_> {
         (!is_same).then(|| Progress { epoch, previous_epoch, state, assigned, revoking: Held::new() })
     }
 
-    /// While the targets lag behind the group's epoch, they may have topics that the member has given up.
+    /// Returns the member's target assignment without the topics that it no longer subscribes to. The target may contain such topics while
+    /// the assignment epoch is behind the group epoch.
     fn subscribed_target<'m>(&self, member: &'m ConsumerMember) -> Cow<'m, Partitions> {
         if self.group.header.assignment_epoch == self.group.header.epoch {
             return Cow::Borrowed(&member.target);
@@ -67,7 +68,7 @@ impl Draft<'_> {
         self.group.holders.get(id).copied().unwrap_or(0) > u32::from(own.revoking.contains_key(id))
     }
 
-    /// Whether a partition that the member waits for has become free.
+    /// Returns whether another member has released a partition that this member is waiting for.
     pub(super) fn has_released_partitions(&self, member: &ConsumerMember) -> bool {
         let own = &member.progress;
         own.state == MemberState::Unreleased

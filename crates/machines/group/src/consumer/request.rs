@@ -1,4 +1,4 @@
-//! What the machine is asked about a consumer group, and what it replies.
+//! Requests to the state machine about a consumer group, and their replies.
 
 use std::{fmt, sync::Arc};
 
@@ -10,25 +10,25 @@ use crate::{
     MemberId, Removal, Sync,
 };
 
-/// The epoch in the heartbeat of a member that leaves.
+/// The member epoch that a heartbeat carries to leave the group.
 pub const LEAVE_EPOCH: i32 = -1;
-/// The epoch in the heartbeat of a static member that will return. Its partitions wait for it until its session ends.
+/// The member epoch that a static member sends to leave temporarily. Its partitions stay reserved until its session times out.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// The cluster's topics at one moment.
+/// A lookup in an immutable snapshot of the cluster's topics.
 pub trait TopicLookup: Send + std::marker::Sync {
-    /// A topic's id and its number of partitions.
+    /// Returns a topic's id and partition count.
     fn by_name(&self, name: &str) -> Option<(TopicId, i32)>;
-    /// A topic's name.
+    /// Returns the name of the topic with this id.
     fn name_of(&self, id: TopicId) -> Option<TopicName>;
 }
 
-/// A [`TopicLookup`] that commands can carry. The default has no topics.
+/// A shared [`TopicLookup`] that can be passed in commands. The default has no topics.
 #[derive(Clone, Default)]
 pub struct Topics(Option<Arc<dyn TopicLookup>>);
 
 impl Topics {
-    /// The topics of a lookup, whose results must not change.
+    /// Wraps a lookup. The lookup's results must never change.
     pub fn new(lookup: impl TopicLookup + 'static) -> Self {
         Self(Some(Arc::new(lookup)))
     }
@@ -37,7 +37,8 @@ impl Topics {
         self.0.as_ref()?.by_name(name)
     }
 
-    /// FNV-1a over those of these topics that exist. Records store it, so it must be the same in every build.
+    /// Hashes the ids and partition counts of the named topics that exist, with FNV-1a. Records store the hash, so it must be the same in
+    /// every build.
     pub(crate) fn hash<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> u64 {
         let topics = names.filter_map(|name| self.by_name(name));
         let bytes = topics.flat_map(|(id, count)| id.0.into_iter().chain(count.to_be_bytes()));
@@ -64,56 +65,56 @@ impl PartialEq for Topics {
 
 impl Eq for Topics {}
 
-/// ConsumerGroupHeartbeat, after the handler has checked its form. A field that is None did not change.
+/// A ConsumerGroupHeartbeat request that the handler has validated. A field that is None is unchanged since the last heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// The member; not empty.
+    /// The member id, which is never empty.
     pub member: MemberId,
-    /// Its epoch: 0 to join, [`LEAVE_EPOCH`] or [`STATIC_LEAVE_EPOCH`] to leave.
+    /// The member epoch: 0 to join, [`LEAVE_EPOCH`] or [`STATIC_LEAVE_EPOCH`] to leave.
     pub epoch: i32,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// Its rack.
+    /// The member's rack.
     pub rack: Option<Arc<str>>,
     /// The client's id.
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// How long it may take to revoke partitions.
+    /// The time that the member may take to revoke partitions.
     pub rebalance_timeout_ms: Option<i32>,
-    /// The topics that it subscribes to by name.
+    /// The topics that the member subscribes to by name.
     pub topics: Option<TopicNames>,
-    /// Its pattern; `Some(None)` removes it.
+    /// The member's regex subscription; `Some(None)` removes it.
     pub pattern: Option<Option<Pattern>>,
-    /// What its pattern matches now.
+    /// The member's regex subscription, with the topics that currently match it.
     pub matches: Option<(Pattern, TopicNames)>,
-    /// The assignor that it prefers.
+    /// The server-side assignor that the member prefers.
     pub assignor: Option<Assignor>,
-    /// The partitions that it owns.
+    /// The partitions that the member currently owns.
     pub owned: Option<Partitions>,
-    /// How long the members of its group may be silent.
+    /// The group's session timeout: a member that sends no heartbeat for this long is removed.
     pub session_timeout_ms: i32,
-    /// The least time between two assignments, if its group is large.
+    /// The minimum time between two computations of the target assignment. It applies only to large groups.
     pub assignment_interval_ms: i32,
 }
 
-/// The response to a heartbeat.
+/// The successful response to a consumer group or share group heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerProgress {
     /// The member's epoch.
     pub epoch: i32,
-    /// The partitions that it may read; None if it knows them.
+    /// The partitions that the member may consume; None if the member already has its current assignment.
     pub assigned: Option<Partitions>,
 }
 
-/// Why a heartbeat is refused.
+/// The error response to a request about a consumer group or share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// The error.
+    /// The error code.
     pub error: GroupError,
-    /// What a person needs to know beside it.
+    /// A human-readable explanation, sent along with the error code.
     pub message: Option<String>,
 }
 
@@ -123,21 +124,21 @@ impl Refusal {
     }
 }
 
-/// What is asked of a consumer group.
+/// An operation on a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
     Heartbeat(ConsumerHeartbeat),
     ClassicJoin(Join),
     ClassicSync(Sync),
     ClassicHeartbeat(Heartbeat),
-    /// LeaveGroup, of classic members or by an administrator.
+    /// A LeaveGroup request, from classic members or from an administrator.
     Leave(Vec<Leaving>),
-    /// A timer of a member has run out.
+    /// Removes a member whose session timeout or rebalance timeout has expired.
     Evict(MemberId, Removal),
 }
 
 impl Operation {
-    /// The response that says nothing but an error.
+    /// Returns the error response that matches this operation's request type.
     pub(crate) fn refused(&self, error: GroupError) -> Answer {
         match self {
             Self::Heartbeat(_) => Answer::ConsumerHeartbeat(Err(Refusal { error, message: None })),
@@ -157,31 +158,31 @@ impl Operation {
     }
 }
 
-/// What a new consumer group begins with: the generation and the members of the classic group that it replaces, if any.
+/// The initial state of a new consumer group: the generation and the members of the classic group that it replaces, if any.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Upgrade {
     pub(crate) generation: i32,
     pub(crate) members: Vec<(MemberId, ConsumerMember)>,
 }
 
-/// A request about a consumer group, with all that its decision needs.
+/// A request about a consumer group, with all inputs that the state machine needs to decide it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerRequest {
     pub(crate) group: GroupId,
     pub(crate) operation: Arc<Operation>,
-    /// Only a request with this makes a consumer group. The coordinator has given up the classic one for it.
+    /// Set if the request may create the consumer group. The coordinator has then already dropped its state of the classic group.
     pub(crate) upgrade: Option<Upgrade>,
     pub(crate) topics: Topics,
     pub(crate) config: Arc<GroupConfig>,
 }
 
-/// What came of a request.
+/// The outcome of a `ConsumerRequest`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Answered(Answer),
-    /// The group is classic, or gone.
+    /// The group is a classic group, or does not exist.
     NotConsumerGroup,
-    /// The record was refused.
+    /// The shard refused to write the record: the disk is full, or the record is too large.
     Failed(GroupError),
 }
 
@@ -194,7 +195,7 @@ pub struct ConsumerReply {
 }
 
 impl ConsumerReply {
-    /// The reply if the record is not written.
+    /// Converts the reply for the case that the record was not written, which leaves the group unchanged.
     pub(crate) fn failed(self, error: GroupError) -> Self {
         Self { outcome: Outcome::Failed(error), after: self.before.clone(), before: self.before }
     }

@@ -1,5 +1,5 @@
-//! The state of a consumer group, and the changes that records make to it. Invariant: the indexes follow from `members` and
-//! `matches`.
+//! The state of a consumer group, and the changes that records make to it. Invariant: all indexes of `ConsumerGroup` are derived from
+//! `members` and `matches`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,114 +12,114 @@ use klamm_model::PartitionId;
 use super::Assignor;
 use crate::{GroupState, InstanceId, MemberId, Protocol};
 
-/// The most topics that a member may subscribe to by name.
+/// The maximum number of topics that a member may subscribe to by name.
 pub const TOPICS_MAX: usize = 100_000;
-/// The most protocols that a classic member may name.
+/// The maximum number of protocols that a classic member of a consumer group may list.
 pub(crate) const PROTOCOLS_MAX: usize = 32;
 
 /// A set of partitions.
 pub type Partitions = BTreeSet<PartitionId>;
-/// Partitions, each with the epoch in which the member got it (KIP-1251).
+/// A member's partitions, each with the epoch in which it was assigned to the member (KIP-1251).
 pub type Held = BTreeMap<PartitionId, i32>;
 /// Names of topics, which need not exist.
 pub type TopicNames = Arc<BTreeSet<Arc<str>>>;
 
-/// A subscription by regular expression. Members with equal patterns share what these match.
+/// A subscription by regular expression. Members with equal patterns share one set of matching topics.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pattern {
     /// The regular expression.
     pub regex: Arc<str>,
-    /// Who subscribed, if its rights hide some of the matching topics; else empty.
+    /// The subscribing principal, if its permissions hide some of the matching topics; otherwise empty.
     pub subscriber: Arc<str>,
 }
 
-/// What a member of the classic protocol has beside the others.
+/// The additional state of a consumer group member that uses the classic protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClassicMember {
     pub(crate) session_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
 }
 
-/// What a member says about itself.
+/// The identity, subscription and settings that a member reports in its requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Profile {
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// Its rack.
+    /// The member's rack.
     pub rack: Option<Arc<str>>,
     /// The client's id.
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// How long it may take to revoke partitions.
+    /// The time that the member may take to revoke partitions.
     pub rebalance_timeout_ms: i32,
-    /// The topics that it subscribes to by name.
+    /// The topics that the member subscribes to by name.
     pub topics: TopicNames,
-    /// The topics that it subscribes to by regular expression.
+    /// The member's subscription by regular expression.
     pub pattern: Option<Pattern>,
-    /// The assignor that it prefers.
+    /// The server-side assignor that the member prefers.
     pub assignor: Option<Assignor>,
     pub(crate) classic: Option<ClassicMember>,
 }
 
 impl Profile {
-    /// Whether the member uses JoinGroup and SyncGroup.
+    /// Returns whether the member uses the classic protocol (JoinGroup and SyncGroup).
     pub fn is_classic(&self) -> bool {
         self.classic.is_some()
     }
 }
 
-/// How far a member is from its target.
+/// The state of a member's reconciliation with its target assignment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has the target of its epoch.
+    /// The member has the complete target assignment of its epoch.
     #[default]
     Stable,
-    /// It has to revoke partitions before it gets the next epoch.
+    /// The member must revoke partitions before it advances to the next epoch.
     Unrevoked,
-    /// Other members still hold partitions of its target.
+    /// The member is waiting for other members to release partitions of its target assignment.
     Unreleased,
 }
 
-/// What a member holds.
+/// A member's current assignment and epoch: its progress toward the target assignment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Its epoch; [`super::STATIC_LEAVE_EPOCH`] while a static member is away.
+    /// The member epoch; [`super::STATIC_LEAVE_EPOCH`] while a static member has left temporarily.
     pub epoch: i32,
-    /// Its epoch before the last change. A member that missed the response still uses it.
+    /// The member epoch before the last change. A member that missed the response still sends this one.
     pub previous_epoch: i32,
-    /// How far it is from its target.
+    /// The state of the member's reconciliation.
     pub state: MemberState,
-    /// The partitions that it may read.
+    /// The partitions that the member may consume.
     pub assigned: Held,
-    /// The partitions that it was told to revoke.
+    /// The partitions that the member must revoke, and has not yet reported as revoked.
     pub revoking: Held,
 }
 
-/// A member.
+/// A member of a consumer group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConsumerMember {
-    /// What it says about itself.
+    /// The member's identity, subscription and settings.
     pub profile: Arc<Profile>,
-    /// What it holds.
+    /// The member's current assignment and epoch.
     pub progress: Arc<Progress>,
-    /// What the assignor gave it in the assignment epoch.
+    /// The target assignment, which the assignor computed for the group's assignment epoch.
     pub target: Arc<Partitions>,
 }
 
-/// What a group has beside its members.
+/// The group-level fields of a consumer group, as opposed to the state of its members.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) epoch: i32,
     pub(crate) assignment_epoch: i32,
-    /// When the targets were computed, wall clock.
+    /// The wall-clock time at which the target assignments were computed.
     pub(crate) assigned_ms: i64,
     pub(crate) assignor: Assignor,
     /// A hash of the ids and partition counts of the subscribed topics, as of `epoch`.
     pub(crate) topics_hash: u64,
 }
 
-/// The parts of a member that changed.
+/// The parts of a member's state that changed. None means unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemberChange {
     pub(crate) profile: Option<Arc<Profile>>,
@@ -128,7 +128,7 @@ pub(crate) struct MemberChange {
 }
 
 impl MemberChange {
-    /// What makes `after` of `before`; None if they are equal.
+    /// Returns the change that turns `before` into `after`, or None if they are equal.
     pub(crate) fn between(before: Option<&ConsumerMember>, after: &ConsumerMember) -> Option<Self> {
         fn changed<T: Eq>(before: Option<&Arc<T>>, after: &Arc<T>) -> Option<Arc<T>> {
             (before != Some(after)).then(|| Arc::clone(after))
@@ -144,7 +144,7 @@ impl MemberChange {
     }
 }
 
-/// What one request changed in a consumer group.
+/// The changes that one request made to a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerChange {
     pub(crate) header: Header,
@@ -158,18 +158,18 @@ pub struct ConsumerChange {
 pub struct ConsumerGroup {
     pub(crate) header: Header,
     pub(crate) members: OrdMap<MemberId, ConsumerMember>,
-    /// The topics that each pattern in use matches.
+    /// The matching topics of each pattern that a member subscribes to.
     pub(crate) matches: OrdMap<Pattern, TopicNames>,
     pub(crate) statics: OrdMap<InstanceId, MemberId>,
     pub(crate) classic_members: usize,
-    /// How many members and patterns name each topic.
+    /// For each subscribed topic, the number of members that name it plus the number of patterns that match it.
     pub(crate) subscribed: OrdMap<Arc<str>, u32>,
-    /// How many members hold each partition. Only a classic group that was upgraded can have more than one.
+    /// The number of members that hold each partition. It can exceed 1 only after an upgrade from a classic group.
     pub(crate) holders: OrdMap<PartitionId, u32>,
     patterns: OrdMap<Pattern, u32>,
 }
 
-/// Counts the keys of `after` instead of those of `before`.
+/// Updates reference counts: increments those of the keys in `after`, and decrements those of the keys in `before`.
 fn recount<'a, K: Ord + Clone + 'a>(
     counts: &mut OrdMap<K, u32>,
     before: impl IntoIterator<Item = &'a K>,
@@ -194,32 +194,32 @@ impl Progress {
 }
 
 impl ConsumerGroup {
-    /// The group's epoch. It rises whenever members, subscriptions or their topics change.
+    /// Returns the group epoch, which increases whenever members, subscriptions or subscribed topics change.
     pub fn epoch(&self) -> i32 {
         self.header.epoch
     }
 
-    /// The epoch for which the members' targets were computed.
+    /// Returns the group epoch for which the target assignments were computed.
     pub fn assignment_epoch(&self) -> i32 {
         self.header.assignment_epoch
     }
 
-    /// The assignor that computed them.
+    /// Returns the assignor that computed the target assignments.
     pub fn assignor(&self) -> Assignor {
         self.header.assignor
     }
 
-    /// One member.
+    /// Returns the member with this id.
     pub fn member(&self, id: &str) -> Option<&ConsumerMember> {
         self.members.get(id)
     }
 
-    /// All members, by id.
+    /// Returns all members, ordered by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = (&MemberId, &ConsumerMember)> {
         self.members.iter()
     }
 
-    /// What the group is doing.
+    /// Returns the group's state, which is derived from its epochs and its members.
     pub fn state(&self) -> GroupState {
         let Header { epoch, assignment_epoch, .. } = self.header;
         let is_reconciled = |member: &ConsumerMember| {
@@ -236,14 +236,14 @@ impl ConsumerGroup {
         }
     }
 
-    /// The change that removes all members, for a repair.
+    /// Returns the change that removes all members. Offline repair uses it.
     pub fn remove_all(&self) -> ConsumerChange {
         let header = Header { epoch: self.header.epoch.saturating_add(1), ..self.header };
         let removed = self.members.keys().cloned().collect();
         ConsumerChange { header, removed, members: Vec::new(), matches: Vec::new() }
     }
 
-    /// The topics that a member subscribes to, some perhaps twice.
+    /// Returns the topics that a member subscribes to. A topic that is both named and matched by the pattern appears twice.
     pub(crate) fn subscription<'a>(&'a self, profile: &'a Profile) -> impl Iterator<Item = &'a Arc<str>> {
         let matched = profile.pattern.as_ref().and_then(|pattern| self.matches.get(pattern));
         profile.topics.iter().chain(matched.into_iter().flat_map(|names| names.iter()))
@@ -254,7 +254,7 @@ impl ConsumerGroup {
         profile.topics.contains(topic) || matched.is_some_and(|names| names.contains(topic))
     }
 
-    /// Adds, replaces or (None) removes a member.
+    /// Adds or replaces a member, or removes it if `member` is None, and updates the indexes.
     pub(crate) fn set_member(&mut self, id: &MemberId, member: Option<ConsumerMember>) {
         let before = match &member {
             Some(member) => self.members.insert(id.clone(), member.clone()),
@@ -295,7 +295,7 @@ impl ConsumerGroup {
         recount(&mut self.subscribed, before.iter(), names.iter());
     }
 
-    /// Forgets the patterns that no member has.
+    /// Drops the matches of patterns that no member subscribes to anymore.
     pub(crate) fn prune_matches(&mut self) {
         let unused = self.matches.keys().filter(|pattern| !self.patterns.contains_key(*pattern));
         for pattern in unused.cloned().collect::<Vec<_>>() {

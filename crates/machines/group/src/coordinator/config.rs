@@ -1,25 +1,26 @@
-//! The coordinator's settings, under Kafka's names.
+//! The group coordinator's settings, with the Kafka configuration key for each.
 
 use crate::ConsumerConfig;
 
-/// Settings.
+/// The settings of the group coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
-    /// The shortest session timeout (`group.min.session.timeout.ms`).
+    /// The minimum session timeout (`group.min.session.timeout.ms`).
     pub session_timeout_min_ms: i32,
-    /// The longest session timeout (`group.max.session.timeout.ms`).
+    /// The maximum session timeout (`group.max.session.timeout.ms`).
     pub session_timeout_max_ms: i32,
     /// How long the first rebalance of a group waits for more members (`group.initial.rebalance.delay.ms`).
     pub initial_rebalance_delay_ms: u64,
-    /// How many members a group may have (`group.max.size`).
+    /// The maximum number of members of a classic group (`group.max.size`).
     pub members_max: usize,
-    /// How long a new member, which has no id to heartbeat with, may wait for the answer to its join.
+    /// How long a new member may wait for its JoinGroup response. It replaces the session timeout, because the member has no id to
+    /// heartbeat with yet.
     pub new_member_join_timeout_ms: u64,
-    /// The longest metadata of an offset, in UTF-16 units (`offset.metadata.max.bytes`).
+    /// The maximum length of a committed offset's metadata, in UTF-16 code units (`offset.metadata.max.bytes`).
     pub offset_metadata_max: usize,
-    /// How long offsets are kept (`offsets.retention.minutes`).
+    /// How long committed offsets are retained (`offsets.retention.minutes`).
     pub offsets_retention_ms: i64,
-    /// How often offsets are looked at (`offsets.retention.check.interval.ms`).
+    /// The interval between scans for expired offsets (`offsets.retention.check.interval.ms`).
     pub offsets_check_ms: u64,
     /// The settings of consumer groups.
     pub consumer: ConsumerConfig,

@@ -1,7 +1,7 @@
-//! The coordinator's part in consumer groups: it passes their requests on to the machine, and keeps their members' timers.
+//! The coordinator's role in consumer groups: it forwards their requests to the state machine, and runs their members' timers.
 //!
-//! Invariant: a group is in `consumers` or in `groups`, never in both. It enters `consumers` when the request that upgrades it is
-//! submitted, and leaves when a reply to that or a later request shows another kind of group.
+//! Invariant: a group is in `consumers` or in `groups`, never in both. It is added to `consumers` when the request that upgrades it is
+//! submitted, and removed when the reply to that or a later request shows that it is not a consumer group.
 
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ use crate::{
     },
 };
 
-/// A consumer group, as of the last reply.
+/// The coordinator's copy of a consumer group, as of the state machine's latest reply.
 #[derive(Debug, Default)]
 pub(crate) struct Consumers {
-    /// None until the reply to its upgrade.
+    /// The group's state; None until the reply to the upgrade request arrives.
     pub(crate) group: Option<Arc<ConsumerGroup>>,
-    /// The request that upgraded it. Replies to earlier ones are about a predecessor.
+    /// The ticket of the request that upgraded the group. Replies with earlier tickets concern an earlier group with the same id.
     pub(crate) since: Ticket,
 }
 
@@ -49,12 +49,13 @@ impl Coordinator {
         }
     }
 
-    /// Everything that can refuse an upgrade is checked here, before the classic group is disturbed.
+    /// Computes the initial state of a new consumer group. All checks that can refuse the upgrade run here, before the classic group is
+    /// modified.
     fn plan_upgrade(&self, heartbeat: &ConsumerHeartbeat) -> Result<Upgrade, Refusal> {
         let (id, config) = (&heartbeat.group, &self.context.config.consumer);
-        let not_found = |why: String| Refusal::new(GroupError::GroupIdNotFound, why);
-        let cannot = |why: &str| {
-            not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}."))
+        let not_found = |reason: String| Refusal::new(GroupError::GroupIdNotFound, reason);
+        let cannot = |reason: &str| {
+            not_found(format!("Cannot upgrade classic group {id} to consumer group because {reason}."))
         };
         let group = match (self.groups.get(id), heartbeat.epoch) {
             _ if self.shares.contains_key(id) => {
@@ -79,12 +80,12 @@ impl Coordinator {
         }
         let mut members = Vec::new();
         let generation = group.record(|member| member.assignment.clone());
-        // A new member holds nothing, and joins again.
+        // New members are skipped: they own no partitions yet, and will retry their join.
         for member in generation.members.iter().filter(|member| !group.members[&member.id].is_new) {
             let mut protocols = group.members[&member.id].protocols.clone();
             protocols.sort_by_key(|protocol| Some(&protocol.name) != group.protocol.as_ref());
             let converted =
-                upgraded(member, protocols, group.generation, &self.topics).map_err(|why| match why {
+                upgraded(member, protocols, group.generation, &self.topics).map_err(|reason| match reason {
                     Incompatible::Malformed => cannot("the embedded consumer protocol is malformed"),
                     Incompatible::CustomAssignor => cannot("an unsupported custom assignor is in use"),
                 })?;
@@ -93,7 +94,7 @@ impl Coordinator {
         Ok(Upgrade { generation: group.generation, members })
     }
 
-    /// Forgets a classic group. Members that wait for it join again.
+    /// Drops a classic group and its timers for an upgrade. Its waiting requests fail with REBALANCE_IN_PROGRESS, so the members rejoin.
     fn dissolve(&mut self, id: &GroupId) {
         let Ok(mut turn) = self.turn_of(id) else { return };
         let members: Vec<MemberId> =
@@ -108,14 +109,14 @@ impl Coordinator {
         self.groups.remove(id);
     }
 
-    /// Passes a request about a consumer group on to the machine.
+    /// Forwards a request about a consumer group to the state machine.
     pub(super) fn forward(&mut self, id: &GroupId, token: Token, operation: Operation) {
-        // A member is alive when its request arrives, however long the journal takes.
+        // Renew the session when the request arrives, so that a slow journal write does not expire the member.
         if let Some((member, epoch)) = sender(&operation)
-            && let Some(known) = self.consumer_member(id, member)
-            && [known.progress.epoch, known.progress.previous_epoch].contains(&epoch)
+            && let Some(state) = self.consumer_member(id, member)
+            && [state.progress.epoch, state.progress.previous_epoch].contains(&epoch)
         {
-            self.renew_session(id, member, &known, Some(&operation));
+            self.renew_session(id, member, &state, Some(&operation));
         }
         self.submit_consumer(id, Some(token), operation, None);
     }
@@ -138,34 +139,34 @@ impl Coordinator {
     pub(super) fn consumer_replied(&mut self, ticket: Ticket, forwarded: Forwarded, reply: ConsumerReply) {
         let Forwarded { group: id, token, operation } = forwarded;
         let ConsumerReply { outcome, before, after } = reply;
-        if self.consumers.get(&id).is_some_and(|known| known.since <= ticket) {
+        if self.consumers.get(&id).is_some_and(|entry| entry.since <= ticket) {
             self.follow(&id, after.as_deref());
         }
-        let answer = match (outcome, &*operation, token) {
+        let response = match (outcome, &*operation, token) {
             (Outcome::NotConsumerGroup, Operation::ClassicJoin(join), Some(token)) => {
                 return self.join(token, join.clone());
             }
             (Outcome::NotConsumerGroup, ..) => operation.refused(GroupError::CoordinatorNotAvailable),
             (Outcome::Failed(error), ..) => operation.refused(error),
-            (Outcome::Answered(answer), ..) => answer,
+            (Outcome::Answered(response), ..) => response,
         };
         let before = before.as_ref().and_then(|group| group.consumer.as_deref());
-        self.update_timers(&id, &operation, &answer, before);
+        self.update_timers(&id, &operation, &response, before);
         if let Some(token) = token {
-            self.context.answer(token, answer);
+            self.context.answer(token, response);
         }
     }
 
-    /// Takes over a group as the machine has it, of either kind.
-    pub(super) fn follow(&mut self, id: &GroupId, hard: Option<&HardGroup>) {
-        let Some(group) = hard.and_then(|hard| hard.consumer.clone()) else {
+    /// Updates the coordinator's copy of a group from the state machine's state, whether it is a classic group or a consumer group.
+    pub(super) fn follow(&mut self, id: &GroupId, stored: Option<&HardGroup>) {
+        let Some(group) = stored.and_then(|stored| stored.consumer.clone()) else {
             self.consumers.remove(id);
-            return hard
+            return stored
                 .into_iter()
-                .for_each(|hard| self.load_classic(id, Group::of(hard), hard.must_rebalance));
+                .for_each(|stored| self.load_classic(id, Group::of(stored), stored.must_rebalance));
         };
-        let known = self.consumers.entry(id.clone()).or_default();
-        let Some(before) = known.group.replace(Arc::clone(&group)) else {
+        let entry = self.consumers.entry(id.clone()).or_default();
+        let Some(before) = entry.group.replace(Arc::clone(&group)) else {
             return group.members().for_each(|(member, state)| self.start_timers(id, member, state));
         };
         let (generation, members) = (group.epoch(), group.members().len());
@@ -180,20 +181,21 @@ impl Coordinator {
         self.consumers.get(id)?.group.as_ref()?.member(member.as_str()).cloned()
     }
 
-    fn start_timers(&mut self, id: &GroupId, member: &MemberId, known: &ConsumerMember) {
-        self.renew_session(id, member, known, None);
-        self.set_rebalance_timer(id, member, known, known.progress.state == MemberState::Unrevoked);
+    fn start_timers(&mut self, id: &GroupId, member: &MemberId, state: &ConsumerMember) {
+        self.renew_session(id, member, state, None);
+        self.set_rebalance_timer(id, member, state, state.progress.state == MemberState::Unrevoked);
     }
 
-    /// Without a heartbeat the group's own timeout is not known, so the member gets the longest.
+    /// Restarts a member's session timer. Only a heartbeat carries the group's session timeout, so without one a member of the consumer
+    /// protocol gets the maximum.
     fn renew_session(
         &mut self,
         id: &GroupId,
         member: &MemberId,
-        known: &ConsumerMember,
-        by: Option<&Operation>,
+        state: &ConsumerMember,
+        operation: Option<&Operation>,
     ) {
-        let timeout_ms = match (by, &known.profile.classic) {
+        let timeout_ms = match (operation, &state.profile.classic) {
             (_, Some(classic)) => classic.session_timeout_ms,
             (Some(Operation::Heartbeat(heartbeat)), None) => heartbeat.session_timeout_ms,
             _ => self.context.config.consumer.session_timeout_max_ms,
@@ -202,11 +204,11 @@ impl Coordinator {
         self.context.set_timer(timer, u64::try_from(timeout_ms).unwrap_or(0));
     }
 
-    fn set_rebalance_timer(&mut self, id: &GroupId, member: &MemberId, known: &ConsumerMember, is_on: bool) {
+    fn set_rebalance_timer(&mut self, id: &GroupId, member: &MemberId, state: &ConsumerMember, is_enabled: bool) {
         let timer = Timer::Evict(id.clone(), member.clone(), Deadline::Rebalance);
-        match is_on {
+        match is_enabled {
             true => {
-                self.context.set_timer(timer, u64::try_from(known.profile.rebalance_timeout_ms).unwrap_or(0))
+                self.context.set_timer(timer, u64::try_from(state.profile.rebalance_timeout_ms).unwrap_or(0))
             }
             false => self.context.timers.cancel(&timer),
         }
@@ -216,12 +218,12 @@ impl Coordinator {
         &mut self,
         id: &GroupId,
         operation: &Operation,
-        answer: &Answer,
+        response: &Answer,
         before: Option<&ConsumerGroup>,
     ) {
-        let member = match (operation, answer) {
-            (Operation::Evict(member, why), Answer::Leave(result)) => {
-                return self.evicted(id, member, *why, result.as_ref().err().copied(), before);
+        let member = match (operation, response) {
+            (Operation::Evict(member, reason), Answer::Leave(result)) => {
+                return self.evicted(id, member, *reason, result.as_ref().err().copied(), before);
             }
             (_, Answer::Join(Ok(joined))) => &joined.member,
             _ => match sender(operation) {
@@ -229,7 +231,7 @@ impl Coordinator {
                 None => return,
             },
         };
-        let Some(known) = self.consumer_member(id, member) else {
+        let Some(state) = self.consumer_member(id, member) else {
             for deadline in [Deadline::Session, Deadline::Rebalance] {
                 self.context.timers.cancel(&Timer::Evict(id.clone(), member.clone(), deadline));
             }
@@ -238,10 +240,10 @@ impl Coordinator {
         let is_running =
             self.context.timers.is_set(&Timer::Evict(id.clone(), member.clone(), Deadline::Rebalance));
         let old = before.and_then(|group| group.member(member.as_str()));
-        // Whether the rebalance timer starts anew or stops; None leaves it.
-        let restart = match answer {
-            Answer::ConsumerHeartbeat(Ok(_)) if old.is_some_and(|old| old.progress == known.progress) => None,
-            Answer::ConsumerHeartbeat(Ok(_)) => Some(known.progress.state == MemberState::Unrevoked),
+        // `Some(true)` restarts the rebalance timer, `Some(false)` cancels it, and None leaves it unchanged.
+        let restart = match response {
+            Answer::ConsumerHeartbeat(Ok(_)) if old.is_some_and(|old| old.progress == state.progress) => None,
+            Answer::ConsumerHeartbeat(Ok(_)) => Some(state.progress.state == MemberState::Unrevoked),
             Answer::Join(Ok(_)) => Some(true),
             Answer::Sync(Ok(_)) => Some(false),
             Answer::Sync(Err(GroupError::RebalanceInProgress))
@@ -249,45 +251,45 @@ impl Coordinator {
             Answer::Heartbeat(Ok(())) => None,
             _ => return,
         };
-        self.renew_session(id, member, &known, Some(operation));
-        restart.into_iter().for_each(|is_on| self.set_rebalance_timer(id, member, &known, is_on));
+        self.renew_session(id, member, &state, Some(operation));
+        restart.into_iter().for_each(|is_enabled| self.set_rebalance_timer(id, member, &state, is_enabled));
     }
 
     pub(super) fn deadline_passed(&mut self, id: &GroupId, member: &MemberId, deadline: Deadline) {
-        let Some(known) = self.consumer_member(id, member) else { return };
-        let why = match deadline {
+        let Some(state) = self.consumer_member(id, member) else { return };
+        let reason = match deadline {
             Deadline::Session => Removal::SessionTimeout,
-            Deadline::Rebalance if known.profile.is_classic() => Removal::JoinTimeout,
+            Deadline::Rebalance if state.profile.is_classic() => Removal::JoinTimeout,
             Deadline::Rebalance => Removal::RevocationTimeout,
         };
-        self.submit_consumer(id, None, Operation::Evict(member.clone(), why), None);
+        self.submit_consumer(id, None, Operation::Evict(member.clone(), reason), None);
     }
 
     fn evicted(
         &mut self,
         id: &GroupId,
         member: &MemberId,
-        why: Removal,
+        reason: Removal,
         error: Option<GroupError>,
         before: Option<&ConsumerGroup>,
     ) {
-        let Some(known) = before.and_then(|group| group.member(member.as_str())) else { return };
+        let Some(state) = before.and_then(|group| group.member(member.as_str())) else { return };
         match error {
             None => {
                 let (client_id, client_host) =
-                    (known.profile.client_id.clone(), known.profile.client_host.clone());
+                    (state.profile.client_id.clone(), state.profile.client_host.clone());
                 let (group, member) = (id.clone(), member.clone());
                 self.context.give(Output::Notice(Notice::MemberRemoved {
                     group,
                     member,
                     client_id,
                     client_host,
-                    why,
+                    why: reason,
                 }));
             }
             Some(GroupError::CoordinatorNotAvailable | GroupError::TooLarge) => {
                 let deadline =
-                    if why == Removal::SessionTimeout { Deadline::Session } else { Deadline::Rebalance };
+                    if reason == Removal::SessionTimeout { Deadline::Session } else { Deadline::Rebalance };
                 self.context.set_timer(Timer::Evict(id.clone(), member.clone(), deadline), EMPTIED_RETRY_MS);
             }
             Some(_) => {}
@@ -295,7 +297,7 @@ impl Coordinator {
     }
 }
 
-/// The member that sends a request, and the epoch that it names.
+/// Returns the member that sent a heartbeat or sync request, and the epoch or generation in that request.
 fn sender(operation: &Operation) -> Option<(&MemberId, i32)> {
     match operation {
         Operation::Heartbeat(heartbeat) => Some((&heartbeat.member, heartbeat.epoch)),

@@ -1,4 +1,5 @@
-//! The context: what all groups share (settings, timers, outputs, commands on their way), and a group's turn at it.
+//! The state that all groups of a coordinator share (settings, timers, outputs, commands in flight), and the handle that pairs it with one
+//! classic group.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,41 +15,41 @@ use super::{
 };
 use crate::{GroupError, GroupId, MemberId, Refusal, Request, ShareOperation, consumer::Operation};
 
-/// What goes on once a command is durable.
+/// The action to take when the state machine's reply to a command arrives.
 #[derive(Debug)]
 pub(crate) enum Pending {
-    /// The group became empty. If that is refused, it is tried again.
+    /// The command records that the group is empty. It is retried if it is refused.
     Emptied { group: GroupId, generation: i32 },
-    /// Members get what the leader gave them.
+    /// The command records a generation. The members then receive the leader's assignments.
     Assign { group: GroupId, generation: i32, assignments: BTreeMap<MemberId, Bytes> },
-    /// A static member that came under a new id is answered.
+    /// The command records a static member's new member id. The member then receives its JoinGroup response.
     Renamed(Box<Renamed>),
-    /// Offsets were committed or deleted: answer so.
+    /// The command commits or deletes offsets. The client then receives these per-partition results.
     Offsets(Token, Vec<Result<(), GroupError>>),
-    /// A group was deleted: it is forgotten here, too, and that is answered.
+    /// The command deletes a group. The coordinator then drops its own state of the group, and responds.
     DeleteGroup(Token, GroupId),
-    /// Offsets were looked at.
+    /// The command expires offsets. The scan then continues with the next groups.
     Expire,
-    /// The machine has decided about a consumer group.
+    /// The command is a request about a consumer group, which the state machine decides.
     Consumer(Forwarded),
-    /// The machine has decided about a share group.
+    /// The command is a request about a share group, which the state machine decides.
     Share(SharePending),
 }
 
-/// A request about a share group, on its way through the machine.
+/// A share group request that is waiting for the state machine's reply.
 #[derive(Debug)]
 pub(crate) struct SharePending {
     pub(crate) group: GroupId,
-    /// None if a timer asks.
+    /// The client request to respond to; None if a timer triggered the operation.
     pub(crate) token: Option<Token>,
     pub(crate) operation: Arc<ShareOperation>,
 }
 
-/// A request about a consumer group, on its way through the machine.
+/// A consumer group request that is waiting for the state machine's reply.
 #[derive(Debug)]
 pub(crate) struct Forwarded {
     pub(crate) group: GroupId,
-    /// None if a timer asks.
+    /// The client request to respond to; None if a timer triggered the operation.
     pub(crate) token: Option<Token>,
     pub(crate) operation: Arc<Operation>,
 }
@@ -58,10 +59,10 @@ pub(crate) struct Renamed {
     pub(crate) group: GroupId,
     pub(crate) member: MemberId,
     pub(crate) token: Token,
-    /// The leader before the member came; a member that can't skip assigning must not learn that it leads.
+    /// The leader's id before the replacement. A member that can't skip the assignment must not learn that it is the leader.
     pub(crate) leader_before: Option<MemberId>,
     pub(crate) can_skip_assignment: bool,
-    /// Who had the instance id before.
+    /// The member that had the instance id before. It is restored if the write fails.
     pub(crate) before: Member,
 }
 
@@ -86,8 +87,8 @@ impl Context {
         self.outputs.push(output);
     }
 
-    pub(crate) fn answer(&mut self, token: Token, answer: Answer) {
-        self.give(Output::Answer(token, answer));
+    pub(crate) fn answer(&mut self, token: Token, response: Answer) {
+        self.give(Output::Answer(token, response));
     }
 
     pub(crate) fn refuse_join(&mut self, token: Token, error: GroupError, member: &MemberId) {
@@ -121,7 +122,8 @@ impl Context {
         self.writes.remove(&ticket)
     }
 
-    /// A static member's id was not recorded, and another took its place since: whom that one replaces is its forerunner.
+    /// Handles a refused replacement whose member has itself been replaced since. The later replacement inherits the predecessor, so that
+    /// it rolls back to the member that the journal has.
     pub(crate) fn hand_down(&mut self, refused: Renamed) {
         let next = self.writes.values_mut().find_map(|pending| match pending {
             Pending::Renamed(next) if next.group == refused.group && next.before.id == refused.member => {
@@ -134,7 +136,7 @@ impl Context {
         }
     }
 
-    /// Answers those whose commands will never be heard of.
+    /// Fails the requests of all commands in flight with NOT_COORDINATOR, because their replies will never be handled.
     pub(crate) fn abandon_writes(&mut self) {
         for pending in std::mem::take(&mut self.writes).into_values() {
             match pending {
@@ -146,13 +148,13 @@ impl Context {
                 }
                 Pending::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
                 Pending::Share(pending) => self.abandon_share(&pending),
-                // Those who wait for these are parked in their groups.
+                // The requests that wait for these commands are parked in their groups, and are failed there.
                 Pending::Emptied { .. } | Pending::Assign { .. } | Pending::Renamed(_) | Pending::Expire => {}
             }
         }
     }
 
-    /// Sets a timer; it is always ahead, so a tick ends.
+    /// Sets a timer to fire in `in_ms`. The delay is at least 1 ms, so that the loop over due timers terminates.
     pub(crate) fn set_timer(&mut self, timer: Timer, in_ms: u64) {
         self.timers.set(timer, self.now_ms + in_ms.max(1));
     }
@@ -162,7 +164,7 @@ impl Context {
     }
 }
 
-/// One group's turn.
+/// Mutable access to one classic group and to the coordinator's shared context, while an event is handled.
 pub(crate) struct Turn<'a> {
     pub(crate) id: &'a GroupId,
     pub(crate) group: &'a mut Group,
@@ -170,32 +172,32 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Submits a command that leaves the group with hard state.
+    /// Submits a command that creates or updates the group's durable state, and remembers it as the group's last write.
     pub(crate) fn write(&mut self, request: Request, pending: Pending) -> Ticket {
         self.group.last_write = self.context.submit(request, pending);
         self.group.was_written = true;
         self.group.last_write
     }
 
-    /// A member's session begins anew.
+    /// Restarts a member's session timer.
     pub(crate) fn expect_heartbeat(&mut self, member: &MemberId) {
         let known = &self.group.members[member];
         let session_ms = u64::try_from(known.session_timeout_ms).unwrap_or(0);
         self.context.set_timer(Timer::Session(self.id.clone(), member.clone()), session_ms);
     }
 
-    /// Answers what a member waits for with an error.
+    /// Fails a member's parked JoinGroup and SyncGroup requests with `error`.
     pub(crate) fn release(&mut self, member: &MemberId, error: GroupError) {
         if let Some(token) = self.group.take_join(member) {
-            let named = if error == GroupError::UnknownMemberId { &MemberId::from("") } else { member };
-            self.context.refuse_join(token, error, named);
+            let response_member = if error == GroupError::UnknownMemberId { &MemberId::from("") } else { member };
+            self.context.refuse_join(token, error, response_member);
         }
         if let Some(token) = self.group.members.get_mut(member).and_then(|member| member.sync.take()) {
             self.context.answer(token, Answer::Sync(Err(error)));
         }
     }
 
-    /// Removes a member, or one that was to become one.
+    /// Removes a member or a pending member, fails its parked requests and cancels its session timer.
     pub(crate) fn remove(&mut self, member: &MemberId) {
         self.release(member, GroupError::UnknownMemberId);
         self.context.timers.cancel(&Timer::Session(self.id.clone(), member.clone()));

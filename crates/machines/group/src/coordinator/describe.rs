@@ -1,4 +1,4 @@
-//! DescribeGroups and ListGroups: what the coordinator tells without being changed.
+//! DescribeGroups and ListGroups: the coordinator's read-only queries.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{
 use crate::{CONSUMER, GroupId, InstanceId, MemberId};
 
 impl GroupState {
-    /// The name on the wire.
+    /// Returns the state's name in Kafka's protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -23,7 +23,7 @@ impl GroupState {
         }
     }
 
-    /// Reads a filter of ListGroups (KIP-518); case and space around don't matter.
+    /// Parses a state filter of ListGroups (KIP-518), ignoring case and surrounding whitespace.
     pub fn parse(name: &str) -> Option<Self> {
         let all = [
             Self::Empty,
@@ -37,19 +37,19 @@ impl GroupState {
     }
 }
 
-/// The kinds of group protocols that there are here.
+/// The supported group types, each defined by its membership protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupType {
-    /// JoinGroup and SyncGroup.
+    /// Members use JoinGroup and SyncGroup.
     Classic,
-    /// ConsumerGroupHeartbeat (KIP-848).
+    /// Members use ConsumerGroupHeartbeat (KIP-848).
     Consumer,
-    /// ShareGroupHeartbeat (KIP-932).
+    /// Members use ShareGroupHeartbeat (KIP-932).
     Share,
 }
 
 impl GroupType {
-    /// The name on the wire.
+    /// Returns the group type's name in Kafka's protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
@@ -58,7 +58,7 @@ impl GroupType {
         }
     }
 
-    /// Reads a filter of ListGroups (KIP-848); case and space around don't matter.
+    /// Parses a type filter of ListGroups (KIP-848), ignoring case and surrounding whitespace.
     pub fn parse(name: &str) -> Option<Self> {
         [Self::Classic, Self::Consumer, Self::Share]
             .into_iter()
@@ -66,46 +66,46 @@ impl GroupType {
     }
 }
 
-/// A group in a list.
+/// One group in the result of ListGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// The kind of group; empty for a simple one.
+    /// The protocol type, such as `consumer`; empty for a simple group, which only stores offsets.
     pub protocol_type: Arc<str>,
-    /// Its state.
+    /// The group's state.
     pub state: GroupState,
-    /// Its protocol's kind.
+    /// Whether it is a classic group, a consumer group or a share group.
     pub group_type: GroupType,
 }
 
-/// A member of a described group.
+/// One member in the result of DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member id.
     pub id: MemberId,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
     /// The client's id.
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// What it says about itself for the chosen protocol; empty unless the group is stable.
+    /// The member's metadata for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its assignment.
+    /// The member's assignment, as the leader encoded it.
     pub assignment: Bytes,
 }
 
-/// A group.
+/// A classic group in the result of DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
-    /// Its state.
+    /// The group's state.
     pub state: GroupState,
-    /// The kind of group; empty for a simple one.
+    /// The protocol type, such as `consumer`; empty for a simple group, which only stores offsets.
     pub protocol_type: Arc<str>,
-    /// The chosen protocol; empty unless the group is stable.
+    /// The selected protocol; empty unless the group is stable.
     pub protocol: Arc<str>,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<DescribedMember>,
 }
 
@@ -114,7 +114,8 @@ fn text(text: Option<&Arc<str>>) -> Arc<str> {
 }
 
 impl Coordinator {
-    /// A classic group; None if there is none (on the wire: state `Dead`, and GROUP_ID_NOT_FOUND from v6 on, KIP-1043).
+    /// Describes a classic group. Returns None if there is no such group, which clients see as state `Dead`, and from v6 on as
+    /// GROUP_ID_NOT_FOUND (KIP-1043).
     pub fn describe(&self, group: &str) -> Option<Described> {
         let group = self.groups.get(group)?;
         let protocol = group.protocol.as_ref().filter(|_| group.is(GroupState::Stable));
@@ -134,8 +135,8 @@ impl Coordinator {
         })
     }
 
-    /// The groups in one of these states and of one of these types; None means any. A filter of names that say nothing
-    /// is `Some(&[])`.
+    /// Lists the groups that have one of `states` and one of `types`; None disables that filter. A filter that contains only unknown names
+    /// must be passed as `Some(&[])`, which matches nothing.
     pub fn list(&self, states: Option<&[GroupState]>, types: Option<&[GroupType]>) -> Vec<Listed> {
         let classic = self.groups.iter().map(|(id, group)| Listed {
             group: id.clone(),
@@ -143,22 +144,22 @@ impl Coordinator {
             state: group.state,
             group_type: GroupType::Classic,
         });
-        let consumers = self.consumers.iter().map(|(id, known)| Listed {
+        let consumers = self.consumers.iter().map(|(id, entry)| Listed {
             group: id.clone(),
             protocol_type: CONSUMER.into(),
-            state: known.group.as_ref().map_or(GroupState::Assigning, |group| group.state()),
+            state: entry.group.as_ref().map_or(GroupState::Assigning, |group| group.state()),
             group_type: GroupType::Consumer,
         });
-        let shares = self.shares.iter().map(|(id, known)| Listed {
+        let shares = self.shares.iter().map(|(id, entry)| Listed {
             group: id.clone(),
             protocol_type: GroupType::Share.name().into(),
-            state: known.state,
+            state: entry.state,
             group_type: GroupType::Share,
         });
-        let is_wanted = |listed: &Listed| {
+        let matches_filters = |listed: &Listed| {
             states.is_none_or(|states| states.contains(&listed.state))
                 && types.is_none_or(|types| types.contains(&listed.group_type))
         };
-        classic.chain(consumers).chain(shares).filter(is_wanted).collect()
+        classic.chain(consumers).chain(shares).filter(matches_filters).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! What the coordinator is told: requests of members and administrators, replies of the machine, time.
+//! The coordinator's inputs: requests from members and administrators, replies from the state machine, and timer ticks.
 
 use std::sync::Arc;
 
@@ -9,163 +9,165 @@ use crate::{
     ConsumerHeartbeat, GroupId, InstanceId, MemberId, NewOffset, Reply, ShareOperation, Transaction,
 };
 
-/// A request that waits for its one answer. The shell chooses them; none is used twice.
+/// Identifies a client request until it receives its one response. The task that drives the coordinator chooses the tokens, and never
+/// reuses one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// A command that was given out.
+/// Identifies a command that the coordinator submitted, to match it with its reply. Tickets increase in submission order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub u64);
 
-/// A way of assigning that a member knows, and what it says about itself in that way.
+/// An assignment protocol that a member supports, with the member's metadata for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protocol {
-    /// The way's name (`range`, `cooperative-sticky`, …).
+    /// The protocol's name (`range`, `cooperative-sticky`, …).
     pub name: Arc<str>,
-    /// The member's words.
+    /// The member's metadata for this protocol. For a consumer, this is its encoded subscription.
     pub metadata: Bytes,
 }
 
-/// JoinGroup.
+/// A JoinGroup request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Join {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// The member's id; empty if it has none.
+    /// The member id; empty if the member has none yet.
     pub member: MemberId,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
     /// The client's id.
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// How long it may be silent.
+    /// The time without a heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
-    /// How long it may take to rejoin; v0 means the session timeout.
+    /// The time that the member may take to rejoin in a rebalance. For v0 requests, it is the session timeout.
     pub rebalance_timeout_ms: i32,
-    /// The kind of group.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: Arc<str>,
-    /// The ways of assigning, the preferred first.
+    /// The assignment protocols that the member supports, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// What makes a new member's id unique; random.
+    /// A random suffix that makes a new member's id unique.
     pub suffix: String,
-    /// Whether a new dynamic member must come again with the id that it is given (v4, KIP-394).
+    /// Whether a new dynamic member must retry its join with the member id that it is given (v4, KIP-394).
     pub needs_member_id: bool,
-    /// Whether the answer can say that the leader need not assign (v9, KIP-814).
+    /// Whether the response can tell the leader to skip the assignment (v9, KIP-814).
     pub can_skip_assignment: bool,
 }
 
 impl Join {
-    /// The id that a member without one gets.
+    /// Returns the id for a member that joins without one: its instance id or client id, followed by the suffix.
     pub(crate) fn new_member_id(&self) -> MemberId {
         let name = self.instance.as_ref().map_or(&*self.client_id, |instance| instance.as_str());
         format!("{name}-{}", self.suffix).into()
     }
 }
 
-/// SyncGroup.
+/// A SyncGroup request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sync {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// The member.
+    /// The member id.
     pub member: MemberId,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// The generation that it joined.
+    /// The generation that the member joined.
     pub generation: i32,
-    /// What it takes the group's type for (v5, KIP-559).
+    /// The protocol type that the member expects the group to have (v5, KIP-559).
     pub protocol_type: Option<Arc<str>>,
-    /// What it takes the chosen protocol for (v5, KIP-559).
+    /// The protocol that the member expects the group to have selected (v5, KIP-559).
     pub protocol: Option<Arc<str>>,
-    /// The leader's assignments; nobody else's count.
+    /// The assignment for each member. It is ignored unless the sender is the leader.
     pub assignments: Vec<(MemberId, Bytes)>,
 }
 
-/// Heartbeat.
+/// A classic member's Heartbeat request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// The member.
+    /// The member id.
     pub member: MemberId,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// Its generation.
+    /// The member's generation.
     pub generation: i32,
 }
 
-/// One that leaves.
+/// One member in a LeaveGroup request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leaving {
-    /// Its member id; empty to remove a static member by its instance id.
+    /// The member id; empty to remove a static member by its instance id.
     pub member: MemberId,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
 }
 
-/// LeaveGroup; before v3 of one member.
+/// A LeaveGroup request. Before v3 it has exactly one member.
 #[derive(Debug, Clone)]
 pub struct Leave {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// Who leaves.
+    /// The members to remove.
     pub members: Vec<Leaving>,
 }
 
-/// OffsetCommit and TxnOffsetCommit. The handler refuses topics that are not there.
+/// An OffsetCommit or TxnOffsetCommit request. The handler has already rejected the offsets of unknown topics.
 #[derive(Debug, Clone)]
 pub struct Commit {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// The member; empty for a consumer that manages its partitions itself.
+    /// The member id; empty for a consumer that assigns its partitions manually.
     pub member: MemberId,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// Its generation; below 0 for a consumer that manages its partitions itself.
+    /// The member's generation or epoch; negative for a consumer that assigns its partitions manually.
     pub generation: i32,
-    /// How long the offsets are kept, if the client says so (v2-4).
+    /// The retention time for the offsets, if the client specifies one (v2-4).
     pub retention_ms: Option<i64>,
-    /// Whether the client knows that a group may not be there, and member epochs (v9).
+    /// Whether the request's version supports member epochs and the error GROUP_ID_NOT_FOUND (OffsetCommit v9, TxnOffsetCommit v6).
     pub knows_missing_group: bool,
-    /// The transaction with whose end the offsets take effect; None for at once.
+    /// The transaction whose commit makes the offsets take effect; None if they take effect immediately.
     pub transaction: Option<Transaction>,
-    /// The offsets.
+    /// The offsets to commit.
     pub offsets: Vec<NewOffset>,
 }
 
-/// OffsetDelete.
+/// An OffsetDelete request.
 #[derive(Debug, Clone)]
 pub struct DeleteOffsets {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// The partitions.
+    /// The partitions whose offsets are deleted.
     pub partitions: Vec<(TopicName, i32)>,
 }
 
-/// What the coordinator is told.
+/// An input to the coordinator.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// A member joins.
+    /// A JoinGroup request.
     Join(Token, Join),
-    /// A member asks for its assignment.
+    /// A SyncGroup request, in which a member fetches its assignment.
     Sync(Token, Sync),
-    /// A member lives.
+    /// A classic member's Heartbeat request.
     Heartbeat(Token, Heartbeat),
-    /// A member of a consumer group joins, lives or leaves.
+    /// A ConsumerGroupHeartbeat request, with which a member joins, stays in or leaves a consumer group.
     ConsumerHeartbeat(Token, ConsumerHeartbeat),
     /// A request about a share group's members or start offsets.
     Share(Token, GroupId, ShareOperation),
-    /// Members leave.
+    /// A LeaveGroup request.
     Leave(Token, Leave),
-    /// Offsets are committed.
+    /// An OffsetCommit or TxnOffsetCommit request.
     Commit(Token, Commit),
-    /// Offsets are deleted.
+    /// An OffsetDelete request.
     DeleteOffsets(Token, DeleteOffsets),
-    /// A group is deleted (of DeleteGroups, one at a time).
+    /// The deletion of one group. A DeleteGroups request becomes one event for each group.
     DeleteGroup(Token, GroupId),
-    /// The machine's reply, durable; None if the shard gave none (then whether it took effect is not known).
+    /// The state machine's reply to a command, after its record is durable. None if the shard did not reply; it is then unknown whether the
+    /// command took effect.
     Written(Ticket, Option<Reply>),
-    /// The deadline may have come.
+    /// A wake-up to fire the timers that are due, if any.
     Tick,
 }

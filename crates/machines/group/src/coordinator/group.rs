@@ -1,5 +1,7 @@
-//! A group's soft state: members and who waits. Invariants: `awaiting` counts the members with a parked join; `support`
-//! counts the members that know a protocol; each static member is in `statics`; the leader is a member.
+//! The in-memory state of a classic group: its members and their parked requests.
+//!
+//! Invariants: `parked_joins` counts the members with a parked join. `protocol_counts` counts the members that support each protocol. Each
+//! static member is in `statics`. The leader is a member.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,20 +14,20 @@ use klamm_model::{Bug, planted};
 use super::event::{Join, Protocol, Ticket, Token};
 use crate::{Group as HardGroup, GroupError, InstanceId, MemberId};
 
-/// What a group is doing.
+/// A group's state, as DescribeGroups and ListGroups report it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupState {
-    /// It has no members; perhaps offsets.
+    /// The group has no members, but may have committed offsets.
     Empty,
-    /// Members are joining.
+    /// A rebalance has started, and the coordinator is waiting for the members to join.
     PreparingRebalance,
-    /// Members joined; the leader is assigning.
+    /// The members have joined, and the coordinator is waiting for the leader's assignment.
     CompletingRebalance,
     /// Members have their assignments.
     Stable,
-    /// A consumer group has changed, and its members' targets are still to be computed.
+    /// A consumer group has changed, and its target assignments have not been recomputed yet.
     Assigning,
-    /// Members of a consumer group are on the way to their targets.
+    /// The members of a consumer group are converging on their target assignments.
     Reconciling,
 }
 
@@ -39,12 +41,12 @@ pub(crate) struct Member {
     pub(crate) session_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
-    /// The parked join; set by [`Group::park_join`] and [`Group::take_join`] alone.
+    /// The parked JoinGroup request. Only [`Group::park_join`] and [`Group::take_join`] may change it.
     pub(crate) join: Option<Token>,
     pub(crate) sync: Option<Token>,
-    /// It was not answered yet, so it does not know its id and can't heartbeat.
+    /// True until the member's first JoinGroup response. Before that, it does not know its id and can't heartbeat.
     pub(crate) is_new: bool,
-    /// Rises with each new member: the eldest becomes the leader.
+    /// The member's position in the order of joining. The member with the lowest value is preferred as the next leader.
     pub(crate) arrival: u64,
 }
 
@@ -66,22 +68,24 @@ impl Member {
         }
     }
 
-    /// What it says about itself for a protocol.
+    /// Returns the member's metadata for a protocol, or empty bytes if it does not support that protocol.
     pub(crate) fn metadata(&self, protocol: Option<&str>) -> Bytes {
-        let known = self.protocols.iter().find(|known| Some(&*known.name) == protocol);
-        known.map(|known| known.metadata.clone()).unwrap_or_default()
+        let supported = self.protocols.iter().find(|supported| Some(&*supported.name) == protocol);
+        supported.map(|supported| supported.metadata.clone()).unwrap_or_default()
     }
 
-    /// Whether its silence is no offence: it waits for us.
+    /// Returns whether the member is exempt from the session timeout, because it is waiting for a JoinGroup or SyncGroup response. New
+    /// members are never exempt.
     pub(crate) fn is_excused(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
 }
 
-/// What the join timer means.
+/// The timeout that a group's join timer currently measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JoinTimer {
-    /// The first members of an empty group are collected: this delay was set, so much is left after it (KIP-134).
+    /// The initial rebalance delay, during which an empty group waits for more members (KIP-134). `delay_ms` is the current delay, and
+    /// `left_ms` is the rest of the rebalance timeout after it.
     Initial { delay_ms: u64, left_ms: u64 },
     /// The members' rebalance timeout.
     Rebalance,
@@ -90,7 +94,7 @@ pub(crate) enum JoinTimer {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) state: GroupState,
-    /// The state before.
+    /// The state before the last transition.
     pub(crate) previous: GroupState,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<Arc<str>>,
@@ -98,18 +102,18 @@ pub(crate) struct Group {
     pub(crate) leader: Option<MemberId>,
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) statics: BTreeMap<InstanceId, MemberId>,
-    /// Members that were given an id and have not come back with it (KIP-394).
+    /// The pending members: clients that were given a member id and have not yet rejoined with it (KIP-394).
     pub(crate) pending_join: BTreeSet<MemberId>,
     pub(crate) pending_sync: BTreeSet<MemberId>,
-    /// The topics of all subscriptions, if they can be read.
+    /// The topics that the members subscribe to; None if the subscriptions can't be decoded.
     pub(crate) subscribed: Option<Arc<BTreeSet<String>>>,
     pub(crate) new_member_added: bool,
     pub(crate) join_timer: JoinTimer,
-    /// The leader's assignment of this generation, on its way into the journal.
+    /// The ticket of the command that is writing this generation's assignment to the journal, while it is in flight.
     pub(crate) assigning: Option<Ticket>,
-    /// The last command that leaves the group with hard state.
+    /// The ticket of the last command that created or updated the group's durable state.
     pub(crate) last_write: Ticket,
-    /// Whether there ever was one.
+    /// Whether the group was loaded from durable state, or a write was ever submitted for it.
     pub(crate) was_written: bool,
     pub(super) support: BTreeMap<Arc<str>, usize>,
     pub(super) awaiting: usize,
@@ -143,10 +147,10 @@ impl Default for Group {
 }
 
 impl Group {
-    /// The group as records tell of it: stable if it has members.
-    pub(crate) fn of(hard: &HardGroup) -> Self {
+    /// Builds the in-memory state from the state machine's group. The result is stable if it has members, and otherwise empty.
+    pub(crate) fn of(stored: &HardGroup) -> Self {
         let mut group = Self { was_written: true, ..Self::default() };
-        let Some(generation) = hard.generation() else { return group };
+        let Some(generation) = stored.generation() else { return group };
         group.generation = generation.id;
         group.protocol_type = Some(Arc::clone(&generation.protocol_type));
         for loaded in &generation.members {
@@ -182,7 +186,7 @@ impl Group {
         (self.previous, self.state) = (self.state, state);
     }
 
-    /// Whether nobody is in the group, or on the way into it.
+    /// Returns whether the group has neither members nor pending members.
     pub(crate) fn is_deserted(&self) -> bool {
         self.is(GroupState::Empty) && self.pending_join.is_empty()
     }
@@ -191,31 +195,31 @@ impl Group {
         self.leader.as_ref() == Some(member)
     }
 
-    /// How many members wait for the answer to their join.
+    /// Returns the number of members that are waiting for a JoinGroup response.
     pub(crate) fn awaiting_join(&self) -> usize {
         self.awaiting
     }
 
-    /// Whether every member, and everyone who was given an id, has joined.
+    /// Returns whether every member has a parked join and no pending members remain.
     pub(crate) fn all_joined(&self) -> bool {
         self.members.len() == self.awaiting && self.pending_join.is_empty()
     }
 
-    /// Parks a member's join; gives back the one that it supersedes.
+    /// Parks a member's JoinGroup request. Returns the earlier request that it supersedes, if any.
     pub(crate) fn park_join(&mut self, member: &MemberId, token: Token) -> Option<Token> {
         let before = self.members.get_mut(member).and_then(|member| member.join.replace(token));
         self.awaiting += usize::from(before.is_none());
         before
     }
 
-    /// Takes a member's parked join, to be answered.
+    /// Takes a member's parked JoinGroup request. The caller must respond to it.
     pub(crate) fn take_join(&mut self, member: &MemberId) -> Option<Token> {
         let token = self.members.get_mut(member).and_then(|member| member.join.take());
         self.awaiting -= usize::from(token.is_some());
         token
     }
 
-    /// Takes a new member in; its join is parked after.
+    /// Adds a new member. The caller parks the member's JoinGroup request afterward.
     pub(crate) fn insert(&mut self, mut member: Member) {
         assert!(member.join.is_none() && !self.members.contains_key(&member.id), "a member comes once");
         member.arrival = self.arrivals;
@@ -245,7 +249,8 @@ impl Group {
         }
     }
 
-    /// Removes a member, or one that was to become one; the leader's heir is the eldest. Parked requests are the caller's.
+    /// Removes a member or a pending member. If it was the leader, the oldest member becomes the leader. The caller must respond to the
+    /// member's parked requests.
     pub(crate) fn remove(&mut self, id: &MemberId) -> Option<Member> {
         self.pending_join.remove(id);
         self.pending_sync.remove(id);
@@ -259,9 +264,10 @@ impl Group {
         Some(member)
     }
 
-    /// A static member comes under another id; gives back the id's old bearer, whose parked requests are the caller's.
+    /// Replaces a static member with one that has a new member id and the same assignment. Returns the old member; the caller must respond
+    /// to its parked requests.
     pub(crate) fn rename(&mut self, old: &MemberId, new: MemberId, join: &Join) -> Member {
-        let leader = self.is_leader(old);
+        let was_leader = self.is_leader(old);
         let before = self.remove(old).expect("a static member is a member");
         let member = Member {
             assignment: before.assignment.clone(),
@@ -270,7 +276,7 @@ impl Group {
             ..Member::new(new.clone(), join)
         };
         self.put(member);
-        if leader {
+        if was_leader {
             self.leader = Some(new);
         }
         before
@@ -278,16 +284,16 @@ impl Group {
 
     /// Undoes [`Group::rename`].
     pub(crate) fn rename_back(&mut self, new: &MemberId, mut before: Member) {
-        let leader = self.is_leader(new);
+        let was_leader = self.is_leader(new);
         self.remove(new);
         (before.join, before.sync) = (None, None);
-        if leader {
+        if was_leader {
             self.leader = Some(before.id.clone());
         }
         self.put(before);
     }
 
-    /// A member says anew what it can do.
+    /// Updates a member's timeouts and protocols from its new JoinGroup request.
     pub(crate) fn update(&mut self, id: &MemberId, join: &Join) {
         let member = self.members.get_mut(id).expect("checked by the caller");
         member.rebalance_timeout_ms = join.rebalance_timeout_ms;
@@ -302,13 +308,13 @@ impl Group {
         self.forget_protocols(&before);
     }
 
-    /// How long rebalances of this group wait: for its slowest member.
+    /// Returns the group's rebalance timeout, which is the longest of its members' timeouts.
     pub(crate) fn rebalance_timeout_ms(&self) -> u64 {
         let slowest = self.members.values().map(|member| member.rebalance_timeout_ms).max();
         slowest.and_then(|slowest| u64::try_from(slowest).ok()).unwrap_or(0)
     }
 
-    /// Whether the one that asks is a member, and not fenced by another with its instance id.
+    /// Checks that a request's sender is a member, and that no other member with the same instance id has fenced it.
     pub(crate) fn check_member(
         &self,
         id: &MemberId,
