@@ -1,31 +1,31 @@
-//! Why a request of a group is refused. Each but `TooLarge` maps to the Kafka error code of the same name.
+//! The errors of group requests. Each one except `TooLarge` maps to the Kafka error code of the same name.
 
-/// A refusal.
+/// The reason that a group request was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupError {
-    /// The coordinator can't take the request now (the disk is full): try again.
+    /// The coordinator can't handle the request now, for example because the disk is full. The client should retry.
     CoordinatorNotAvailable,
-    /// What would have to be written is too large for an entry of the journal.
+    /// The record for the request is too large for a journal entry.
     TooLarge,
-    /// This broker is no longer the group's coordinator: find the one that is.
+    /// This broker is no longer the group's coordinator. The client must look the coordinator up again.
     NotCoordinator,
-    /// A group without a name.
+    /// The group id is empty.
     InvalidGroupId,
-    /// A session timeout outside `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+    /// The session timeout is not between `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
     InvalidSessionTimeout,
-    /// A protocol type that is not the group's, or no protocol that all members know.
+    /// The member's protocol type differs from the group's, or it has no protocol in common with the other members.
     InconsistentGroupProtocol,
-    /// The group has no such member: join anew, without a member id.
+    /// The group has no such member. The client must rejoin without a member id.
     UnknownMemberId,
-    /// Not the group's generation.
+    /// The generation in the request is not the group's current one.
     IllegalGeneration,
-    /// Members are joining: join too.
+    /// The group is rebalancing, and the member must rejoin.
     RebalanceInProgress,
-    /// Another member came with the same instance id (KIP-345).
+    /// Another member has joined with the same instance id (KIP-345).
     FencedInstanceId,
-    /// Join again with the member id that is in the answer (KIP-394).
+    /// The client must join again with the member id from the response (KIP-394).
     MemberIdRequired,
-    /// The group has `group.max.size` members (KIP-389).
+    /// The group already has `group.max.size` members (KIP-389).
     GroupMaxSizeReached,
     /// The metadata of an offset is longer than `offset.metadata.max.bytes`.
     OffsetMetadataTooLarge,
@@ -35,14 +35,14 @@ pub enum GroupError {
     NonEmptyGroup,
     /// Members of the group are subscribed to the topic (KIP-496).
     GroupSubscribedToTopic,
-    /// The transaction in which offsets were to be committed has ended.
+    /// The transaction in which the offsets are committed has already ended.
     InvalidTxnState,
-    /// The epoch in a heartbeat is not the member's: give up all partitions, and join again.
+    /// The epoch in a heartbeat is not the member's epoch. The member must give up all its partitions and rejoin.
     FencedMemberEpoch,
-    /// The epoch in a request about offsets is not the member's: try again after the next heartbeat.
+    /// The epoch in an offset commit or fetch is not the member's epoch. The member should retry after its next heartbeat.
     StaleMemberEpoch,
     /// The member that has this instance id has not left.
     UnreleasedInstanceId,
-    /// The request's version has no member epochs.
+    /// The request's version does not support member epochs.
     UnsupportedVersion,
 }

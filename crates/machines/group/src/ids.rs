@@ -1,4 +1,5 @@
-//! Names of groups and members. Any text; the empty one stands for "none" where the protocol has no null. Cheap to clone.
+//! The ids of groups and members. An id is any string, and is cheap to clone. The empty string stands for "none" where the protocol has no
+//! null.
 
 use std::{borrow::Borrow, fmt, sync::Arc};
 
@@ -9,12 +10,12 @@ macro_rules! ids {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// The text.
+            /// Returns the id as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
 
-            /// Whether this is the empty text.
+            /// Returns whether the id is the empty string.
             pub fn is_empty(&self) -> bool {
                 self.0.is_empty()
             }
@@ -49,8 +50,8 @@ macro_rules! ids {
 ids! {
     /// A group's id (`group.id`).
     GroupId
-    /// A member's id, given by the coordinator; empty in a request of a member that has none yet.
+    /// A member's id, which the coordinator assigns. It is empty in the request of a member that has none yet.
     MemberId
-    /// A static member's own name (`group.instance.id`, KIP-345).
+    /// The id that a static member keeps across restarts (`group.instance.id`, KIP-345).
     InstanceId
 }

@@ -1,23 +1,21 @@
 //! Classic groups, consumer groups (KIP-848), share groups (KIP-932), and committed offsets. This crate has no I/O. It has two halves:
 //!
-//! - [`Groups`] is the machine. Its state comes from records: the last completed generation of each classic group, all
-//!   of a consumer group or share group, and each group's offsets.
-//! - [`Coordinator`] is the state in memory of the shard's owner, such as the members that wait for a
-//!   rebalance. It takes an [`Event`] and returns [`Output`]s. These are answers to clients, and commands for
-//!   the machine. The machine's replies come back as events.
+//! - [`Groups`] is the state machine. Its state is replayed from records: the last completed generation of each classic group, the complete
+//!   state of each consumer group and share group, and each group's offsets.
+//! - [`Coordinator`] is the in-memory state on the shard's owner, such as the members that wait for a rebalance. It takes an [`Event`] and
+//!   returns [`Output`]s: responses to clients, and commands for the state machine. The state machine's replies come back as events.
 //!
 //! One task for each shard drives the coordinator:
 //!
-//! 1. When the shard serves in an epoch, call [`Coordinator::load`] with the durable image.
-//! 2. Call [`Coordinator::step`] for each request, for each reply of the shard ([`Event::Written`]), and at
-//!    [`Coordinator::deadline_ms`] ([`Event::Tick`]). Submit the commands to the shard in the order of the
-//!    outputs.
-//! 3. When the epoch ends, call [`Coordinator::unload`]. It answers all waiting clients.
+//! 1. When the shard starts to serve in an epoch, call [`Coordinator::load`] with the durable image.
+//! 2. Call [`Coordinator::step`] for each request, for each reply of the shard ([`Event::Written`]), and at [`Coordinator::deadline_ms`]
+//!    ([`Event::Tick`]). Submit the commands to the shard in the order of the outputs.
+//! 3. When the epoch ends, call [`Coordinator::unload`]. It responds to all waiting clients.
 //!
 //! Offsets are read from the durable image ([`Groups::offset`]), without the coordinator.
 //!
-//! Invariants: the generation of a group only rises. The leader of a group is a member. Each request gets one
-//! answer. The machine refuses the commands of an ended epoch.
+//! Invariants: a group's generation never decreases. The leader of a group is a member. Each request gets exactly one response. The state
+//! machine refuses commands from an epoch that has ended.
 
 mod changes;
 mod codec;
@@ -60,5 +58,5 @@ pub use share::{
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};
 pub use transactional::Transaction;
 
-/// The protocol type of groups whose subscriptions the broker can read.
+/// The protocol type of groups whose subscriptions the broker can decode.
 const CONSUMER: &str = "consumer";

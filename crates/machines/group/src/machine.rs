@@ -1,5 +1,6 @@
-//! Decide and replay of the groups. The coordinator checked each request against its members; here is checked again
-//! what records can tell: the asking coordinator's epoch, the generation, and whether a group has members.
+//! `decide` and `replay` of the group state machine. The coordinator has already validated each request against the group's members.
+//! `decide` rechecks the conditions that the replayed state can verify: the coordinator's epoch, the generation, and whether the group has
+//! members.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,7 +13,7 @@ use crate::{
     NewOffset, Reply, Request, Transaction, snapshot, transactional,
 };
 
-type Decided = Decision<GroupRecord, Reply>;
+type GroupDecision = Decision<GroupRecord, Reply>;
 
 fn committed(offsets: Vec<NewOffset>, wall_ms: i64, retention_ms: Option<i64>) -> GroupOffsets {
     let expire_ms = retention_ms.map(|retention_ms| wall_ms.saturating_add(retention_ms));
@@ -33,11 +34,11 @@ fn committed(offsets: Vec<NewOffset>, wall_ms: i64, retention_ms: Option<i64>) -
 type GroupOffsets = Vec<(TopicName, i32, CommittedOffset)>;
 
 impl Group {
-    /// Why a commit is refused, as far as records can tell.
-    fn refuses(&self, committer: &Committer) -> Option<GroupError> {
+    /// Returns the error for a commit that conflicts with the group's replayed state, or None if the commit is allowed.
+    fn commit_error(&self, committer: &Committer) -> Option<GroupError> {
         match *committer {
             Committer::Member(generation) => {
-                let newer = self.generation.as_ref().is_some_and(|known| known.id > generation);
+                let newer = self.generation.as_ref().is_some_and(|recorded| recorded.id > generation);
                 newer.then_some(GroupError::IllegalGeneration)
             }
             Committer::Simple => self.has_members().then_some(GroupError::UnknownMemberId),
@@ -45,21 +46,22 @@ impl Group {
         }
     }
 
-    /// The partitions whose offsets are due. An empty group's clock starts when it became empty (KIP-211).
+    /// Returns the partitions whose offsets have expired. For an empty group, the retention time counts from when it became empty
+    /// (KIP-211).
     fn due(&self, expiry: &Expiry, wall_ms: i64, retention_ms: i64) -> Vec<(TopicName, i32)> {
         let since_ms = match expiry {
             Expiry::Empty if self.has_members() => return Vec::new(),
             Expiry::Empty => (self.generation.is_some() || self.consumer.is_some()).then_some(self.since_ms),
             Expiry::Subscribed(_) => None,
         };
-        let kept = |topic: &TopicName| matches!(expiry, Expiry::Subscribed(topics) if topics.contains(topic.as_str()));
-        let due = |offset: &CommittedOffset| match offset.expire_ms {
+        let is_subscribed = |topic: &TopicName| matches!(expiry, Expiry::Subscribed(topics) if topics.contains(topic.as_str()));
+        let is_expired = |offset: &CommittedOffset| match offset.expire_ms {
             Some(expire_ms) => wall_ms >= expire_ms,
             None => wall_ms.saturating_sub(since_ms.unwrap_or(offset.committed_ms)) >= retention_ms,
         };
-        let topics = self.offsets.iter().filter(|(topic, _)| !kept(topic));
+        let topics = self.offsets.iter().filter(|(topic, _)| !is_subscribed(topic));
         let partitions = topics.flat_map(|(topic, offsets)| {
-            offsets.iter().filter(|(_, offset)| due(offset)).map(|(partition, _)| (topic.clone(), *partition))
+            offsets.iter().filter(|(_, offset)| is_expired(offset)).map(|(partition, _)| (topic.clone(), *partition))
         });
         partitions.collect()
     }
@@ -72,8 +74,8 @@ impl Groups {
         committer: Committer,
         transaction: Option<Transaction>,
         offsets: impl FnOnce() -> GroupOffsets,
-    ) -> Decided {
-        let refused = self.get(group.as_str()).and_then(|known| known.refuses(&committer));
+    ) -> GroupDecision {
+        let refused = self.get(group.as_str()).and_then(|known| known.commit_error(&committer));
         if let Some(error) = refused.filter(|_| !planted(Bug::SkipGenerationCheck)) {
             return Decision::reply(Reply::Refused(error));
         }
@@ -89,42 +91,43 @@ impl Groups {
         Decision::record(record, Reply::Done)
     }
 
-    fn delete_offsets(&self, group: GroupId, mut partitions: Vec<(TopicName, i32)>) -> Decided {
-        // The record deletes committed offsets only, so the transaction's commit would undo it.
+    fn delete_offsets(&self, group: GroupId, mut partitions: Vec<(TopicName, i32)>) -> GroupDecision {
+        // Refuse while a transaction has a pending offset: the record deletes only committed offsets, so the transaction's commit would
+        // undo the deletion.
         if partitions
             .iter()
             .any(|(topic, partition)| self.transactional.is_unstable(&group, topic, *partition))
         {
             return Decision::reply(Reply::Refused(GroupError::NonEmptyGroup));
         }
-        let known = |(topic, partition): &(TopicName, i32)| {
+        let exists = |(topic, partition): &(TopicName, i32)| {
             self.offset(group.as_str(), topic.as_str(), TopicId::ZERO, *partition).is_some()
         };
-        let mut named = BTreeSet::new();
-        partitions.retain(|partition| known(partition) && named.insert(partition.clone()));
+        let mut seen = BTreeSet::new();
+        partitions.retain(|partition| exists(partition) && seen.insert(partition.clone()));
         if partitions.is_empty() {
             return Decision::reply(Reply::Done);
         }
         Decision::record(GroupRecord::OffsetsDeleted { group, partitions }, Reply::Done)
     }
 
-    fn expire(&self, asked: Vec<(GroupId, Expiry)>, retention_ms: i64, wall_ms: i64) -> Decided {
+    fn expire(&self, candidates: Vec<(GroupId, Expiry)>, retention_ms: i64, wall_ms: i64) -> GroupDecision {
         let (mut offsets, mut groups, mut gone) = (Vec::new(), Vec::new(), Vec::new());
-        for (id, expiry) in asked {
+        for (id, expiry) in candidates {
             let is_open = self.transactional.is_open(&id);
             let Some(group) = self.get(id.as_str()) else {
                 gone.extend((expiry == Expiry::Empty && !is_open).then_some(id));
                 continue;
             };
-            let mut due = group.due(&expiry, wall_ms, retention_ms);
-            // If the transaction aborts, its consumer resumes from the committed offset.
-            due.retain(|(topic, partition)| !self.transactional.is_unstable(&id, topic, *partition));
-            let all = due.len() == group.offsets.values().map(|offsets| offsets.len()).sum::<usize>();
-            if all && expiry == Expiry::Empty && !group.has_members() && !is_open {
+            let mut expired = group.due(&expiry, wall_ms, retention_ms);
+            // Keep offsets with a pending transactional commit: if the transaction aborts, its consumer resumes from the committed offset.
+            expired.retain(|(topic, partition)| !self.transactional.is_unstable(&id, topic, *partition));
+            let all_expired = expired.len() == group.offsets.values().map(|offsets| offsets.len()).sum::<usize>();
+            if all_expired && expiry == Expiry::Empty && !group.has_members() && !is_open {
                 gone.push(id.clone());
                 groups.push(id);
-            } else if !due.is_empty() {
-                offsets.push((id, due));
+            } else if !expired.is_empty() {
+                offsets.push((id, expired));
             }
         }
         if offsets.is_empty() && groups.is_empty() && !self.transactional.has_old(wall_ms) {
@@ -144,19 +147,20 @@ impl Groups {
         }
     }
 
-    /// The groups with offsets of a topic, by id or, where the id was not known, by name.
+    /// Returns the groups that have offsets for a topic, each with those partitions. An offset matches by topic id, or by name alone if it
+    /// was committed without an id.
     fn with_topic(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, Vec<(TopicName, i32)>)> {
-        let of = |(group, known): (&GroupId, &Arc<Group>)| {
-            let offsets = known.offsets.get(topic)?.iter();
-            let mine = offsets.filter(|(_, offset)| offset.topic_id.is_zero() || offset.topic_id == id);
-            let partitions: Vec<_> = mine.map(|(partition, _)| (topic.clone(), *partition)).collect();
+        let partitions_of = |(group, state): (&GroupId, &Arc<Group>)| {
+            let offsets = state.offsets.get(topic)?.iter();
+            let matching = offsets.filter(|(_, offset)| offset.topic_id.is_zero() || offset.topic_id == id);
+            let partitions: Vec<_> = matching.map(|(partition, _)| (topic.clone(), *partition)).collect();
             (!partitions.is_empty()).then(|| (group.clone(), partitions))
         };
-        self.groups.iter().filter_map(of).collect()
+        self.groups.iter().filter_map(partitions_of).collect()
     }
 
-    /// The share groups that know a topic.
-    fn sharing(&self, topic: TopicId) -> Vec<GroupId> {
+    /// Returns the share groups that have state for a topic.
+    fn share_groups_with_topic(&self, topic: TopicId) -> Vec<GroupId> {
         self.shares
             .iter()
             .filter(|(_, group)| group.topics.contains_key(&topic))
@@ -172,7 +176,7 @@ impl Machine for Groups {
     type Reply = Reply;
     type Record = GroupRecord;
 
-    fn decide(&self, command: Command, now: Now) -> Decided {
+    fn decide(&self, command: Command, now: Now) -> GroupDecision {
         if command.epoch.is_some_and(|epoch| epoch != now.epoch) {
             return Decision::reply(Reply::Fenced);
         }
@@ -189,7 +193,7 @@ impl Machine for Groups {
             Request::Deliver(delivery) => self.decide_delivery(&delivery, now.wall_ms),
             Request::Commit { group, committer, retention_ms, transaction, offsets } => {
                 if let Committer::Consumer(committer) = &committer {
-                    // A group that has just become classic is asked again.
+                    // If the group has just been downgraded to a classic group, the client gets a retriable error.
                     let known = self.get(group.as_str()).and_then(|known| known.consumer());
                     let known = known.ok_or(GroupError::CoordinatorNotAvailable);
                     let checked = known
@@ -225,7 +229,7 @@ impl Machine for Groups {
                 _ => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
             },
             Request::ForgetTopic { topic, id } => {
-                match self.with_topic(&topic, id).is_empty() && self.sharing(id).is_empty() {
+                match self.with_topic(&topic, id).is_empty() && self.share_groups_with_topic(id).is_empty() {
                     true => Decision::reply(Reply::Done),
                     false => Decision::record(GroupRecord::TopicForgotten { topic, id }, Reply::Done),
                 }
@@ -244,7 +248,7 @@ impl Machine for Groups {
 
     fn space_bytes(command: &Command) -> Option<u64> {
         match &command.request {
-            // A group that became empty must be able to say so: its members are gone in any case.
+            // Recording an empty group must succeed on a full disk, because its members have already left.
             Request::Complete { generation, .. } if generation.members.is_empty() => None,
             Request::Complete { group, generation } => {
                 let Generation { protocol_type, protocol, leader, members, .. } = generation;
@@ -269,7 +273,7 @@ impl Machine for Groups {
             Request::Consumer(request) => (!request.operation.only_removes()).then_some(AS_ENCODED),
             Request::Share(request) => (!request.operation.only_removes()).then_some(AS_ENCODED),
             Request::Deliver(_) => Some(AS_ENCODED),
-            // What was begun must come to an end.
+            // Ending a transaction and deleting state must be possible on a full disk.
             Request::EndTransaction { .. }
             | Request::DeleteOffsets { .. }
             | Request::DeleteGroup { .. }
@@ -279,8 +283,8 @@ impl Machine for Groups {
         }
     }
 
-    fn refuse(reply: Reply, why: NoRoom) -> Reply {
-        let (refusal, error) = match why {
+    fn refuse(reply: Reply, reason: NoRoom) -> Reply {
+        let (refusal, error) = match reason {
             NoRoom::Full => (Reply::Full, GroupError::CoordinatorNotAvailable),
             NoRoom::TooLarge => (Reply::TooLarge, GroupError::TooLarge),
         };
@@ -349,7 +353,7 @@ impl Machine for Groups {
             GroupRecord::TopicForgotten { topic, id } => {
                 let found = self.with_topic(topic, *id);
                 found.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));
-                for group in self.sharing(*id) {
+                for group in self.share_groups_with_topic(*id) {
                     self.share_mut(group).topics.remove(id);
                 }
             }

@@ -1,4 +1,5 @@
-//! The persisted records of the group machine, version by tag. One enum, one file (its pieces are in `codec`).
+//! The persisted records of the group state machine. A record's tag byte also identifies its version. The encodings of shared fields are in
+//! `codec`.
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName, use_format_level};
@@ -15,99 +16,99 @@ const TOPIC_FORGOTTEN: u8 = 5;
 const EXPIRED: u8 = 6;
 const COMMITTED_IN_TRANSACTION: u8 = 7;
 const TRANSACTION_ENDED: u8 = 8;
-/// Since format level 2.
+/// This tag and the following ones require format level 2.
 const PENDING_OFFSETS_FORGOTTEN: u8 = 9;
 const CONSUMER_CHANGED: u8 = 10;
 const DOWNGRADED: u8 = 11;
 const SHARE_CHANGED: u8 = 12;
 
-/// A change of the groups' state.
+/// A change to the state of the groups, as stored in the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupRecord {
-    /// A generation is complete.
+    /// A classic group completed a generation.
     Completed {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// The generation.
+        /// The completed generation.
         generation: Generation,
     },
-    /// A consumer group changed, or began. It replaces a classic group of its name, whose offsets stay.
+    /// A consumer group was created or changed. It replaces a classic group with the same id, and keeps that group's offsets.
     ConsumerChanged {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// What changed.
+        /// The change to apply to the consumer group.
         change: ConsumerChange,
     },
-    /// A share group changed, or began.
+    /// A share group was created or changed.
     ShareChanged {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// What changed.
+        /// The change to apply to the share group.
         change: ShareChange,
     },
-    /// A consumer group became a classic one.
+    /// A consumer group was downgraded to a classic group.
     Downgraded {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// Its first generation.
+        /// The classic group's first generation.
         generation: Generation,
     },
     /// Offsets were committed.
     Committed {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// Topic, partition, offset.
+        /// The committed offsets, each with its topic and partition.
         offsets: Vec<(TopicName, i32, CommittedOffset)>,
     },
     /// Offsets were committed in an open transaction.
     CommittedInTransaction {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// Whose transaction it is.
+        /// The producer that owns the transaction.
         producer: ProducerId,
-        /// Topic, partition, offset.
+        /// The pending offsets, each with its topic and partition.
         offsets: Vec<(TopicName, i32, CommittedOffset)>,
     },
-    /// A transaction ended.
+    /// A transaction was committed or aborted.
     TransactionEnded {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// The transaction.
+        /// The transaction that ended.
         transaction: Transaction,
-        /// Whether its offsets take effect.
+        /// True if the transaction was committed, so that its offsets take effect.
         commit: bool,
     },
     /// Offsets were deleted.
     OffsetsDeleted {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// Of these partitions.
+        /// The partitions whose offsets were deleted.
         partitions: Vec<(TopicName, i32)>,
     },
-    /// A group and its offsets are gone.
+    /// A group was deleted, together with its offsets.
     GroupDeleted {
-        /// The group.
+        /// The group id.
         group: GroupId,
     },
-    /// A topic is gone, and with it the offsets of all groups.
+    /// A topic was deleted, so all groups' offsets for it are removed.
     TopicForgotten {
         /// The topic's name.
         topic: TopicName,
-        /// Its id.
+        /// The topic's id.
         id: TopicId,
     },
-    /// A topic is gone, and with it the offsets that open transactions commit for it.
+    /// A topic was deleted, so the pending offsets of open transactions for it are removed.
     PendingOffsetsForgotten {
         /// The topic's name.
         topic: TopicName,
-        /// Its id.
+        /// The topic's id.
         id: TopicId,
     },
-    /// Offsets were too old, and empty groups had none left.
+    /// Offsets expired, and empty groups without remaining offsets were removed.
     Expired {
-        /// Offsets of groups that stay.
+        /// The expired offsets of the groups that remain.
         offsets: Vec<(GroupId, Vec<(TopicName, i32)>)>,
-        /// Groups that go.
+        /// The groups that are removed entirely.
         groups: Vec<GroupId>,
     },
 }

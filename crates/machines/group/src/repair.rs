@@ -1,29 +1,30 @@
-//! What backups and offline repairs read of a share group, and the changes that repairs make without a command.
+//! Share group accessors for backups and offline repair, and the changes that a repair writes directly, without a command.
 
 use klamm_model::{Offset, PartitionId, TopicId};
 
 use crate::{ShareChange, ShareGroup, ShareTopic, Window};
 
 impl ShareTopic {
-    /// How many partitions it had when the group first subscribed. The group takes all records of those that were added since.
+    /// Returns the topic's partition count at the time that the group first subscribed. The group consumes partitions that were added later
+    /// from their beginning.
     pub fn first_count(&self) -> i32 {
         self.first_count
     }
 }
 
 impl ShareGroup {
-    /// The offset from which on all records of a partition are new to the group; None before its first fetch.
+    /// Returns the offset from which no record of a partition has been delivered to the group; None before the group's first fetch.
     pub fn first_new_offset(&self, id: PartitionId) -> Option<Offset> {
         self.window(id).map(Window::end)
     }
 
-    /// The change that removes all members. Their locks end with their leaders' epochs.
+    /// Returns the change that removes all members. Their locks are released when the partitions' leader epochs change.
     pub fn remove_all(&self) -> ShareChange {
         let members = self.members.keys().map(|id| (id.clone(), None)).collect();
         ShareChange { members, ..ShareChange::none(self.epoch.saturating_add(1)) }
     }
 
-    /// The change that forgets all about these topics.
+    /// Returns the change that removes the group's state for these topics.
     pub fn forget_topics(&self, ids: &[TopicId]) -> ShareChange {
         let topics = ids.iter().map(|id| (*id, None)).collect();
         ShareChange { topics, ..ShareChange::none(self.epoch) }

@@ -1,11 +1,12 @@
-//! Share groups (KIP-932): members take records from the same partitions, and acknowledge them one by one.
+//! Share groups (KIP-932): members consume from the same partitions, and acknowledge records individually.
 //!
-//! All their state is the machine's: the members, and for each partition a [`Window`] that says who holds which records. A partition's
-//! leader offers records and passes acknowledgements on ([`Delivery`]); it knows nothing that matters. So an acquisition is durable before
-//! its records are sent, and an acknowledgement before it is confirmed. Locks run out when the next command finds them old.
+//! The state machine holds all their state: the members, and for each partition a [`Window`] that tracks which member holds which records.
+//! A partition's leader offers records and forwards acknowledgements ([`Delivery`]), but has no authoritative state. So an acquisition is
+//! durable before its records are sent, and an acknowledgement is durable before it is confirmed. Locks expire lazily, when the next
+//! command finds that their time is up.
 //!
-//! Invariants: one member at most holds a record. A record that is done is never acquired again, unless an administrator sets the start
-//! offset. The start offset passes only records that are done, or that the log no longer has.
+//! Invariants: at most one member holds a record. A record that is done is never acquired again, unless an administrator sets the start
+//! offset. The start offset advances only past records that are done, or that the log no longer contains.
 
 pub(crate) mod codec;
 mod delivery;

@@ -1,4 +1,4 @@
-//! JoinGroup: who may come in, and what it sets off.
+//! JoinGroup: admits members to a classic group, and starts a rebalance if necessary.
 
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ impl Coordinator {
         if self.shares.contains_key(&join.group) {
             return self.context.refuse_join(token, GroupError::InconsistentGroupProtocol, &join.member);
         }
-        let mut named = std::collections::BTreeSet::<Arc<str>>::new();
-        join.protocols.retain(|protocol| named.insert(Arc::clone(&protocol.name)));
+        let mut seen = std::collections::BTreeSet::<Arc<str>>::new();
+        join.protocols.retain(|protocol| seen.insert(Arc::clone(&protocol.name)));
         if self.consumers.contains_key(&join.group) {
             return self.forward(&join.group.clone(), token, Operation::ClassicJoin(join));
         }
@@ -43,27 +43,27 @@ impl Coordinator {
 }
 
 impl Group {
-    /// Whether there is room for the one that joins (KIP-389). While members join, those that joined count: so the last
-    /// to come are turned away, also when the limit was lowered.
+    /// Returns whether the group's size limit admits the joining member (KIP-389). During a rebalance, only members that have already
+    /// rejoined count. So the last to arrive are rejected, which also shrinks a group whose limit was lowered.
     fn has_room(&self, member: &MemberId, members_max: usize) -> bool {
-        let known = self.members.get(member);
+        let existing = self.members.get(member);
         match self.state {
             GroupState::Empty => true,
             GroupState::PreparingRebalance => {
-                known.is_some_and(|known| known.join.is_some()) || self.awaiting_join() < members_max
+                existing.is_some_and(|existing| existing.join.is_some()) || self.awaiting_join() < members_max
             }
-            _ => known.is_some() || self.members.len() < members_max,
+            _ => existing.is_some() || self.members.len() < members_max,
         }
     }
 
-    /// The present generation as a member learns of it.
+    /// Builds a member's JoinGroup response for the current generation. Only the leader receives the member list.
     pub(crate) fn joined(&self, member: &MemberId) -> Joined {
-        let seen = |member: &Member| JoinedMember {
+        let to_joined_member = |member: &Member| JoinedMember {
             id: member.id.clone(),
             instance: member.instance.clone(),
             metadata: member.metadata(self.protocol.as_deref()),
         };
-        let leads = self.is_leader(member);
+        let is_leader = self.is_leader(member);
         Joined {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
@@ -71,14 +71,14 @@ impl Group {
             leader: self.leader.clone().unwrap_or_else(|| "".into()),
             member: member.clone(),
             skip_assignment: false,
-            members: if leads { self.members.values().map(seen).collect() } else { Vec::new() },
+            members: if is_leader { self.members.values().map(to_joined_member).collect() } else { Vec::new() },
         }
     }
 }
 
 impl Turn<'_> {
     fn join(&mut self, token: Token, join: Join) {
-        let refuse = if !self.group.has_room(&join.member, self.context.config.members_max) {
+        let refusal = if !self.group.has_room(&join.member, self.context.config.members_max) {
             self.remove(&join.member);
             GroupError::GroupMaxSizeReached
         } else if !self.group.supports(&join) {
@@ -92,15 +92,15 @@ impl Turn<'_> {
         } else {
             return self.rejoin(token, &join);
         };
-        let named = if refuse == GroupError::GroupMaxSizeReached { "".into() } else { join.member };
-        self.context.refuse_join(token, refuse, &named);
+        let response_member = if refusal == GroupError::GroupMaxSizeReached { "".into() } else { join.member };
+        self.context.refuse_join(token, refusal, &response_member);
     }
 
-    /// One that has no member id yet.
+    /// Handles a JoinGroup request without a member id.
     fn join_new(&mut self, token: Token, join: &Join) {
         let member = join.new_member_id();
-        let known = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
-        if let Some(before) = known {
+        let predecessor = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
+        if let Some(before) = predecessor {
             self.rename(token, &before, member, join);
         } else if join.instance.is_none() && join.needs_member_id {
             let session_ms = u64::try_from(join.session_timeout_ms).unwrap_or(0);
@@ -121,19 +121,19 @@ impl Turn<'_> {
         }
         self.group.insert(Member::new(member.clone(), join));
         self.group.park_join(&member, token);
-        // It can't heartbeat without its id; but if its client is gone for good, it must not stay.
+        // A new member can't heartbeat until it knows its id. A separate timeout still removes it if its client has disappeared.
         let timeout_ms = self.context.config.new_member_join_timeout_ms;
         self.context.set_timer(Timer::Session(self.id.clone(), member), timeout_ms);
         self.rebalance_or_complete();
     }
 
-    /// A member joins again.
+    /// Handles a JoinGroup request from an existing member.
     fn rejoin(&mut self, token: Token, join: &Join) {
         let unchanged = self.group.members[&join.member].protocols == join.protocols;
         match self.group.state {
-            // The leader may know of changes that its metadata does not show: new partitions, say.
+            // The leader always triggers a rebalance: it may know of changes that its metadata does not show, such as new partitions.
             GroupState::Stable if !unchanged || self.group.is_leader(&join.member) => {}
-            // It missed its answer, or only wants to know.
+            // The member missed its response, or only wants the current generation, so no rebalance is needed.
             GroupState::CompletingRebalance | GroupState::Stable if unchanged => {
                 return self.context.answer(token, Answer::Join(Ok(self.group.joined(&join.member))));
             }

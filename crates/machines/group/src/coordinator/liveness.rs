@@ -1,4 +1,4 @@
-//! Heartbeats, members that leave, members that are silent.
+//! Heartbeat, LeaveGroup and session expiry in classic groups.
 
 use super::{
     context::Turn,
@@ -21,24 +21,24 @@ impl Turn<'_> {
         }
     }
 
-    /// Members leave, several at a time (KIP-345). A static member may be removed by its instance id alone.
+    /// Handles LeaveGroup, which may remove several members (KIP-345). A static member may be identified by its instance id alone.
     pub(crate) fn leave(&mut self, leaving: &[Leaving]) -> Vec<Left> {
-        let left: Vec<Left> = leaving.iter().map(|leaving| self.leave_one(leaving)).collect();
-        if left.iter().any(Result::is_ok) {
+        let results: Vec<Left> = leaving.iter().map(|leaving| self.leave_one(leaving)).collect();
+        if results.iter().any(Result::is_ok) {
             match self.group.state {
                 GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(),
                 GroupState::PreparingRebalance => self.maybe_complete_join(),
                 _ => {}
             }
         }
-        left
+        results
     }
 
     fn leave_one(&mut self, leaving: &Leaving) -> Left {
         let member = if leaving.member.is_empty() {
-            let known =
+            let holder =
                 leaving.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
-            known.ok_or(GroupError::UnknownMemberId)?
+            holder.ok_or(GroupError::UnknownMemberId)?
         } else {
             if !self.group.pending_join.contains(&leaving.member) {
                 self.group.check_member(&leaving.member, leaving.instance.as_ref())?;
@@ -49,7 +49,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A member was silent for its session, or never came back with its id.
+    /// Handles an expired session timer: a member sent no heartbeat in time, or a pending member never rejoined with its id.
     pub(crate) fn session_ended(&mut self, member: &MemberId) {
         let known = self.group.members.get(member);
         if known.is_some_and(|known| known.is_excused())

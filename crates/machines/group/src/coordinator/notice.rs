@@ -1,61 +1,61 @@
-//! What an operator wants to know of groups. The shell logs it: this crate does not.
+//! Group events that are of interest to operators. This crate does not log; the task that drives the coordinator logs them.
 
 use std::{fmt, sync::Arc};
 
 use super::context::Turn;
 use crate::{GroupId, MemberId, Output};
 
-/// A line for the log.
+/// A group event to log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// A member was removed, though it did not ask for it.
+    /// The coordinator removed a member that had not requested to leave.
     MemberRemoved {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// The member.
+        /// The removed member's id.
         member: MemberId,
         /// The client's id.
         client_id: Arc<str>,
         /// The client's host.
         client_host: Arc<str>,
-        /// Why.
+        /// The reason for the removal.
         why: Removal,
     },
-    /// A rebalance is complete: the members have their assignments; in a consumer group, their targets.
+    /// A rebalance completed: the members have their assignments or, in a consumer group, their target assignments.
     Rebalanced {
-        /// The group.
+        /// The group id.
         group: GroupId,
-        /// The new generation.
+        /// The new generation, or the epoch of a consumer group.
         generation: i32,
-        /// How many members it has.
+        /// The number of members in the new generation.
         members: usize,
     },
-    /// The last member is gone.
+    /// The group's last member left or was removed.
     Empty {
-        /// The group.
+        /// The group id.
         group: GroupId,
         /// The generation without members.
         generation: i32,
     },
-    /// The group had no members, and its last offsets expired.
+    /// An empty group was deleted, or removed because its last offsets expired.
     Dead {
-        /// The group.
+        /// The group id.
         group: GroupId,
     },
 }
 
-/// Why a member was removed.
+/// The reason that the coordinator removed a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Removal {
-    /// No heartbeat came within its session timeout.
+    /// The member sent no heartbeat within its session timeout.
     SessionTimeout,
-    /// It did not join a rebalance within the rebalance timeout.
+    /// The member did not rejoin within the rebalance timeout.
     JoinTimeout,
-    /// It joined a rebalance, but did not ask for its assignment within the rebalance timeout.
+    /// The member rejoined, but sent no SyncGroup request within the rebalance timeout.
     SyncTimeout,
-    /// It was fenced: another client joined with its `group.instance.id`.
+    /// The member was fenced: another client joined with its `group.instance.id`.
     Fenced,
-    /// It did not revoke partitions within the rebalance timeout.
+    /// The member did not revoke its partitions within the rebalance timeout.
     RevocationTimeout,
 }
 
@@ -72,7 +72,7 @@ impl fmt::Display for Removal {
 }
 
 impl Turn<'_> {
-    /// Notes that a member is being removed.
+    /// Emits the notice for a member's removal. Call it before the member is removed.
     pub(crate) fn note_removal(&mut self, member: &MemberId, why: Removal) {
         let Some(known) = self.group.members.get(member) else { return };
         let (client_id, client_host) = (Arc::clone(&known.client_id), Arc::clone(&known.client_host));

@@ -1,4 +1,5 @@
-//! Commits and deletions: checked against the members here, carried out by the machine. Offsets that are due (KIP-211).
+//! Offset commits, offset and group deletion, and offset expiry (KIP-211). The coordinator validates each request against the group's
+//! members, and the state machine applies it.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -13,11 +14,11 @@ use klamm_model::{Bug, planted};
 
 use crate::{CONSUMER, Committer, ConsumerCommitter, ConsumerGroup, Expiry, GroupError, GroupId, Request};
 
-/// Groups whose offsets are looked at in one command.
+/// The maximum number of groups that one command checks for expired offsets.
 const EXPIRY_GROUPS: usize = 256;
 
 impl Group {
-    /// In whose name a commit is (KIP-345); the errors are the client's to act on.
+    /// Validates a commit against the group's members (KIP-345), and returns on whose behalf it is made. Errors are returned to the client.
     fn committer(&self, commit: &Commit) -> Result<Committer, GroupError> {
         if commit.generation < 0 && self.is(GroupState::Empty) {
             return Ok(Committer::Simple);
@@ -29,7 +30,7 @@ impl Group {
         if commit.generation != self.generation && !planted(Bug::SkipGenerationCheck) {
             return Err(GroupError::IllegalGeneration);
         }
-        // It knows of the new generation, but has no assignment yet to commit for.
+        // In CompletingRebalance, the member knows the new generation but has no assignment yet, so it has nothing to commit.
         match self.state {
             GroupState::CompletingRebalance if commit.transaction.is_none() => {
                 Err(GroupError::RebalanceInProgress)
@@ -38,7 +39,7 @@ impl Group {
         }
     }
 
-    /// What of the group's offsets may expire; None if all are in use, or it is not known which are.
+    /// Returns which of the group's offsets may expire; None if all are in use, or if the subscriptions are unknown.
     fn expiry(&self) -> Option<Expiry> {
         if self.is_deserted() {
             return Some(Expiry::Empty);
@@ -60,9 +61,9 @@ impl ConsumerGroup {
 
 impl Coordinator {
     pub(crate) fn commit(&mut self, token: Token, commit: Commit) {
-        let known = self.groups.get(&commit.group);
+        let classic = self.groups.get(&commit.group);
         let is_consumer = self.consumers.contains_key(&commit.group);
-        let committer = match known {
+        let committer = match classic {
             None if is_consumer => Ok(Committer::Consumer(ConsumerCommitter {
                 member: commit.member.clone(),
                 instance: commit.instance.clone(),
@@ -79,10 +80,10 @@ impl Coordinator {
             Ok(committer) => committer,
             Err(error) => return self.context.answer(token, Answer::Offsets(Err(error))),
         };
-        let longest = self.context.config.offset_metadata_max;
+        let metadata_max = self.context.config.offset_metadata_max;
         let (mut offsets, mut results) = (Vec::new(), Vec::new());
         for offset in commit.offsets {
-            let fits = offset.metadata.encode_utf16().count() <= longest;
+            let fits = offset.metadata.encode_utf16().count() <= metadata_max;
             results.push(if fits { Ok(()) } else { Err(GroupError::OffsetMetadataTooLarge) });
             offsets.extend(fits.then_some(offset));
         }
@@ -94,12 +95,12 @@ impl Coordinator {
             self.context.submit(request, Pending::Offsets(token, results));
             return;
         }
-        if is_empty && known.is_none() {
+        if is_empty && classic.is_none() {
             return self.context.answer(token, Answer::Offsets(Ok(results)));
         }
         let group = self.groups.entry(id.clone()).or_default();
         let mut turn = Turn { id: &id, group, context: &mut self.context };
-        // A commit is a sign of life.
+        // A commit counts as a heartbeat.
         if is_member {
             turn.expect_heartbeat(&member);
         }
@@ -109,7 +110,7 @@ impl Coordinator {
         turn.write(request, Pending::Offsets(token, results));
     }
 
-    /// KIP-496: offsets that no member uses.
+    /// Handles OffsetDelete (KIP-496), which deletes only offsets of topics that no member subscribes to.
     pub(crate) fn delete_offsets(&mut self, token: Token, delete: DeleteOffsets) {
         let (classic, consumers) = (self.groups.get(&delete.group), self.consumers.get(&delete.group));
         let refused = match classic {
@@ -126,9 +127,9 @@ impl Coordinator {
             return self.context.answer(token, Answer::Offsets(Err(error)));
         }
         let used = |topic: &klamm_model::TopicName| match consumers {
-            // During an upgrade the subscriptions are not known.
-            Some(known) => {
-                known.group.as_ref().is_none_or(|group| group.subscribed.contains_key(topic.as_str()))
+            // The subscriptions are unknown while an upgrade is in flight, so every topic counts as used.
+            Some(entry) => {
+                entry.group.as_ref().is_none_or(|group| group.subscribed.contains_key(topic.as_str()))
             }
             None => classic.is_some_and(|group| group.uses_topic(topic.as_str())),
         };
@@ -139,10 +140,11 @@ impl Coordinator {
         self.context.submit(request, Pending::Offsets(token, results));
     }
 
-    /// Forgets a group that nobody is in. It stays until the machine has forgotten it, which a full disk may refuse.
+    /// Deletes an empty group. The coordinator keeps the group until the state machine has deleted it, because a full disk may refuse the
+    /// write.
     pub(crate) fn delete_group(&mut self, token: Token, id: GroupId) {
         let refused = match self.groups.get_mut(&id) {
-            // The machine refuses one of these with members.
+            // For consumer groups and share groups, the state machine checks that there are no members.
             None if self.consumers.contains_key(&id) || self.shares.contains_key(&id) => None,
             None => Some(GroupError::GroupIdNotFound),
             Some(group) if !group.is(GroupState::Empty) => Some(GroupError::NonEmptyGroup),
@@ -159,14 +161,14 @@ impl Coordinator {
         self.context.submit(Request::DeleteGroup { group: id.clone() }, Pending::DeleteGroup(token, id));
     }
 
-    /// Looks at the offsets of the next groups after one.
+    /// Submits a command that expires offsets in the next batch of groups, starting after the group `after`.
     pub(crate) fn expire_from(&mut self, after: Option<GroupId>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let classic = self.groups.range::<GroupId, _>((from.clone(), Bound::Unbounded));
         let classic = classic.filter_map(|(id, group)| Some((id.clone(), group.expiry()?)));
         let consumers = self.consumers.range::<GroupId, _>((from, Bound::Unbounded));
         let consumers =
-            consumers.filter_map(|(id, known)| Some((id.clone(), known.group.as_ref()?.expiry())));
+            consumers.filter_map(|(id, entry)| Some((id.clone(), entry.group.as_ref()?.expiry())));
         let mut groups: Vec<_> = classic.take(EXPIRY_GROUPS).chain(consumers.take(EXPIRY_GROUPS)).collect();
         groups.sort_by(|a, b| a.0.cmp(&b.0));
         groups.truncate(EXPIRY_GROUPS);

@@ -1,4 +1,4 @@
-//! What the coordinator gives out: answers and commands.
+//! The coordinator's outputs: responses to clients, commands for the state machine, and notices to log.
 
 use std::sync::Arc;
 
@@ -6,87 +6,87 @@ use bytes::Bytes;
 
 use crate::{Command, ConsumerProgress, GroupError, InstanceId, MemberId, Notice, Refusal, Ticket, Token};
 
-/// A member as the leader sees it.
+/// A member in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member id.
     pub id: MemberId,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// What it says about itself for the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// A new generation, as a member learns of it.
+/// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// The generation.
+    /// The generation that the member joined.
     pub generation: i32,
-    /// The kind of group.
+    /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Arc<str>>,
-    /// The chosen protocol.
+    /// The protocol that the group selected.
     pub protocol: Option<Arc<str>>,
-    /// The leader.
+    /// The leader's member id.
     pub leader: MemberId,
-    /// The id of the member that is answered.
+    /// The id of the member that receives the response.
     pub member: MemberId,
-    /// Whether the leader shall sync without assigning (KIP-814).
+    /// Whether the leader must send SyncGroup without computing an assignment (KIP-814).
     pub skip_assignment: bool,
-    /// All members, if it is the leader that is answered.
+    /// All members of the group if the response goes to the leader; otherwise empty.
     pub members: Vec<JoinedMember>,
 }
 
-/// Why a join was refused.
+/// A JoinGroup error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRefused {
-    /// Why.
+    /// The error code.
     pub error: GroupError,
-    /// The member id to answer with; empty if there is none.
+    /// The member id to put in the response; empty if there is none.
     pub member: MemberId,
 }
 
-/// A member's assignment.
+/// A successful SyncGroup response, with the member's assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synced {
-    /// The kind of group.
+    /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Arc<str>>,
-    /// The chosen protocol.
+    /// The protocol that the group selected.
     pub protocol: Option<Arc<str>>,
-    /// What the leader gave the member.
+    /// The assignment that the leader computed for the member.
     pub assignment: Bytes,
 }
 
-/// What came of one that leaves, in the order of the request.
+/// The result for one member of a LeaveGroup request.
 pub type Left = Result<(), GroupError>;
 
-/// The answer to a request.
+/// The coordinator's response to a client request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// To [`crate::Event::Join`].
+    /// The response to [`crate::Event::Join`].
     Join(Result<Joined, JoinRefused>),
-    /// To [`crate::Event::Sync`].
+    /// The response to [`crate::Event::Sync`].
     Sync(Result<Synced, GroupError>),
-    /// To [`crate::Event::Heartbeat`].
+    /// The response to [`crate::Event::Heartbeat`].
     Heartbeat(Result<(), GroupError>),
-    /// To [`crate::Event::ConsumerHeartbeat`].
+    /// The response to [`crate::Event::ConsumerHeartbeat`].
     ConsumerHeartbeat(Result<ConsumerProgress, Refusal>),
-    /// To [`crate::Event::Share`]. Only a heartbeat's progress says something.
+    /// The response to [`crate::Event::Share`]. The progress is meaningful only for a heartbeat.
     Share(Result<ConsumerProgress, Refusal>),
-    /// To [`crate::Event::Leave`]; one for each that leaves, in order.
+    /// The response to [`crate::Event::Leave`], with one result for each member, in request order.
     Leave(Result<Vec<Left>, GroupError>),
-    /// To [`crate::Event::Commit`] and [`crate::Event::DeleteOffsets`]; one for each offset, in order.
+    /// The response to [`crate::Event::Commit`] and [`crate::Event::DeleteOffsets`], with one result for each offset, in request order.
     Offsets(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// To [`crate::Event::DeleteGroup`].
+    /// The response to [`crate::Event::DeleteGroup`].
     DeleteGroup(Result<(), GroupError>),
 }
 
-/// What the shell has to do, in order.
+/// An action for the task that drives the coordinator. Outputs must be carried out in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Answer a request.
+    /// Send the response to the request with this token.
     Answer(Token, Answer),
     /// Submit a command to the shard; its reply comes back as [`crate::Event::Written`].
     Submit(Ticket, Command),
-    /// Log it.
+    /// Write the notice to the log.
     Notice(Notice),
 }

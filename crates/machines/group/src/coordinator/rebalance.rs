@@ -1,4 +1,4 @@
-//! The two phases of a rebalance: members join, then the leader assigns.
+//! The two phases of a classic rebalance: the members join, then the leader computes the assignment.
 
 use super::{
     context::{Pending, Turn},
@@ -8,11 +8,11 @@ use super::{
 };
 use crate::{GroupError, MemberId, Removal, Request};
 
-/// How long the coordinator waits before it tries again to record that a group is empty.
+/// The backoff before the coordinator retries a refused write that records an empty group or evicts a member.
 pub(crate) const EMPTIED_RETRY_MS: u64 = 10_000;
 
 impl Turn<'_> {
-    /// Something changed: begin a rebalance, or, if one is under way, see whether all have joined.
+    /// Reacts to a membership change: starts a rebalance or, if one is in progress, completes its join phase once all members have joined.
     pub(crate) fn rebalance_or_complete(&mut self) {
         match self.group.state {
             GroupState::PreparingRebalance => self.maybe_complete_join(),
@@ -20,7 +20,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Ends the joining if nobody is missing. The first rebalance of an empty group waits for its delay (KIP-134).
+    /// Completes the join phase if all members have joined. The first rebalance of an empty group waits for its initial delay instead
+    /// (KIP-134).
     pub(crate) fn maybe_complete_join(&mut self) {
         let preparing = self.group.is(GroupState::PreparingRebalance);
         if preparing && self.group.previous != GroupState::Empty && self.group.all_joined() {
@@ -28,7 +29,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Members shall join.
+    /// Starts a rebalance: the group enters PreparingRebalance, and all members must rejoin.
     pub(crate) fn prepare_rebalance(&mut self) {
         if self.group.is(GroupState::CompletingRebalance) {
             self.drop_assignments(GroupError::RebalanceInProgress);
@@ -50,15 +51,15 @@ impl Turn<'_> {
         }
     }
 
-    fn wait_for_joins(&mut self, meaning: JoinTimer, in_ms: u64) {
-        self.group.join_timer = meaning;
+    fn wait_for_joins(&mut self, kind: JoinTimer, in_ms: u64) {
+        self.group.join_timer = kind;
         self.context.set_timer(Timer::Join(self.id.clone()), in_ms);
     }
 
-    /// The members had their time to join.
+    /// Handles the expiry of the join timer: extends the initial delay, or completes the join phase.
     pub(crate) fn join_due(&mut self) {
         match self.group.join_timer {
-            // More came meanwhile: wait on, but no longer than they would.
+            // More members joined during the initial delay: extend it, but not beyond the rebalance timeout.
             JoinTimer::Initial { delay_ms, left_ms } if self.group.new_member_added && left_ms > 0 => {
                 self.group.new_member_added = false;
                 let next_ms = self.context.config.initial_rebalance_delay_ms.min(left_ms);
@@ -69,7 +70,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Ends the joining: dynamic members that did not join are out, the others are the next generation.
+    /// Completes the join phase. Dynamic members that did not rejoin are removed, and the other members form the next generation.
     pub(crate) fn complete_join(&mut self) {
         assert!(self.group.is(GroupState::PreparingRebalance), "joining ends once");
         self.context.timers.cancel(&Timer::Join(self.id.clone()));
@@ -80,7 +81,7 @@ impl Turn<'_> {
             self.remove(member);
         }
         if !self.group.elect_leader() && !self.group.members.is_empty() {
-            // Only static members are left, and none came: wait until one does, or their sessions end.
+            // Only static members are left, and none has rejoined: wait until one does, or until their sessions expire.
             return self.wait_for_joins(JoinTimer::Rebalance, self.group.rebalance_timeout_ms());
         }
         self.group.next_generation();
@@ -100,7 +101,7 @@ impl Turn<'_> {
         self.context.set_timer(Timer::Sync(self.id.clone()), timeout_ms);
     }
 
-    /// Records that nobody is in the group. Without the record the machine refuses to delete it.
+    /// Writes the empty generation to the journal. Without this record, the state machine refuses to delete the group.
     pub(crate) fn record_empty(&mut self) {
         self.context.timers.cancel(&Timer::Emptied(self.id.clone()));
         let generation = self.group.record(|member| member.assignment.clone());
@@ -109,41 +110,41 @@ impl Turn<'_> {
         self.write(request, pending);
     }
 
-    /// Members that got their generation never asked for their assignment: they are out.
+    /// Handles the expiry of the sync timer: removes the members that sent no SyncGroup request, and starts another rebalance.
     pub(crate) fn sync_due(&mut self) {
-        let synced = matches!(self.group.state, GroupState::CompletingRebalance | GroupState::Stable);
-        let silent = std::mem::take(&mut self.group.pending_sync);
-        if !synced || silent.is_empty() {
+        let is_after_join = matches!(self.group.state, GroupState::CompletingRebalance | GroupState::Stable);
+        let unsynced = std::mem::take(&mut self.group.pending_sync);
+        if !is_after_join || unsynced.is_empty() {
             return;
         }
-        for member in &silent {
+        for member in &unsynced {
             self.note_removal(member, Removal::SyncTimeout);
             self.remove(member);
         }
         self.prepare_rebalance();
     }
 
-    /// The generation gets no assignments.
+    /// Clears all members' assignments, and fails their parked SyncGroup requests with `error`.
     pub(crate) fn drop_assignments(&mut self, error: GroupError) {
         self.group.members.values_mut().for_each(|member| member.assignment = bytes::Bytes::new());
         self.answer_syncs(Err(error));
     }
 
-    /// Answers all who wait for their assignment; their sessions begin anew.
+    /// Responds to all parked SyncGroup requests, and restarts those members' session timers.
     pub(crate) fn answer_syncs(&mut self, result: Result<(), GroupError>) {
         let members: Vec<MemberId> = self.group.members.keys().cloned().collect();
         for id in members {
             let member = self.group.members.get_mut(&id).expect("listed");
             let Some(token) = member.sync.take() else { continue };
-            let answer = result.map(|()| self.group.synced(&id));
-            self.context.answer(token, Answer::Sync(answer));
+            let response = result.map(|()| self.group.synced(&id));
+            self.context.answer(token, Answer::Sync(response));
             self.expect_heartbeat(&id);
         }
     }
 }
 
 impl super::group::Group {
-    /// A member's assignment.
+    /// Builds a member's SyncGroup response.
     pub(crate) fn synced(&self, member: &MemberId) -> Synced {
         Synced {
             protocol_type: self.protocol_type.clone(),

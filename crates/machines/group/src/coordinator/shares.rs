@@ -1,8 +1,8 @@
-//! The coordinator's part in share groups: it passes requests about their members and offsets on to the machine, and keeps the members'
-//! timers. Acquisitions and acknowledgements don't come this way.
+//! The coordinator's role in share groups: it forwards requests about their members and offsets to the state machine, and runs the members'
+//! session timers. Acquisitions and acknowledgements bypass the coordinator.
 //!
-//! Invariant: a share group's name is in neither of the other maps. It enters `shares` when a request that may make the group is submitted,
-//! and leaves when the reply to the last such request, or to a later one, shows no group.
+//! Invariant: an id in `shares` is in neither `groups` nor `consumers`. It is added to `shares` when a request that may create the group is
+//! submitted. It is removed when the reply to the last such request, or to a later request, shows that the group does not exist.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use crate::{
     ShareRequest, share::membership::not_share,
 };
 
-/// A share group, as of the last reply.
+/// The coordinator's summary of a share group, as of the state machine's latest reply.
 #[derive(Debug)]
 pub(crate) struct Shares {
     pub(crate) state: GroupState,
-    /// The last request that would make the group anew.
+    /// The ticket of the latest request that creates the group if it does not exist.
     pub(crate) last_creation: Ticket,
 }
 
@@ -32,7 +32,7 @@ impl Coordinator {
         self.shares.insert(id.clone(), Shares { state: group.state(), last_creation: Ticket::default() });
         group
             .members()
-            .for_each(|(member, known)| self.renew_share_session(id, member, known.session_timeout_ms));
+            .for_each(|(member, state)| self.renew_share_session(id, member, state.session_timeout_ms));
     }
 
     pub(super) fn share(&mut self, token: Option<Token>, id: GroupId, operation: ShareOperation) {
@@ -41,7 +41,7 @@ impl Coordinator {
         {
             return self.context.answer(token, Answer::Share(Err(not_share(&id))));
         }
-        // A member is alive when its request arrives, however long the journal takes.
+        // Renew the session when the request arrives, so that a slow journal write does not expire the member.
         if let ShareOperation::Heartbeat(heartbeat) = &operation
             && self.context.timers.is_set(&Timer::ShareSession(id.clone(), heartbeat.member.clone()))
         {
@@ -56,7 +56,7 @@ impl Coordinator {
         let pending = Pending::Share(SharePending { group: id.clone(), token, operation });
         let last_creation = self.context.submit(Request::Share(Box::new(request)), pending);
         if creates {
-            let state = self.shares.get(&id).map_or(GroupState::Empty, |known| known.state);
+            let state = self.shares.get(&id).map_or(GroupState::Empty, |entry| entry.state);
             self.shares.insert(id, Shares { state, last_creation });
         }
     }
@@ -95,9 +95,9 @@ impl Coordinator {
         }
     }
 
-    /// The machine had no such group after a command; nor has it now, unless a later one makes it.
-    pub(super) fn forget_share(&mut self, id: &GroupId, at: Ticket) {
-        if self.shares.get(id).is_some_and(|known| known.last_creation <= at) {
+    /// Drops a share group that did not exist after the command `ticket`, unless a later command may create it again.
+    pub(super) fn forget_share(&mut self, id: &GroupId, ticket: Ticket) {
+        if self.shares.get(id).is_some_and(|entry| entry.last_creation <= ticket) {
             self.shares.remove(id);
         }
     }

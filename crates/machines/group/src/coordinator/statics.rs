@@ -1,4 +1,4 @@
-//! Static members that come again without their member id (KIP-345, KIP-814): the id changes, the rest stays.
+//! Static members that rejoin without a member id (KIP-345, KIP-814). They get a new member id and keep their assignment.
 
 use super::{
     context::{Pending, Renamed, Turn},
@@ -10,7 +10,7 @@ use super::{
 use crate::{GroupError, MemberId, Removal, Request};
 
 impl Turn<'_> {
-    /// A static member starts anew: whoever had its instance id is fenced.
+    /// Handles the join of a restarted static member. It replaces and fences the member `before`, which had the same instance id.
     pub(crate) fn rename(&mut self, token: Token, before: &MemberId, member: MemberId, join: &Join) {
         let leader_before = self.group.leader.clone();
         self.note_removal(before, Removal::Fenced);
@@ -25,53 +25,53 @@ impl Turn<'_> {
                 let request = Request::Complete { group: self.id.clone(), generation };
                 let can_skip_assignment = join.can_skip_assignment;
                 let group = self.id.clone();
-                let renamed = Renamed { group, member, token, leader_before, can_skip_assignment, before };
-                self.write(request, Pending::Renamed(Box::new(renamed)));
+                let replacement = Renamed { group, member, token, leader_before, can_skip_assignment, before };
+                self.write(request, Pending::Renamed(Box::new(replacement)));
             }
             GroupState::Stable => self.rebalance_or_complete(),
-            // The leader may know the old id only.
+            // The leader may be computing an assignment for the old member id, so start another rebalance.
             GroupState::CompletingRebalance => self.prepare_rebalance(),
             GroupState::PreparingRebalance => self.maybe_complete_join(),
             state => unreachable!("a classic group with members is not {state:?}"),
         }
     }
 
-    /// The new id is durable, or was refused.
-    pub(crate) fn renamed(&mut self, renamed: Renamed, result: Result<(), GroupError>) {
-        let known = self.group.members.get(&renamed.member);
-        if !self.group.is(GroupState::Stable) || known.is_some_and(|known| known.join != Some(renamed.token))
+    /// Finishes a static member's replacement after the write of its new id succeeded or was refused. A refused replacement is rolled back.
+    pub(crate) fn renamed(&mut self, replacement: Renamed, result: Result<(), GroupError>) {
+        let known = self.group.members.get(&replacement.member);
+        if !self.group.is(GroupState::Stable) || known.is_some_and(|known| known.join != Some(replacement.token))
         {
-            return; // a rebalance began meanwhile; it answers, or did
+            return; // a rebalance has started since, and responds to the join
         }
         if known.is_none() {
-            // Its successor, if it is refused too, gives way to what is recorded.
+            // The member was replaced again. If that write is refused too, it must roll back to the member that the journal has.
             return if result.is_err() {
-                self.context.hand_down(renamed)
+                self.context.hand_down(replacement)
             };
         }
-        self.group.take_join(&renamed.member);
+        self.group.take_join(&replacement.member);
         if let Err(error) = result {
-            self.context.timers.cancel(&Timer::Session(self.id.clone(), renamed.member.clone()));
-            let old = renamed.before.id.clone();
-            self.group.rename_back(&renamed.member, renamed.before);
+            self.context.timers.cancel(&Timer::Session(self.id.clone(), replacement.member.clone()));
+            let old = replacement.before.id.clone();
+            self.group.rename_back(&replacement.member, replacement.before);
             self.expect_heartbeat(&old);
-            return self.context.refuse_join(renamed.token, error, &MemberId::from(""));
+            return self.context.refuse_join(replacement.token, error, &MemberId::from(""));
         }
-        // Its session may have ended while this was written.
-        self.expect_heartbeat(&renamed.member);
-        self.context.answer(renamed.token, Answer::Join(Ok(self.group.rejoined(&renamed))));
+        // The session timer may have fired during the write, so restart it.
+        self.expect_heartbeat(&replacement.member);
+        self.context.answer(replacement.token, Answer::Join(Ok(self.group.rejoined(&replacement))));
     }
 }
 
 impl Group {
-    fn rejoined(&self, renamed: &Renamed) -> Joined {
-        let mut joined = self.joined(&renamed.member);
-        if renamed.can_skip_assignment {
-            joined.skip_assignment = self.is_leader(&renamed.member);
+    fn rejoined(&self, replacement: &Renamed) -> Joined {
+        let mut joined = self.joined(&replacement.member);
+        if replacement.can_skip_assignment {
+            joined.skip_assignment = self.is_leader(&replacement.member);
         } else {
-            // Taken for the leader it would assign anew, which nobody waits for.
+            // Report the old leader id. If the member saw itself as the leader, it would compute an assignment that a stable group ignores.
             joined.members.clear();
-            joined.leader = renamed.leader_before.clone().unwrap_or_else(|| "".into());
+            joined.leader = replacement.leader_before.clone().unwrap_or_else(|| "".into());
         }
         joined
     }

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader says who gets what; the others wait for it, and it for the journal.
+//! SyncGroup: the leader submits the assignments, and all members receive theirs once the generation is durable in the journal.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{GroupError, MemberId, Notice, Request};
 
-fn differ(said: Option<&Arc<str>>, known: Option<&Arc<str>>) -> bool {
-    matches!((said, known), (Some(said), Some(known)) if said != known)
+fn differ(sent: Option<&Arc<str>>, actual: Option<&Arc<str>>) -> bool {
+    matches!((sent, actual), (Some(sent), Some(actual)) if sent != actual)
 }
 
 impl Turn<'_> {
@@ -49,7 +49,7 @@ impl Turn<'_> {
         if let Some(superseded) = member.sync.replace(token) {
             self.context.answer(superseded, Answer::Sync(Err(GroupError::RebalanceInProgress)));
         }
-        // A leader that asks again finds its first assignment under way; there is one a generation.
+        // Each generation has one assignment. If the leader retries while its first one is being written, the new one is ignored.
         if self.group.is_leader(&sync.member) && self.group.assigning.is_none() {
             self.assign(sync.assignments.into_iter().collect());
         }
@@ -57,14 +57,14 @@ impl Turn<'_> {
 
     fn assign(&mut self, assignments: BTreeMap<MemberId, Bytes>) {
         let (group, generation) = (self.id.clone(), self.group.generation);
-        let given = |member: &MemberId| assignments.get(member).cloned().unwrap_or_default();
-        let record = self.group.record(|member| given(&member.id));
+        let assignment_of = |member: &MemberId| assignments.get(member).cloned().unwrap_or_default();
+        let record = self.group.record(|member| assignment_of(&member.id));
         let request = Request::Complete { group: group.clone(), generation: record };
         let ticket = self.write(request, Pending::Assign { group, generation, assignments });
         self.group.assigning = Some(ticket);
     }
 
-    /// The assignment is durable, or was refused.
+    /// Finishes a rebalance after the write of the assignment succeeded. If the write was refused, starts another rebalance.
     pub(crate) fn assigned(
         &mut self,
         generation: i32,
@@ -72,7 +72,7 @@ impl Turn<'_> {
         result: Result<(), GroupError>,
     ) {
         if !self.group.is(GroupState::CompletingRebalance) || self.group.generation != generation {
-            return; // a rebalance began meanwhile, and answered
+            return; // another rebalance has started since, and failed the parked syncs
         }
         self.group.assigning = None;
         if let Err(error) = result {

@@ -1,4 +1,5 @@
-//! Deadlines on the monotonic clock. Invariant: a timer is set at most once; setting it again moves it.
+//! The coordinator's timers, on the monotonic clock. Invariant: each timer has at most one deadline; setting it again replaces the
+//! deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,27 +7,27 @@ use crate::{GroupId, MemberId};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// A member was silent, or never came back with the id that it was given.
+    /// The session timeout of a classic member, or of a pending member that has yet to rejoin with its id.
     Session(GroupId, MemberId),
-    /// Members had time to join.
+    /// The end of a rebalance's join phase.
     Join(GroupId),
-    /// Members had time to sync.
+    /// The deadline for the members' SyncGroup requests.
     Sync(GroupId),
-    /// The record that a group is empty was refused: it is tried again.
+    /// The retry of a refused write that records the group as empty.
     Emptied(GroupId),
-    /// Offsets are to be looked at.
+    /// The next scan for expired offsets.
     Expire,
-    /// A member of a consumer group has missed a deadline.
+    /// A deadline of a consumer group member, which is evicted if it misses the deadline.
     Evict(GroupId, MemberId, Deadline),
-    /// A member of a share group was silent.
+    /// The session timeout of a share group member.
     ShareSession(GroupId, MemberId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Deadline {
-    /// For its next heartbeat.
+    /// The deadline for the member's next heartbeat.
     Session,
-    /// For a revocation; of a classic member, for its join or its sync.
+    /// The deadline for revoking partitions or, for a classic member, for its JoinGroup or SyncGroup request.
     Rebalance,
 }
 
@@ -54,7 +55,7 @@ impl Timers {
         }
     }
 
-    /// Takes the oldest timer that is due.
+    /// Removes and returns the timer with the earliest deadline, if it is due.
     pub(crate) fn pop(&mut self, now_ms: u64) -> Option<Timer> {
         if self.next()? > now_ms {
             return None;

@@ -1,4 +1,5 @@
-//! What members decide together: the leader, the protocol, the topics; and what is recorded of a generation.
+//! The properties that a classic group derives from all its members: the leader, the protocol, the subscribed topics, and the generation to
+//! record.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,33 +15,33 @@ use super::{
 use crate::{CONSUMER, Generation, GenerationMember, MemberId, consumer::embedded};
 
 impl Group {
-    pub(super) fn eldest(&self, who: impl Fn(&Member) -> bool) -> Option<MemberId> {
-        let members = self.members.values().filter(|member| who(member));
+    pub(super) fn eldest(&self, is_candidate: impl Fn(&Member) -> bool) -> Option<MemberId> {
+        let members = self.members.values().filter(|member| is_candidate(member));
         members.min_by_key(|member| member.arrival).map(|member| member.id.clone())
     }
 
-    /// Keeps the leader if it rejoined, else takes the eldest that did. False if nobody did.
+    /// Keeps the leader if it has rejoined, and otherwise elects the oldest member that has. Returns false if no member has rejoined.
     pub(crate) fn elect_leader(&mut self) -> bool {
         let joined = |member: &Member| member.join.is_some();
         if self.leader.as_ref().and_then(|leader| self.members.get(leader)).is_some_and(joined) {
             return true;
         }
-        let Some(heir) = self.eldest(joined) else { return false };
-        self.leader = Some(heir);
+        let Some(successor) = self.eldest(joined) else { return false };
+        self.leader = Some(successor);
         true
     }
 
-    /// Whether a member with these protocols would fit in.
+    /// Returns whether a joining member is compatible: it has the group's protocol type, and a protocol that all members support.
     pub(crate) fn supports(&self, join: &Join) -> bool {
         if self.is(GroupState::Empty) {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
         }
-        let all = |name: &str| self.support.get(name).copied().unwrap_or(0) == self.members.len();
+        let is_common = |name: &str| self.support.get(name).copied().unwrap_or(0) == self.members.len();
         self.protocol_type.as_ref() == Some(&join.protocol_type)
-            && join.protocols.iter().any(|protocol| all(&protocol.name))
+            && join.protocols.iter().any(|protocol| is_common(&protocol.name))
     }
 
-    /// The protocol with the most votes among those that all members know; the leader's preference breaks ties.
+    /// Selects the protocol with the most votes among those that all members support. The leader's preference breaks ties.
     pub(crate) fn select_protocol(&self) -> Option<Arc<str>> {
         let common = |protocol: &&Protocol| self.support.get(&protocol.name) == Some(&self.members.len());
         let mut votes = BTreeMap::<&str, usize>::new();
@@ -55,7 +56,7 @@ impl Group {
             .map(|protocol| Arc::clone(&protocol.name))
     }
 
-    /// The next generation: with members the leader's turn to assign, without empty.
+    /// Starts the next generation. The group enters CompletingRebalance if it has members, and otherwise Empty.
     pub(crate) fn next_generation(&mut self) {
         self.generation += 1;
         self.assigning = None;
@@ -78,13 +79,14 @@ impl Group {
         Some(Arc::new(topics))
     }
 
-    /// Whether offsets of a topic are in use: if subscriptions can't be read, a consumer group is taken to use all.
+    /// Returns whether a member subscribes to the topic. A group of consumers whose subscriptions can't be decoded is assumed to use all
+    /// topics.
     pub(crate) fn uses_topic(&self, topic: &str) -> bool {
         let consumer = || self.protocol_type.as_deref() == Some(CONSUMER);
         self.subscribed.as_ref().map_or_else(consumer, |topics| topics.contains(topic))
     }
 
-    /// What is recorded of the present generation, with these assignments.
+    /// Builds the durable form of the current generation. `assignment` supplies each member's assignment.
     pub(crate) fn record(&self, assignment: impl Fn(&Member) -> Bytes) -> Generation {
         let member = |member: &Member| GenerationMember {
             id: member.id.clone(),

@@ -1,12 +1,12 @@
-//! Replies of the machine: what waited for the journal goes on.
+//! Handles the state machine's replies, and resumes the work that was waiting for the journal.
 
 use super::{
     Coordinator, context::Pending, event::Ticket, output::Answer, rebalance::EMPTIED_RETRY_MS, timers::Timer,
 };
 use crate::{GroupError, GroupId, Notice, Output, Reply};
 
-/// A reply as a result. Without one it is not known what took effect, and the epoch is over.
-fn result(reply: Option<&Reply>) -> Result<(), GroupError> {
+/// Converts a reply to a result. A missing reply means that the outcome is unknown and that the coordinator's epoch has ended.
+fn reply_to_result(reply: Option<&Reply>) -> Result<(), GroupError> {
     match reply {
         Some(Reply::Done | Reply::Gone(_) | Reply::Consumer(_) | Reply::Share(_) | Reply::Delivered(_)) => {
             Ok(())
@@ -21,7 +21,7 @@ fn result(reply: Option<&Reply>) -> Result<(), GroupError> {
 impl Coordinator {
     pub(crate) fn written(&mut self, ticket: Ticket, reply: Option<Reply>) {
         let Some(pending) = self.context.take_write(ticket) else { return };
-        let result = result(reply.as_ref());
+        let result = reply_to_result(reply.as_ref());
         match pending {
             Pending::Emptied { group, generation } => {
                 if result.is_ok() {
@@ -32,7 +32,7 @@ impl Coordinator {
             }
             Pending::Assign { group, generation, assignments } => {
                 if let Ok(mut turn) = self.turn_of(&group) {
-                    // A group that was deleted and made again may have the same generation.
+                    // Compare tickets, because a group that was deleted and created again may have the same generation id.
                     if turn.group.assigning == Some(ticket) {
                         turn.assigned(generation, assignments, result);
                     }
@@ -47,11 +47,11 @@ impl Coordinator {
                 self.context.answer(token, Answer::Offsets(result.map(|()| results)));
             }
             Pending::DeleteGroup(token, group) => {
-                // Another client may have deleted it first.
-                let known = self.groups.contains_key(&group)
+                // Another client may have deleted the group first.
+                let exists = self.groups.contains_key(&group)
                     || self.consumers.contains_key(&group)
                     || self.shares.contains_key(&group);
-                let result = if known { result } else { Err(GroupError::GroupIdNotFound) };
+                let result = if exists { result } else { Err(GroupError::GroupIdNotFound) };
                 if result.is_ok() {
                     self.forget_if_gone(&group, ticket);
                     self.forget_share(&group, ticket);
@@ -78,11 +78,11 @@ impl Coordinator {
         }
     }
 
-    /// The machine had no such group at a command; nor has it now, if nothing was written since.
-    fn forget_if_gone(&mut self, id: &GroupId, at: Ticket) {
-        let gone = |group: &super::Group| group.is_deserted() && group.last_write < at;
+    /// Drops a classic or consumer group that did not exist after the command `ticket`, unless it was joined or written since.
+    fn forget_if_gone(&mut self, id: &GroupId, ticket: Ticket) {
+        let gone = |group: &super::Group| group.is_deserted() && group.last_write < ticket;
         if self.groups.get(id).is_some_and(gone)
-            || self.consumers.get(id).is_some_and(|known| known.since < at)
+            || self.consumers.get(id).is_some_and(|entry| entry.since < ticket)
         {
             self.groups.remove(id);
             self.consumers.remove(id);

@@ -1,4 +1,4 @@
-//! The persisted form of share groups, in records and snapshots (format level 2).
+//! The encoding of share groups in records and snapshots (format level 2).
 
 use std::{ops::Range, sync::Arc};
 
