@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_cluster::{
-    Cluster, Command, NewTopic, Registration, Reply, Standing,
+    Cluster, Command, NewTopic, Registration, Reply, BrokerStatus,
     balancing::{Balancer, Policy, CounterReading},
     version_with_levels,
 };
@@ -107,8 +107,8 @@ impl Controller {
 
     /// Fences the newest broker. Returns how many shards moved.
     pub(super) fn fence_last(&mut self) -> usize {
-        let (id, standing) = (self.last_broker, Standing::Fenced);
-        self.apply(Command::SetBrokerState { id, incarnation: INCARNATION, standing });
+        let (id, status) = (self.last_broker, BrokerStatus::Fenced);
+        self.apply(Command::SetBrokerStatus { id, incarnation: INCARNATION, status });
         self.settle()
     }
 

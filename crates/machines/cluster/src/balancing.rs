@@ -20,7 +20,7 @@ pub use meter::CounterReading;
 
 use self::{meter::Meter, relief::Candidate};
 use crate::{
-    Cluster, ShardRole, Standing,
+    Cluster, ShardRole, BrokerStatus,
     assignment::{self, Preference, assign},
 };
 
@@ -110,7 +110,7 @@ impl Balancer {
             .map(|broker| assignment::Broker {
                 id: broker.registration.id,
                 rack: broker.registration.rack.as_deref().map(Into::into),
-                is_leaving: broker.standing == Standing::Leaving,
+                is_leaving: broker.status == BrokerStatus::Leaving,
             })
             .collect();
         let is_weighted = policy.is_enabled && self.meter.total() >= policy.bytes_per_s_min;

@@ -12,7 +12,7 @@ use crate::{Cluster, ClusterRecord, Reply, ShardRole, UnregisterError};
 
 /// The state of a registered broker, as the controller records it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum BrokerStatus {
     /// The broker is running and accepts shards.
     Live,
     /// The broker is handing its shards over, because it is shutting down or being drained.
@@ -78,7 +78,7 @@ pub struct Broker {
     /// The broker's latest registration.
     pub registration: Registration,
     /// Whether the broker is live, leaving or fenced.
-    pub standing: Standing,
+    pub status: BrokerStatus,
 }
 
 impl Registration {
@@ -97,7 +97,7 @@ impl Registration {
 impl Broker {
     /// Returns true unless the broker is fenced. Only live brokers are reported to clients.
     pub fn is_live(&self) -> bool {
-        self.standing != Standing::Fenced
+        self.status != BrokerStatus::Fenced
     }
 }
 
@@ -152,19 +152,19 @@ impl Registration {
     }
 }
 
-pub(crate) fn broker_state_tag(standing: Standing) -> u8 {
+pub(crate) fn broker_status_tag(standing: BrokerStatus) -> u8 {
     match standing {
-        Standing::Live => 0,
-        Standing::Leaving => 1,
-        Standing::Fenced => 2,
+        BrokerStatus::Live => 0,
+        BrokerStatus::Leaving => 1,
+        BrokerStatus::Fenced => 2,
     }
 }
 
-pub(crate) fn broker_state_of(tag: u8) -> Result<Standing, Corrupt> {
+pub(crate) fn broker_status_of(tag: u8) -> Result<BrokerStatus, Corrupt> {
     match tag {
-        0 => Ok(Standing::Live),
-        1 => Ok(Standing::Leaving),
-        2 => Ok(Standing::Fenced),
+        0 => Ok(BrokerStatus::Live),
+        1 => Ok(BrokerStatus::Leaving),
+        2 => Ok(BrokerStatus::Fenced),
         _ => Err(Corrupt::Unknown("an unknown broker state")),
     }
 }
@@ -215,7 +215,7 @@ impl Cluster {
 
     /// Returns true if a broker is live and is not leaving.
     pub fn accepts_shards(&self, id: BrokerId) -> bool {
-        self.broker(id).is_some_and(|broker| broker.standing == Standing::Live)
+        self.broker(id).is_some_and(|broker| broker.status == BrokerStatus::Live)
     }
 
     /// Returns an unused broker id. An id that another address had is never reused: a client may still be connected to that address under
@@ -281,13 +281,13 @@ impl Cluster {
 
     pub(crate) fn replay_registration(&mut self, new: &Registration) {
         self.last_id = self.last_id.max(new.id);
-        let broker = Broker { registration: new.clone(), standing: Standing::Live };
+        let broker = Broker { registration: new.clone(), status: BrokerStatus::Live };
         self.brokers.insert(new.id, Arc::new(broker));
     }
 
-    pub(crate) fn replay_broker_state(&mut self, id: BrokerId, standing: Standing) {
+    pub(crate) fn replay_broker_status(&mut self, id: BrokerId, standing: BrokerStatus) {
         if let Some(existing) = self.brokers.get_mut(&id) {
-            Arc::make_mut(existing).standing = standing;
+            Arc::make_mut(existing).status = standing;
         }
     }
 

@@ -6,7 +6,7 @@ use klamm_model::{
 };
 
 use crate::{
-    ConfigOwner, IdTaken, MirrorChange, Pool, RaiseError, Registration, SecurityChange, Standing,
+    ConfigOwner, IdTaken, MirrorChange, Pool, RaiseError, Registration, SecurityChange, BrokerStatus,
     UnsupportedLevel,
     topic_config::{Configs, InvalidConfigs},
 };
@@ -92,13 +92,13 @@ pub enum Command {
         secret: [u8; 32],
     },
     /// Marks a broker as live, leaving or fenced.
-    SetBrokerState {
+    SetBrokerStatus {
         /// The broker.
         id: BrokerId,
         /// The incarnation of the broker. The command is ignored if another incarnation is registered.
         incarnation: [u8; 16],
         /// The broker's new state.
-        standing: Standing,
+        status: BrokerStatus,
     },
     /// Unregisters a fenced broker.
     Unregister(BrokerId),
@@ -126,7 +126,7 @@ pub enum Command {
     /// Changes the mirror with this name.
     Mirror(String, MirrorChange),
     /// Writes a record without effect, so that brokers that only read the store can see that the controller is alive.
-    Beat,
+    ControllerHeartbeat,
     /// Creates a topic.
     CreateTopic(NewTopic),
     /// Creates a topic whose replicas the client has assigned.
@@ -143,17 +143,17 @@ pub enum Command {
         /// The new topic. It gets as many partitions as its source has.
         new: NewTopic,
         /// For each partition, the end of the inherited records, which is the first offset that the fork writes itself.
-        ends: Vec<Offset>,
+        end_offsets: Vec<Offset>,
     },
     /// Starts moves of a topic's partitions into the topic's pool, and cancels moves that are no longer needed. One command handles a
     /// limited number of partitions, so repeat it as long as the topic is [misplaced](crate::Cluster::misplaced).
-    Place(TopicId),
+    PlacePartitions(TopicId),
     /// Moves partitions of a topic to other shards of its pool. Assigning a partition to its current shard cancels its pending move.
     Reassign {
         /// The topic.
         topic: TopicId,
         /// The index and the target shard of each partition.
-        places: Vec<(i32, ShardId)>,
+        placements: Vec<(i32, ShardId)>,
     },
     /// Pins shards to these brokers, which moves them there if necessary. It has no effect on a shard that can't be pinned there.
     PinShards(Vec<(ShardId, BrokerId)>),

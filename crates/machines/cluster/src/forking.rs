@@ -16,7 +16,7 @@ impl Cluster {
         &self,
         source: TopicId,
         new: NewTopic,
-        ends: Vec<Offset>,
+        end_offsets: Vec<Offset>,
     ) -> Decision<ClusterRecord, Reply> {
         let refuse = |error| Decision::reply(Reply::Created(Err(error)));
         if let Err(error) = self.check_name(&new.name) {
@@ -25,27 +25,27 @@ impl Cluster {
         if self.shard_for(new.class).is_none() {
             return refuse(CreateError::NoStore(new.class));
         }
-        let Some(existing) = self.topics.get(&source).filter(|existing| existing.partitions.len() == ends.len())
+        let Some(existing) = self.topics.get(&source).filter(|existing| existing.partitions.len() == end_offsets.len())
         else {
             return refuse(CreateError::SourceChanged);
         };
         let partitions = existing.partitions.clone();
         let topic = Topic { name: new.name, id: new.id, class: new.class, partitions, configs: new.configs };
-        Decision::record(ClusterRecord::TopicForked { topic, source, ends }, Reply::Created(Ok(())))
+        Decision::record(ClusterRecord::TopicForked { topic, source, end_offsets }, Reply::Created(Ok(())))
     }
 
     pub(crate) fn replay_fork(&mut self, topic: &Topic, source: TopicId, ends: &[Offset]) {
         let mut by_shard = BTreeMap::<_, Vec<_>>::new();
         for index in 0..topic.partitions.len() as i32 {
             let lead = self.epoch_lead(PartitionId { topic: source, index });
-            self.set_lead(PartitionId { topic: topic.id, index }, lead);
+            self.set_epoch_lead(PartitionId { topic: topic.id, index }, lead);
         }
         for ((index, TopicPartition { shard, reserved_end }), end) in (0..).zip(&topic.partitions).zip(ends) {
             by_shard.entry(*shard).or_default().push((index, *end, *reserved_end));
         }
         for (shard, partitions) in by_shard {
-            self.owe(Effect { shard, topic: topic.id, kind: EffectKind::Fork { source, partitions } });
+            self.enqueue_effect(Effect { shard, topic: topic.id, kind: EffectKind::Fork { source, partitions } });
         }
-        self.insert(topic.clone());
+        self.insert_topic(topic.clone());
     }
 }

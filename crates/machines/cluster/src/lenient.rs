@@ -13,11 +13,11 @@ impl Cluster {
     /// replaces the placeholder.
     pub fn replay_after_loss(&mut self, record: &ClusterRecord, at: At) {
         let is_applicable = match record {
-            ClusterRecord::Begun { .. } if self.topics.is_empty() => {
+            ClusterRecord::Initialized { .. } if self.topics.is_empty() => {
                 self.id = None;
                 true
             }
-            ClusterRecord::Begun { .. } => false,
+            ClusterRecord::Initialized { .. } => false,
             ClusterRecord::ShardAdded(id, _) => !self.shards.contains_key(id),
             ClusterRecord::TopicCreated(topic) | ClusterRecord::TopicForked { topic, .. } => {
                 self.prepare_topic_creation(topic, at)
@@ -32,7 +32,7 @@ impl Cluster {
             ClusterRecord::TopicDeleted(topic) | ClusterRecord::ConfigsSet { topic, .. } => {
                 self.topics.contains_key(topic)
             }
-            ClusterRecord::Placed { topic, places } => places.iter().all(|(index, to)| {
+            ClusterRecord::PartitionsPlaced { topic, placements } => placements.iter().all(|(index, to)| {
                 let id = PartitionId { topic: *topic, index: *index };
                 self.partition(id).is_some() && self.shards.contains_key(to)
             }),

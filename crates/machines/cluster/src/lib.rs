@@ -33,7 +33,7 @@ mod state;
 mod tests;
 pub mod topic_config;
 
-pub use brokers::{Broker, Endpoint, IdTaken, Registration, Standing};
+pub use brokers::{Broker, Endpoint, IdTaken, Registration, BrokerStatus};
 pub use command::{
     Command, ConfigChange, ConfigError, ConfigsChange, CreateError, AddPartitionsError, ListItems, NewTopic, Reply,
     UnregisterError,

@@ -1,4 +1,4 @@
-//! How the cluster machine decides commands and replays records.
+//! The cluster's implementation of `Machine`: it decides commands and replays records.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,18 +9,18 @@ use klamm_model::{Offset, PartitionId, ShardId, StorageClass, TopicId};
 use crate::{
     Cluster, ClusterRecord, Command, CreateError, Effect, EffectKind, AddPartitionsError, NewTopic, Reply,
     SecurityChange, Shard, ShardRole, Topic, TopicPartition,
-    moving::PLACED_AT_ONCE,
+    moving::PLACEMENTS_PER_RECORD_MAX,
     replica_order, snapshot,
     topic_config::{CONFIGS_BYTES_MAX, configs_bytes},
 };
 
-/// How many offsets of a partition in memory are reserved at a time. They are skipped at a restart.
+/// The number of offsets that are reserved at a time for an in-memory partition. A restart skips the unused ones.
 pub const OFFSETS_RESERVED: Offset = 1_000_000;
 
 type Decided = Decision<ClusterRecord, Reply>;
 
 impl Cluster {
-    fn create(&self, new: NewTopic, chosen: &[Option<ShardId>]) -> Decided {
+    fn decide_create_topic(&self, new: NewTopic, chosen: &[Option<ShardId>]) -> Decided {
         if let Err(error) = self.check_name(&new.name) {
             return Decision::reply(Reply::Created(Err(error)));
         }
@@ -28,34 +28,34 @@ impl Cluster {
         if self.shards_in(new.pool()).next().is_none() {
             return Decision::reply(Reply::Created(Err(CreateError::NoStore(new.class))));
         }
-        let partitions = self.place_chosen(new.pool(), new.partitions, chosen);
+        let partitions = self.place_partitions_in_chosen(new.pool(), new.partitions, chosen);
         let topic = Topic { name: new.name, id: new.id, class: new.class, partitions, configs: new.configs };
         Decision::record(ClusterRecord::TopicCreated(topic), Reply::Created(Ok(())))
     }
 
-    /// A shard for topics of a storage class.
+    /// Returns the first shard of a storage class that is not homed. None if the class has no such shard.
     pub fn shard_for(&self, class: StorageClass) -> Option<ShardId> {
         self.shards_for(class).next()
     }
 
-    /// The shards for topics of a storage class, without homed ones.
+    /// Returns the shards of a storage class, except homed shards.
     pub fn shards_for(&self, class: StorageClass) -> impl Iterator<Item = ShardId> {
         let role = ShardRole::Partitions(class);
         self.shards.iter().filter(move |(id, shard)| shard.role == role && !id.is_homed()).map(|(id, _)| *id)
     }
 
-    /// The shards of consumer groups, in order: a group belongs in the one that its name's hash chooses.
+    /// Returns the shards that hold consumer groups, in order. The hash of a group's id selects its shard.
     pub fn group_shards(&self) -> impl Iterator<Item = ShardId> {
         self.shards.iter().filter(|(_, shard)| shard.role == ShardRole::Groups).map(|(id, _)| *id)
     }
 
-    /// Takes a topic in; used by replay and by snapshots.
-    pub(crate) fn insert(&mut self, topic: Topic) {
-        topic.partitions.iter().for_each(|partition| self.load(partition.shard));
-        self.take_name(&topic.name, topic.id);
+    /// Adds a topic to the state and its indexes. Both replay and the restore of a snapshot use it.
+    pub(crate) fn insert_topic(&mut self, topic: Topic) {
+        topic.partitions.iter().for_each(|partition| self.increment_partitions(partition.shard));
+        self.register_name(&topic.name, topic.id);
         let id = topic.id;
         self.topics.insert(id, Arc::new(topic));
-        self.look_at(id);
+        self.update_misplaced(id);
     }
 
     pub(crate) fn next_number(&mut self) -> u64 {
@@ -64,85 +64,85 @@ impl Cluster {
         number
     }
 
-    pub(crate) fn owe(&mut self, effect: Effect) {
+    pub(crate) fn enqueue_effect(&mut self, effect: Effect) {
         let number = self.next_number();
         self.outbox.insert(number, Arc::new(effect));
     }
 
-    /// A shard has one more partition.
-    pub(crate) fn load(&mut self, shard: ShardId) {
+    /// Counts one more partition in a shard.
+    pub(crate) fn increment_partitions(&mut self, shard: ShardId) {
         if let Some(shard) = self.shards.get_mut(&shard) {
             shard.partitions += 1;
         }
     }
 
-    pub(crate) fn unload(&mut self, shard: ShardId) {
+    pub(crate) fn decrement_partitions(&mut self, shard: ShardId) {
         if let Some(shard) = self.shards.get_mut(&shard) {
             shard.partitions -= 1;
         }
     }
 
-    fn owe_creation(&mut self, topic: TopicId, first: i32, partitions: &[TopicPartition]) {
+    fn enqueue_create_effects(&mut self, topic: TopicId, first: i32, partitions: &[TopicPartition]) {
         let mut by_shard = BTreeMap::<ShardId, Vec<_>>::new();
         for (index, partition) in (first..).zip(partitions) {
             by_shard.entry(partition.shard).or_default().push((index, 0, partition.reserved_end));
         }
         for (shard, partitions) in by_shard {
-            self.owe(Effect { shard, topic, kind: EffectKind::Create(partitions) });
+            self.enqueue_effect(Effect { shard, topic, kind: EffectKind::Create(partitions) });
         }
     }
 
     /// Checks whether a topic can grow to `total` partitions.
     ///
     /// # Errors
-    /// If the topic does not exist, if it has at least `total` partitions already, or if the client assigned replicas
-    /// to too many or too few new partitions.
-    pub fn check_growth(&self, id: TopicId, total: i32, assigned: Option<usize>) -> Result<(), AddPartitionsError> {
+    /// If the topic does not exist, if it has at least `total` partitions already, or if the client assigned replicas to too many or too
+    /// few new partitions.
+    pub fn check_add_partitions(&self, id: TopicId, total: i32, assigned: Option<usize>) -> Result<(), AddPartitionsError> {
         let topic = self.topics.get(&id).ok_or(AddPartitionsError::UnknownTopic)?;
-        let has = topic.partitions.len() as i32;
-        if total <= has {
-            return Err(AddPartitionsError::AlreadyHas(has));
+        let current = topic.partitions.len() as i32;
+        if total <= current {
+            return Err(AddPartitionsError::AlreadyHas(current));
         }
-        let added = total - has;
+        let added = total - current;
         match assigned {
             Some(assigned) if assigned != added as usize => Err(AddPartitionsError::AssignmentMismatch { added, assigned }),
             _ => Ok(()),
         }
     }
 
-    fn add_partitions(&self, id: TopicId, total: i32, assigned: Option<Vec<Option<ShardId>>>) -> Decided {
-        if let Err(error) = self.check_growth(id, total, assigned.as_ref().map(Vec::len)) {
+    fn decide_add_partitions(&self, id: TopicId, total: i32, assigned: Option<Vec<Option<ShardId>>>) -> Decided {
+        if let Err(error) = self.check_add_partitions(id, total, assigned.as_ref().map(Vec::len)) {
             return Decision::reply(Reply::PartitionsAdded(Err(error)));
         }
         let topic = &self.topics[&id];
         let added = total - topic.partitions.len() as i32;
-        let partitions = self.place_chosen(topic.pool(), added, &assigned.unwrap_or_default());
+        let partitions = self.place_partitions_in_chosen(topic.pool(), added, &assigned.unwrap_or_default());
         Decision::record(ClusterRecord::PartitionsAdded { topic: id, partitions }, Reply::PartitionsAdded(Ok(())))
     }
 
-    fn remove(&mut self, id: TopicId) {
+    fn remove_topic(&mut self, id: TopicId) {
         let topic = self.topics.remove(&id).expect("only a topic that is there is deleted");
-        self.free_name(&topic.name);
+        self.release_name(&topic.name);
         self.misplaced.remove(&id);
-        self.forget_replica_orders(id);
+        self.remove_replica_orders(id);
         let all = PartitionId { topic: id, index: 0 }..=PartitionId { topic: id, index: i32::MAX };
         let moves: Vec<_> =
-            self.moves.range(all.clone()).map(|(partition, one)| (*partition, one.to)).collect();
-        let led: Vec<_> = self.leads.range(all.clone()).map(|(partition, _)| *partition).collect();
-        led.into_iter().for_each(|partition| self.set_lead(partition, 0));
+            self.moves.range(all.clone()).map(|(partition, pending)| (*partition, pending.to)).collect();
+        let with_leads: Vec<_> = self.leads.range(all.clone()).map(|(partition, _)| *partition).collect();
+        with_leads.into_iter().for_each(|partition| self.set_epoch_lead(partition, 0));
         for (partition, _) in &moves {
             self.moves.remove(partition);
         }
-        let places = topic.partitions.iter().map(|partition| partition.shard);
-        let mut shards: Vec<ShardId> = places.chain(moves.into_iter().map(|(_, to)| to)).collect();
-        shards.iter().for_each(|shard| self.unload(*shard));
+        let current_shards = topic.partitions.iter().map(|partition| partition.shard);
+        let mut shards: Vec<ShardId> = current_shards.chain(moves.into_iter().map(|(_, to)| to)).collect();
+        shards.iter().for_each(|shard| self.decrement_partitions(*shard));
         shards.sort_unstable();
         shards.dedup();
-        shards.into_iter().for_each(|shard| self.owe(Effect { shard, topic: id, kind: EffectKind::Drop }));
+        shards.into_iter().for_each(|shard| self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::Drop }));
         let groups = self.shards.iter().filter(|(_, shard)| shard.role == ShardRole::Groups);
         let groups: Vec<ShardId> = groups.map(|(shard, _)| *shard).collect();
         for shard in groups {
-            self.owe(Effect { shard, topic: id, kind: EffectKind::ForgetOffsets(topic.name.clone()) });
+            self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::ForgetOffsets(topic.name.clone()) });
         }
     }
 }
@@ -161,7 +161,7 @@ impl Machine for Cluster {
                 let groups = std::iter::repeat_n(ShardRole::Groups, groups);
                 let roles = classes.into_iter().map(ShardRole::Partitions).chain(groups);
                 let shards = (1..).map(ShardId).zip(roles).collect();
-                Decision::record(ClusterRecord::Begun { id, shards }, Reply::Done)
+                Decision::record(ClusterRecord::Initialized { id, shards }, Reply::Done)
             }
             Command::EnsureShards(class, count) if self.shards_for(class).count() >= count => {
                 Decision::reply(Reply::Done)
@@ -177,21 +177,21 @@ impl Machine for Cluster {
             Command::Register(new) => self.decide_register(new),
             Command::SetController { controller, secret } => {
                 let secret = self.secret.unwrap_or(secret);
-                Decision::record(ClusterRecord::Led { controller, secret }, Reply::Done)
+                Decision::record(ClusterRecord::ControllerSet { controller, secret }, Reply::Done)
             }
-            Command::SetBrokerState { id, incarnation, standing } => match self.broker(id) {
-                Some(known)
-                    if known.registration.incarnation == incarnation && known.standing != standing =>
+            Command::SetBrokerStatus { id, incarnation, status } => match self.broker(id) {
+                Some(existing)
+                    if existing.registration.incarnation == incarnation && existing.status != status =>
                 {
-                    Decision::record(ClusterRecord::StandingSet(id, standing), Reply::Done)
+                    Decision::record(ClusterRecord::BrokerStatusSet(id, status), Reply::Done)
                 }
                 _ => Decision::reply(Reply::Done),
             },
             Command::Unregister(id) => self.decide_unregister(id),
             Command::Assign(owners) => Decision::record(ClusterRecord::Assigned(owners), Reply::Done),
             Command::Serving { shard, owner, epoch, handovers } => match self.shards.get(&shard) {
-                Some(known)
-                    if known.owner == Some(owner) && known.handovers == handovers && known.epoch < epoch =>
+                Some(existing)
+                    if existing.owner == Some(owner) && existing.handovers == handovers && existing.epoch < epoch =>
                 {
                     Decision::record(ClusterRecord::Serving(shard, epoch), Reply::Done)
                 }
@@ -209,17 +209,17 @@ impl Machine for Cluster {
             Command::AddFirstUser(changes) => self.secure(changes),
             Command::Registry(command) => self.decide_registry(command),
             Command::Mirror(name, change) => self.decide_mirror(name, change),
-            Command::Beat => Decision::record(ClusterRecord::Beat, Reply::Done),
-            Command::CreateTopic(new) => self.create(new, &[]),
-            Command::CreateAssigned { new, shards } => self.create(new, &shards),
-            Command::ForkTopic { source, new, ends } => self.decide_fork(source, new, ends),
-            Command::Place(topic) => self.decide_places(topic),
-            Command::Reassign { topic, places } => self.decide_reassignment(topic, places),
+            Command::ControllerHeartbeat => Decision::record(ClusterRecord::ControllerHeartbeat, Reply::Done),
+            Command::CreateTopic(new) => self.decide_create_topic(new, &[]),
+            Command::CreateAssigned { new, shards } => self.decide_create_topic(new, &shards),
+            Command::ForkTopic { source, new, end_offsets } => self.decide_fork(source, new, end_offsets),
+            Command::PlacePartitions(topic) => self.decide_placements(topic),
+            Command::Reassign { topic, placements } => self.decide_reassignment(topic, placements),
             Command::PinShards(pins) => self.decide_pins(pins),
             Command::OrderReplicas(orders) => self.decide_replica_orders(orders),
-            Command::RemoveLapsedPins => self.decide_end_of_pins(),
+            Command::RemoveLapsedPins => self.decide_remove_lapsed_pins(),
             Command::StartMoveAttempt(id) if self.moves.contains_key(&id) => {
-                Decision::record(ClusterRecord::MoveTried(id), Reply::Done)
+                Decision::record(ClusterRecord::MoveAttemptStarted(id), Reply::Done)
             }
             Command::StartMoveAttempt(_) => Decision::reply(Reply::Done),
             Command::Moved { partition, number, reserved_end, leader_epoch, epoch_lead } => {
@@ -229,9 +229,9 @@ impl Machine for Cluster {
                 Decision::record(ClusterRecord::TopicDeleted(id), Reply::Deleted(true))
             }
             Command::DeleteTopic(_) => Decision::reply(Reply::Deleted(false)),
-            Command::AddPartitions { topic, total, assigned } => self.add_partitions(topic, total, assigned),
+            Command::AddPartitions { topic, total, assigned } => self.decide_add_partitions(topic, total, assigned),
             Command::AlterConfigs { topic, change } => self.decide_alter_configs(topic, &change),
-            Command::Configure { owner, change } => self.configure(owner, &change),
+            Command::Configure { owner, change } => self.decide_configure(owner, &change),
             Command::ReserveProducerIds { count } => {
                 let first = match self.next_producer_id {
                     0 => self.first_producer_id(),
@@ -240,10 +240,10 @@ impl Machine for Cluster {
                 Decision::record(ClusterRecord::ProducerIdsReserved(first + count), Reply::ProducerIds(first))
             }
             Command::ReserveOffsets { partition, end } => {
-                let known =
+                let existing =
                     self.topic(partition.topic).and_then(|t| t.partitions.get(partition.index as usize));
-                match known {
-                    Some(known) if known.reserved_end < end => {
+                match existing {
+                    Some(existing) if existing.reserved_end < end => {
                         Decision::record(ClusterRecord::OffsetsReserved { partition, end }, Reply::Done)
                     }
                     _ => Decision::reply(Reply::Done),
@@ -260,9 +260,9 @@ impl Machine for Cluster {
         match command {
             Command::DeleteTopic(_) | Command::EffectDone { .. } => None,
             Command::StartMoveAttempt(_) | Command::Moved { .. } => None,
-            // A cluster on a full disk still has to find its brokers.
+            // Brokers must be able to start, register and take shards over even when the disk is full.
             Command::Register(_) | Command::Assign(_) | Command::Unregister(_) => None,
-            Command::SetBrokerState { .. } | Command::SetController { .. } => None,
+            Command::SetBrokerStatus { .. } | Command::SetController { .. } => None,
             Command::SetReplicas(_) | Command::RemoveLapsedPins | Command::RemoveShard { .. } => None,
             Command::PinShards(pins) => Some(64 + 8 * pins.len() as u64),
             Command::OrderReplicas(orders) => Some(replica_order::space_bytes(orders)),
@@ -274,10 +274,10 @@ impl Machine for Cluster {
             }
             Command::Registry(command) => command.space_bytes().map(|bytes| bytes.saturating_add(1)),
             Command::Mirror(name, change) => Some(change.space_bytes(name)),
-            Command::Place(_) => Some(64 + 8 * PLACED_AT_ONCE as u64),
-            Command::Reassign { places, .. } => Some(64 + 8 * places.len() as u64),
-            Command::ForkTopic { new, ends, .. } => {
-                Some(512 + 20 * ends.len() as u64 + configs_bytes(&new.configs) as u64)
+            Command::PlacePartitions(_) => Some(64 + 8 * PLACEMENTS_PER_RECORD_MAX as u64),
+            Command::Reassign { placements, .. } => Some(64 + 8 * placements.len() as u64),
+            Command::ForkTopic { new, end_offsets, .. } => {
+                Some(512 + 20 * end_offsets.len() as u64 + configs_bytes(&new.configs) as u64)
             }
             Command::CreateTopic(new) | Command::CreateAssigned { new, .. } => {
                 Some(512 + 12 * new.partitions as u64 + configs_bytes(&new.configs) as u64)
@@ -288,15 +288,15 @@ impl Machine for Cluster {
             | Command::RaiseFormatLevel(_)
             | Command::EnsureShards(..)
             | Command::EnsureHomedShard(..)
-            | Command::Beat
+            | Command::ControllerHeartbeat
             | Command::Serving { .. }
             | Command::ReserveProducerIds { .. }
             | Command::ReserveOffsets { .. } => Some(64),
         }
     }
 
-    fn refuse(_: Reply, why: NoRoom) -> Reply {
-        match why {
+    fn refuse(_: Reply, reason: NoRoom) -> Reply {
+        match reason {
             NoRoom::Full => Reply::Full,
             NoRoom::TooLarge => Reply::TooLarge,
         }
@@ -304,8 +304,8 @@ impl Machine for Cluster {
 
     fn replay(&mut self, record: &ClusterRecord, _: At) {
         match record {
-            ClusterRecord::Begun { id, shards } => {
-                assert!(self.id.is_none(), "a cluster begins once");
+            ClusterRecord::Initialized { id, shards } => {
+                assert!(self.id.is_none(), "a cluster is initialized only once");
                 self.id = Some(*id);
                 let shard = |(id, role): &(ShardId, ShardRole)| (*id, Shard::new(*role));
                 self.shards = shards.iter().map(shard).collect();
@@ -316,15 +316,15 @@ impl Machine for Cluster {
             ClusterRecord::ShardRemoved { shard, successor } => self.replay_removal(*shard, *successor),
             ClusterRecord::FormatLevelRaised(level) => self.format_level = *level,
             ClusterRecord::Registered(new) => self.replay_registration(new),
-            ClusterRecord::Led { controller, secret } => {
+            ClusterRecord::ControllerSet { controller, secret } => {
                 (self.controller, self.secret) = (Some(*controller), Some(*secret));
             }
-            ClusterRecord::StandingSet(id, standing) => self.replay_broker_state(*id, *standing),
+            ClusterRecord::BrokerStatusSet(id, standing) => self.replay_broker_status(*id, *standing),
             ClusterRecord::Unregistered(id) => drop(self.brokers.remove(id)),
             ClusterRecord::Assigned(owners) => self.replay_owners(owners),
             ClusterRecord::Serving(shard, epoch) => {
                 if self.class_of(*shard) == Some(StorageClass::Memory) {
-                    self.forget_leads(*shard);
+                    self.clear_epoch_leads(*shard);
                 }
                 if let Some(shard) = self.shards.get_mut(shard) {
                     shard.epoch = *epoch;
@@ -335,7 +335,7 @@ impl Machine for Cluster {
                     self.replicas.insert(*shard, replicas.as_slice().into());
                 }
             }
-            ClusterRecord::Secured(changes) => {
+            ClusterRecord::SecurityChanged(changes) => {
                 changes.iter().for_each(|change| self.replay_security(change));
             }
             ClusterRecord::Configured { owner, configs } => {
@@ -343,49 +343,49 @@ impl Machine for Cluster {
             }
             ClusterRecord::Registry(change) => self.registry.replay(change),
             ClusterRecord::Mirror(name, change) => self.replay_mirror(name, change),
-            ClusterRecord::Beat => {}
+            ClusterRecord::ControllerHeartbeat => {}
             ClusterRecord::TopicCreated(topic) => {
-                self.owe_creation(topic.id, 0, &topic.partitions);
-                self.insert(topic.clone());
+                self.enqueue_create_effects(topic.id, 0, &topic.partitions);
+                self.insert_topic(topic.clone());
             }
-            ClusterRecord::TopicForked { topic, source, ends } => self.replay_fork(topic, *source, ends),
-            ClusterRecord::Placed { topic, places } => self.replay_places(*topic, places),
+            ClusterRecord::TopicForked { topic, source, end_offsets } => self.replay_fork(topic, *source, end_offsets),
+            ClusterRecord::PartitionsPlaced { topic, placements } => self.replay_placements(*topic, placements),
             ClusterRecord::Pinned(pins) => self.replay_pins(pins),
             ClusterRecord::ReplicasOrdered(orders) => self.replay_replica_orders(orders),
-            ClusterRecord::MoveTried(id) => self.replay_try(*id),
+            ClusterRecord::MoveAttemptStarted(id) => self.replay_move_attempt(*id),
             ClusterRecord::Moved { partition, reserved_end, leader_epoch } => {
                 self.replay_moved(*partition, *reserved_end, *leader_epoch);
             }
             ClusterRecord::TopicDeleted(id) => {
-                self.remove(*id);
+                self.remove_topic(*id);
                 self.forgotten_below = self.next_producer_id;
             }
             ClusterRecord::PartitionsAdded { topic, partitions } => {
-                let known =
+                let existing =
                     Arc::make_mut(self.topics.get_mut(topic).expect("only a topic that is there grows"));
-                let first = known.partitions.len() as i32;
-                known.partitions.extend_from_slice(partitions);
-                partitions.iter().for_each(|partition| self.load(partition.shard));
-                self.owe_creation(*topic, first, partitions);
+                let first = existing.partitions.len() as i32;
+                existing.partitions.extend_from_slice(partitions);
+                partitions.iter().for_each(|partition| self.increment_partitions(partition.shard));
+                self.enqueue_create_effects(*topic, first, partitions);
             }
             ClusterRecord::ConfigsSet { topic, class, configs } => {
-                let known = self.topics.get_mut(topic).expect("only a topic that is there is configured");
-                let known = Arc::make_mut(known);
-                let before = known.pool();
-                known.configs.clone_from(configs);
-                known.class = class.unwrap_or(known.class);
-                if class.is_some() || known.pool() != before {
-                    self.look_at(*topic);
+                let existing = self.topics.get_mut(topic).expect("only a topic that is there is configured");
+                let existing = Arc::make_mut(existing);
+                let before = existing.pool();
+                existing.configs.clone_from(configs);
+                existing.class = class.unwrap_or(existing.class);
+                if class.is_some() || existing.pool() != before {
+                    self.update_misplaced(*topic);
                 }
             }
             ClusterRecord::ProducerIdsReserved(end) => {
-                assert!(*end > self.next_producer_id, "producer ids are given out once");
+                assert!(*end > self.next_producer_id, "producer ids are reserved only once");
                 self.next_producer_id = *end;
             }
             ClusterRecord::OffsetsReserved { partition, end } => {
                 let topic = self.topics.get_mut(&partition.topic).map(Arc::make_mut);
-                if let Some(known) = topic.and_then(|t| t.partitions.get_mut(partition.index as usize)) {
-                    known.reserved_end = *end;
+                if let Some(existing) = topic.and_then(|t| t.partitions.get_mut(partition.index as usize)) {
+                    existing.reserved_end = *end;
                 }
             }
             ClusterRecord::EffectDone { sequence } => {

@@ -1,7 +1,7 @@
 //! The mirrors of other clusters, and their topics (`docs/adr/0045`).
 //!
-//! Invariants: Below [`FormatLevel::MIRRORS`] there are none. A topic is entered before it is created, so no broker sees it writable. A
-//! promotion is never taken back.
+//! Invariants: There are no mirrors below [`FormatLevel::MIRRORS`]. A topic is added to its mirror before it is created, so no broker ever
+//! sees it as writable. A promotion is never reverted.
 
 use std::{fmt, sync::Arc};
 
@@ -17,7 +17,7 @@ const REMOVE: u8 = 2;
 const TOPIC: u8 = 3;
 const IMPORTED: u8 = 4;
 
-/// What a mirror copies and from where, in the mirror's own form. It has secrets.
+/// A mirror's source and the data that it copies, in an encoding that is opaque to this crate. It contains secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct MirrorSettings(pub Bytes);
 
@@ -27,38 +27,38 @@ impl fmt::Debug for MirrorSettings {
     }
 }
 
-/// A mirror.
+/// The stored state of a mirror of another cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mirror {
-    /// Its settings.
+    /// The mirror's source and options.
     pub settings: MirrorSettings,
-    /// Its topics, by name. One that was deleted stays here until it is replaced.
+    /// The mirrored topics, by name. A deleted topic keeps its entry until another topic of that name replaces it.
     pub topics: OrdMap<String, MirroredTopic>,
-    /// The ACLs and quotas that it has added, and so may remove.
+    /// The keys of the ACLs and quotas that the mirror has imported. It may remove only these.
     pub imported: OrdSet<String>,
 }
 
-/// A topic of a mirror.
+/// A topic that a mirror copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MirroredTopic {
-    /// Its id here.
+    /// The topic's id in this cluster.
     pub id: TopicId,
-    /// Its id at the source; zero if that has none.
+    /// The topic's id in the source cluster; zero if it has none there.
     pub source_id: [u8; 16],
-    /// Its phase.
+    /// The topic's progress from mirroring to promotion.
     pub phase: MirrorPhase,
 }
 
-/// What becomes of a mirrored topic. It is read-only until it is promoted.
+/// The lifecycle phase of a mirrored topic. The topic is read-only until it is promoted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MirrorPhase {
-    /// It follows the source.
+    /// The topic is being copied from the source.
     Mirroring,
-    /// It does not, for this reason.
+    /// Copying has failed, for this reason.
     Failed(String),
-    /// Its partitions are being sealed.
+    /// The topic is being promoted: its partitions are being sealed.
     Promoting,
-    /// They all are.
+    /// All partitions are sealed, and the topic is writable.
     Promoted,
 }
 
@@ -75,13 +75,13 @@ impl MirrorPhase {
 /// A change of a mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MirrorChange {
-    /// It exists, with these settings.
+    /// Creates the mirror, or replaces its settings.
     Set(MirrorSettings),
-    /// It is gone.
+    /// Removes the mirror.
     Remove,
-    /// It has this topic.
+    /// Adds or updates the mirrored topic with this name.
     Topic(String, MirroredTopic),
-    /// Whether it has added this ACL or quota.
+    /// Marks the ACL or quota with this key as imported by the mirror (true), or removes the mark (false).
     Imported(String, bool),
 }
 
@@ -102,9 +102,9 @@ impl MirrorChange {
                 out.raw(&topic.source_id);
                 match &topic.phase {
                     MirrorPhase::Mirroring => out.u8(0),
-                    MirrorPhase::Failed(why) => {
+                    MirrorPhase::Failed(reason) => {
                         out.u8(1);
-                        out.bytes(why.as_bytes());
+                        out.bytes(reason.as_bytes());
                     }
                     MirrorPhase::Promoting => out.u8(2),
                     MirrorPhase::Promoted => out.u8(3),
@@ -118,11 +118,11 @@ impl MirrorChange {
         }
     }
 
-    /// The mirror's name, and its change.
+    /// Decodes a mirror's name and the change to that mirror.
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<(String, Self), Corrupt> {
         let mirror = input.text()?;
         let change = match input.u8()? {
-            // A copy, so that it does not keep a whole entry in memory.
+            // Copy the bytes, so that they do not pin the whole journal entry in memory.
             SET => Self::Set(MirrorSettings(Bytes::copy_from_slice(&input.bytes()?))),
             REMOVE => Self::Remove,
             TOPIC => {
@@ -142,13 +142,13 @@ impl MirrorChange {
         Ok((mirror, change))
     }
 
-    /// The most bytes of its record.
+    /// Returns an upper bound on the size of the change's record.
     pub(crate) fn space_bytes(&self, mirror: &str) -> u64 {
         let bytes = match self {
             Self::Set(settings) => settings.0.len(),
             Self::Remove => 0,
-            Self::Topic(name, MirroredTopic { phase: MirrorPhase::Failed(why), .. }) => {
-                name.len() + why.len()
+            Self::Topic(name, MirroredTopic { phase: MirrorPhase::Failed(reason), .. }) => {
+                name.len() + reason.len()
             }
             Self::Topic(text, _) | Self::Imported(text, _) => text.len(),
         };
@@ -157,7 +157,7 @@ impl MirrorChange {
 }
 
 impl Mirror {
-    /// The changes that make it, each with a key for snapshots. The first key sorts first.
+    /// Returns the changes that recreate this mirror, each with its snapshot key. The first change, the settings, has the lowest key.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (Vec<u8>, MirrorChange)> {
         let key = |kind: u8, name: &str| [&[kind], name.as_bytes()].concat();
         let topics = self.topics.iter();
@@ -171,16 +171,16 @@ impl Mirror {
 }
 
 impl Cluster {
-    /// The mirrors, by name.
+    /// Returns the mirrors, by name.
     pub fn mirrors(&self) -> &OrdMap<String, Arc<Mirror>> {
         &self.mirrors
     }
 
-    /// The mirror that keeps a topic read-only, if one does.
+    /// Returns the name of the mirror that keeps a topic read-only, if there is one.
     pub fn mirror_of(&self, topic: &Topic) -> Option<&str> {
-        let holds = |known: &MirroredTopic| known.id == topic.id && known.phase != MirrorPhase::Promoted;
+        let is_read_only = |mirrored: &MirroredTopic| mirrored.id == topic.id && mirrored.phase != MirrorPhase::Promoted;
         let mut mirrors = self.mirrors.iter();
-        let found = mirrors.find(|(_, mirror)| mirror.topics.get(topic.name.as_str()).is_some_and(holds));
+        let found = mirrors.find(|(_, mirror)| mirror.topics.get(topic.name.as_str()).is_some_and(is_read_only));
         found.map(|(name, _)| name.as_str())
     }
 
@@ -188,7 +188,7 @@ impl Cluster {
         if let Err(error) = self.format_level.require(FormatLevel::MIRRORS, "a mirror") {
             return Decision::reply(Reply::LevelTooLow(error));
         }
-        let fits = match (self.mirrors.get(&name), &change) {
+        let is_valid = match (self.mirrors.get(&name), &change) {
             (_, MirrorChange::Set(_)) | (Some(_), MirrorChange::Imported(..)) => true,
             (None, _) => false,
             (Some(mirror), MirrorChange::Remove) => {
@@ -201,7 +201,7 @@ impl Cluster {
                 None => true,
             },
         };
-        match fits {
+        match is_valid {
             true => Decision::record(ClusterRecord::Mirror(name, change), Reply::Mirrored(true)),
             false => Decision::reply(Reply::Mirrored(false)),
         }

@@ -1,6 +1,5 @@
-//! The names of topics. Invariant: no two topics have the same name, or names that differ only in `.` and `_`,
-//! because Kafka's metrics could not tell them apart. (The journal of an earlier version may have such pairs; they
-//! stay.)
+//! The index of topic names. Invariant: no two topics have the same name, or names that differ only in `.` and `_`, because Kafka's metrics
+//! could not tell them apart. Such pairs from the journal of an earlier version are kept.
 
 use std::sync::Arc;
 
@@ -25,13 +24,13 @@ impl Cluster {
         other.map_or(Ok(()), |other| Err(CreateError::Collides(other.name.clone())))
     }
 
-    pub(crate) fn take_name(&mut self, name: &TopicName, id: TopicId) {
+    pub(crate) fn register_name(&mut self, name: &TopicName, id: TopicId) {
         let old = self.names.insert(name.clone(), id);
         assert!(old.is_none(), "a name is taken once");
         self.metric_names.insert(metric_name(name), id);
     }
 
-    pub(crate) fn free_name(&mut self, name: &TopicName) {
+    pub(crate) fn release_name(&mut self, name: &TopicName) {
         self.names.remove(name);
         self.metric_names.remove(&metric_name(name));
     }

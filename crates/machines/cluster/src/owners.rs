@@ -1,5 +1,5 @@
-//! Configurations of what is no topic: brokers, groups, and what clients are asked to measure. Whoever sends a change has checked its
-//! names and values; the machine applies it to what there is when it decides.
+//! Dynamic configurations of resources other than topics: brokers, groups, client metrics subscriptions and features. The caller validates
+//! the names and values of a change. The machine applies the change to the configurations that exist when it decides.
 
 use std::sync::Arc;
 
@@ -19,19 +19,19 @@ const FEATURES: u8 = 4;
 /// Since format level 2.
 const GROUP: u8 = 5;
 
-/// The feature of clusters that check the audience of tokens by default. Clients can't change it, and older brokers ignore it.
+/// The feature that makes a cluster check the audience of tokens by default. Clients can't change it, and older brokers ignore it.
 const AUDIENCE_CHECK: &str = "klamm.audience.check";
 
-/// What has a configuration.
+/// A resource, other than a topic, that has a dynamic configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigOwner {
-    /// All brokers.
+    /// The cluster-wide defaults for all brokers.
     Brokers,
-    /// One of them. What it says is stronger than what is said of all.
+    /// One broker. Its values override the cluster-wide defaults.
     Broker(BrokerId),
-    /// What clients are asked to measure (KIP-714), by a name.
+    /// The client metrics subscription with this name (KIP-714).
     ClientMetrics(String),
-    /// The levels of Kafka's features (KIP-584), where they were changed.
+    /// The levels of Kafka's features (KIP-584) that were changed from their defaults.
     Features,
     /// A group, by its id. The group need not exist, and its configuration outlives it, as in Kafka.
     Group(String),
@@ -71,8 +71,8 @@ impl ConfigOwner {
 }
 
 impl Cluster {
-    /// The command that gives a new cluster its features; None if the cluster has begun. It goes before [`Command::Initialize`], so that
-    /// a crash between the two leaves no cluster without them.
+    /// Returns the command that sets a new cluster's features, or None if the cluster is already initialized. Submit it before
+    /// [`Command::Initialize`], so that a crash between the two can't leave a cluster without its features.
     pub fn initial_features(&self) -> Option<Command> {
         let change =
             ConfigsChange::Incremental(vec![(AUDIENCE_CHECK.to_owned(), ConfigChange::Set("1".to_owned()))]);
@@ -84,20 +84,20 @@ impl Cluster {
         self.id().is_some() && !self.configs_of(&ConfigOwner::Features).contains_key(AUDIENCE_CHECK)
     }
 
-    /// What is configured for an owner alone.
+    /// Returns the configurations that are set for this owner itself, without inherited values.
     pub fn configs_of(&self, owner: &ConfigOwner) -> Arc<Configs> {
         self.configs.get(owner).cloned().unwrap_or_default()
     }
 
-    /// All owners that have something configured.
+    /// Returns all owners that have configurations, with those configurations.
     pub fn config_owners(&self) -> impl Iterator<Item = (&ConfigOwner, &Arc<Configs>)> {
         self.configs.iter()
     }
 
-    /// What is configured for an owner after a change.
+    /// Returns the configurations that an owner would have after a change.
     ///
     /// # Errors
-    /// If the cluster's format level has no such owner, or the configurations would be too large.
+    /// If the cluster's format level does not support this kind of owner, or the configurations would be too large.
     pub fn configs_after(
         &self,
         owner: &ConfigOwner,
@@ -113,14 +113,14 @@ impl Cluster {
         Ok(configs)
     }
 
-    pub(crate) fn configure(
+    pub(crate) fn decide_configure(
         &self,
         owner: ConfigOwner,
         change: &ConfigsChange,
     ) -> Decision<ClusterRecord, Reply> {
         let configs = match self.configs_after(&owner, change) {
             Ok(configs) => configs,
-            Err(why) => return Decision::reply(Reply::Configured(Err(ConfigError::Invalid(why)))),
+            Err(error) => return Decision::reply(Reply::Configured(Err(ConfigError::Invalid(error)))),
         };
         match configs == *self.configs_of(&owner) {
             true => Decision::reply(Reply::Configured(Ok(()))),

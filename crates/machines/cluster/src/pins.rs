@@ -1,5 +1,5 @@
-//! Shards that an assignment or a reassignment has pinned to a broker (`docs/adr/0030`). The controller brings a pinned shard to its broker,
-//! and never moves it for balance. A pin ends when its broker stops or is drained, or when its shard is empty.
+//! Shards that a manual assignment or a reassignment has pinned to a broker (`docs/adr/0030`). The controller moves a pinned shard to its
+//! broker, and never moves it for balance. A pin lapses when its broker stops or is drained, or when its shard is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use klamm_model::{BrokerId, FormatLevel, PartitionId, ShardId, StorageClass, use
 
 use crate::{Cluster, ClusterRecord, Reply};
 
-/// Shards with the broker that each is pinned to; None ends a pin.
+/// Shards with the broker that each is pinned to; None removes a pin.
 pub(crate) type Pins = Vec<(ShardId, Option<BrokerId>)>;
 
 pub(crate) fn encode(out: &mut PayloadWriter, pins: &[(ShardId, Option<BrokerId>)]) {
@@ -26,7 +26,7 @@ pub(crate) fn decode(input: &mut PayloadReader) -> Result<Pins, Corrupt> {
 }
 
 impl Cluster {
-    /// The broker that a shard is pinned to.
+    /// Returns the broker that a shard is pinned to. None if it has no pin, or the pin has lapsed.
     pub fn pin_of(&self, shard: ShardId) -> Option<BrokerId> {
         self.pins.get(&shard).copied().filter(|broker| self.may_pin(shard, *broker))
     }
@@ -36,33 +36,33 @@ impl Cluster {
         self.pins.keys().any(|shard| self.pin_of(*shard).is_none())
     }
 
-    /// The only brokers that may own a shard; if there are none, any broker may.
+    /// Returns the only brokers that may own a shard. An empty result means that any broker may.
     pub fn allowed_owners(&self, shard: ShardId) -> Vec<BrokerId> {
         self.pin_of(shard).map_or_else(|| self.eligible_owners(shard), |broker| vec![broker])
     }
 
-    /// How many shards a class needs so that each live broker can have one, in spite of the pins.
+    /// Returns the number of shards that a storage class needs so that each live broker can own one, given the pins.
     pub fn shards_needed(&self, class: StorageClass) -> usize {
         let pins: Vec<_> = self.shards_for(class).filter_map(|shard| self.pin_of(shard)).collect();
         let live = self.brokers().filter(|broker| broker.is_live());
         pins.len() + live.filter(|broker| !pins.contains(&broker.registration.id)).count()
     }
 
-    /// The shards that can go to another broker as a whole, and so without a copy, if partitions are to get these leaders.
-    pub fn transfers(&self, leaders: &BTreeMap<PartitionId, BrokerId>) -> BTreeMap<ShardId, BrokerId> {
+    /// Returns the shards that can be handed to another broker as a whole, without copying records, to give partitions these leaders.
+    pub fn transferable_shards(&self, leaders: &BTreeMap<PartitionId, BrokerId>) -> BTreeMap<ShardId, BrokerId> {
         let (mut by_shard, mut moving) = (BTreeMap::<ShardId, Vec<BrokerId>>::new(), BTreeSet::new());
         for (id, leader) in leaders {
-            let Some(place) = self.partition(*id) else { continue };
-            by_shard.entry(place.shard).or_default().push(*leader);
+            let Some(partition) = self.partition(*id) else { continue };
+            by_shard.entry(partition.shard).or_default().push(*leader);
             if self.moves.contains_key(id) {
-                moving.insert(place.shard);
+                moving.insert(partition.shard);
             }
         }
-        let owner = |shard: ShardId| self.shards.get(&shard).and_then(|known| known.owner);
+        let owner = |shard: ShardId| self.shards.get(&shard).and_then(|existing| existing.owner);
         let mut transfers = BTreeMap::<ShardId, BrokerId>::new();
         for (shard, leaders) in &by_shard {
             let is_whole =
-                self.shards.get(shard).is_some_and(|known| known.partitions as usize == leaders.len());
+                self.shards.get(shard).is_some_and(|existing| existing.partitions as usize == leaders.len());
             let to = leaders[0];
             if is_whole
                 && leaders.iter().all(|leader| *leader == to)
@@ -72,7 +72,8 @@ impl Cluster {
                 transfers.insert(*shard, to);
             }
         }
-        // A broker that gets copies keeps its shards for them. Each shard that stays may need copies in turn.
+        // A broker that will receive copied partitions must keep its shards to hold them. Each shard that stays may in turn need its
+        // partitions copied, so repeat until nothing changes.
         loop {
             let mut targets = BTreeSet::<BrokerId>::new();
             for (shard, leaders) in by_shard.iter().filter(|(shard, _)| !transfers.contains_key(*shard)) {
@@ -89,11 +90,11 @@ impl Cluster {
 
     fn may_pin(&self, shard: ShardId, broker: BrokerId) -> bool {
         self.is_pinnable(shard)
-            && self.shards.get(&shard).is_some_and(|known| known.partitions > 0)
+            && self.shards.get(&shard).is_some_and(|existing| existing.partitions > 0)
             && self.may_own(shard, broker)
     }
 
-    /// Whether a shard can be pinned once it has partitions.
+    /// Returns true if a shard can be pinned once it has partitions.
     pub(crate) fn is_pinnable(&self, shard: ShardId) -> bool {
         self.format_level >= FormatLevel::SCALE_OUT
             && self.class_of(shard).is_some_and(StorageClass::is_durable)
@@ -108,12 +109,12 @@ impl Cluster {
         let pins = pins
             .into_iter()
             .filter(|(shard, to)| self.may_pin(*shard, *to) && self.pins.get(shard) != Some(to));
-        record(pins.map(|(shard, to)| (shard, Some(to))).collect())
+        pins_decision(pins.map(|(shard, to)| (shard, Some(to))).collect())
     }
 
-    pub(crate) fn decide_end_of_pins(&self) -> Decision<ClusterRecord, Reply> {
+    pub(crate) fn decide_remove_lapsed_pins(&self) -> Decision<ClusterRecord, Reply> {
         let lapsed = self.pins.keys().copied().filter(|shard| self.pin_of(*shard).is_none());
-        record(lapsed.map(|shard| (shard, None)).collect())
+        pins_decision(lapsed.map(|shard| (shard, None)).collect())
     }
 
     pub(crate) fn replay_pins(&mut self, pins: &[(ShardId, Option<BrokerId>)]) {
@@ -126,7 +127,7 @@ impl Cluster {
     }
 }
 
-fn record(pins: Pins) -> Decision<ClusterRecord, Reply> {
+fn pins_decision(pins: Pins) -> Decision<ClusterRecord, Reply> {
     match pins.is_empty() {
         true => Decision::reply(Reply::Done),
         false => Decision::record(ClusterRecord::Pinned(pins), Reply::Done),

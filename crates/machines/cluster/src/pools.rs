@@ -1,7 +1,8 @@
-//! Which shards a topic's partitions belong in: those of its storage class and its number of replicas (`docs/adr/0040`).
+//! Pools of shards. A topic's partitions belong in the shards that have its storage class and its number of replicas (`docs/adr/0040`).
 //!
-//! A pool with another number than three consists of homed shards, one for each broker. They are added when a topic first needs them.
-//! The pool of three gets a homed shard only for a broker that is to lead a partition and can have none of the others.
+//! A pool whose number of replicas is not three consists of homed shards, one for each broker, which are added when a topic first needs
+//! them. The pool with three replicas gets a homed shard only for a broker that must lead a partition and can't own any of its other
+//! shards.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +17,9 @@ use crate::{
 /// The shards of one storage class and one number of replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pool {
-    /// Their storage class.
+    /// The storage class of the shards.
     pub class: StorageClass,
-    /// Their [`ShardId::replicas`].
+    /// The number of replicas of each shard ([`ShardId::replicas`]).
     pub replicas: usize,
 }
 
@@ -29,7 +30,8 @@ impl From<StorageClass> for Pool {
 }
 
 impl Pool {
-    /// The replicas for a replication factor. Two would stop with either of their brokers, and could not replace a lost disk.
+    /// Returns the number of replicas for a replication factor. A factor of 2 gets three replicas, because two would be unavailable
+    /// whenever either broker is down, and could not replace a lost disk.
     pub fn replicas_for(factor: usize) -> usize {
         match factor {
             0 | 2 => ShardId::REPLICAS_DEFAULT,
@@ -47,26 +49,26 @@ impl Pool {
 }
 
 impl Topic {
-    /// The pool that its partitions belong in. They may still be on their way.
+    /// Returns the pool that the topic's partitions belong in. They may still be moving there.
     pub fn pool(&self) -> Pool {
         Pool::of(self.class, &self.configs)
     }
 }
 
 impl NewTopic {
-    /// The pool that its partitions belong in.
+    /// Returns the pool that the topic's partitions belong in.
     pub fn pool(&self) -> Pool {
         Pool::of(self.class, &self.configs)
     }
 }
 
 impl Cluster {
-    /// The pool of a shard; None if it holds no partitions.
+    /// Returns the pool of a shard. None if the shard is unknown or holds groups.
     pub fn pool_of(&self, shard: ShardId) -> Option<Pool> {
         self.class_of(shard).map(|class| Pool { class, replicas: shard.replicas() })
     }
 
-    /// The shards of a pool.
+    /// Returns the shards of a pool.
     pub fn shards_in(&self, pool: Pool) -> impl Iterator<Item = ShardId> {
         let role = ShardRole::Partitions(pool.class);
         let all =
@@ -74,24 +76,24 @@ impl Cluster {
         all.map(|(id, _)| id)
     }
 
-    /// The brokers that should get a homed shard of this pool.
+    /// Returns the brokers that should get a homed shard of this pool.
     pub fn brokers_without_shard(&self, pool: Pool) -> Vec<BrokerId> {
         if pool.replicas == ShardId::REPLICAS_DEFAULT || self.shard_for(pool.class).is_none() {
             return Vec::new();
         }
         let shards: Vec<ShardId> = self.shards_in(pool).collect();
-        let lacks = |broker: &BrokerId| {
-            self.accepts_shards(*broker) && !shards.iter().any(|shard| self.is_based_at(*shard, *broker))
+        let lacks_shard = |broker: &BrokerId| {
+            self.accepts_shards(*broker) && !shards.iter().any(|shard| self.is_homed_on(*shard, *broker))
         };
-        let mut brokers: Vec<BrokerId> = self.brokers.keys().copied().filter(lacks).collect();
+        let mut brokers: Vec<BrokerId> = self.brokers.keys().copied().filter(lacks_shard).collect();
         if brokers.is_empty() && shards.is_empty() {
-            // All brokers are drained.
+            // All brokers are drained, but the pool needs at least one shard.
             brokers.extend(self.live_brokers_from(0).next());
         }
         brokers
     }
 
-    /// The commands that give new brokers their shards of the pools that exist.
+    /// Returns the commands that give each new broker its homed shard in every existing pool.
     pub fn missing_homed_shards(&self) -> Vec<Command> {
         let homed = self.shards.keys().filter(|id| id.is_homed());
         let pools: BTreeSet<Pool> = homed.filter_map(|id| self.pool_of(*id)).collect();
@@ -103,7 +105,7 @@ impl Cluster {
         commands
     }
 
-    /// Whether too few of a shard's replicas are on live brokers for it to be served.
+    /// Returns true if too few of a shard's replicas are on live brokers for the shard to be served.
     pub fn lacks_quorum(&self, shard: ShardId) -> bool {
         let replicas = self.replicas(shard).len();
         replicas > 0 && 2 * self.live_replicas(shard).count() <= replicas
@@ -114,16 +116,17 @@ impl Cluster {
         brokers.filter(move |id| self.broker(*id).is_some_and(|broker| broker.is_live()))
     }
 
-    /// Whether this is a homed shard of the broker. After a recovery, a single replica may be elsewhere than its id says.
-    fn is_based_at(&self, shard: ShardId, broker: BrokerId) -> bool {
+    /// Returns true if the shard is homed on this broker. After a recovery, a single replica may be on a different broker than the shard's
+    /// id encodes.
+    fn is_homed_on(&self, shard: ShardId, broker: BrokerId) -> bool {
         match self.replicas(shard) {
             [only] if shard.is_single() => only.broker == broker,
             _ => shard.has_home(broker),
         }
     }
 
-    /// Whether new partitions should go to a shard. A homed one may stay with a broker that is down or drained.
-    pub(crate) fn takes_partitions(&self, id: ShardId) -> bool {
+    /// Returns true if new partitions should be placed in a shard. A homed shard can be stuck on a broker that is down or drained.
+    pub(crate) fn accepts_partitions(&self, id: ShardId) -> bool {
         if !id.is_homed() {
             return true;
         }
@@ -133,7 +136,8 @@ impl Cluster {
         }
     }
 
-    /// The broker that should own a homed shard: its home if that can, and never one without a replica. None if no replica is live.
+    /// Returns the broker that should own a homed shard: its home broker if possible, and never a broker without a replica. None if no
+    /// replica is live.
     pub(crate) fn homed_owner(&self, id: ShardId) -> Option<BrokerId> {
         let owner = self.shard(id)?.owner;
         let is_other = |broker: &BrokerId| Some(*broker) != owner;
@@ -142,18 +146,18 @@ impl Cluster {
         best.or_else(|| self.live_replicas(id).min_by_key(is_other))
     }
 
-    /// An id that no shard has or had.
-    pub(crate) fn free_homed_id(&self, replicas: usize, home: BrokerId) -> Option<ShardId> {
+    /// Returns an id for a new homed shard that no current or removed shard has.
+    pub(crate) fn unused_homed_id(&self, replicas: usize, home: BrokerId) -> Option<ShardId> {
         ShardId::homed(replicas, home)
             .find(|id| !self.shards.contains_key(id) && !self.removed.contains_key(id))
     }
 
     pub(crate) fn decide_homed_shard(&self, pool: Pool, home: BrokerId) -> Decision<ClusterRecord, Reply> {
         let is_possible = self.format_level >= FormatLevel::REPLICATION_FACTORS && pool.class.has_replicas();
-        if !is_possible || self.shards_in(pool).any(|shard| self.is_based_at(shard, home)) {
+        if !is_possible || self.shards_in(pool).any(|shard| self.is_homed_on(shard, home)) {
             return Decision::reply(Reply::Done);
         }
-        match self.free_homed_id(pool.replicas, home) {
+        match self.unused_homed_id(pool.replicas, home) {
             Some(id) => Decision::record(
                 ClusterRecord::ShardAdded(id, ShardRole::Partitions(pool.class)),
                 Reply::Done,

@@ -1,4 +1,4 @@
-//! The persisted records of the cluster machine, version by tag. One enum, one file.
+//! The persisted records of the cluster machine, and their codec. A record's tag also identifies the version of its layout.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use klamm_model::{
 };
 
 use crate::{
-    ConfigOwner, MirrorChange, Registration, SecurityChange, ShardRole, Standing, Topic, TopicPartition,
+    ConfigOwner, MirrorChange, Registration, SecurityChange, ShardRole, BrokerStatus, Topic, TopicPartition,
     brokers, format_level, pins, replica_order,
 };
 
-const BEGUN: u8 = 1;
+const INITIALIZED: u8 = 1;
 const TOPIC_CREATED: u8 = 2;
 const TOPIC_DELETED: u8 = 3;
 const PRODUCER_IDS: u8 = 4;
@@ -24,18 +24,18 @@ const CONFIGS_SET: u8 = 8;
 const SHARD_ADDED: u8 = 9;
 const CLASS_AND_CONFIGS_SET: u8 = 10;
 const TOPIC_FORKED: u8 = 11;
-const PLACED: u8 = 12;
+const PARTITIONS_PLACED: u8 = 12;
 const MOVED: u8 = 13;
 const REGISTERED: u8 = 14;
-const LED: u8 = 15;
-const STANDING_SET: u8 = 16;
+const CONTROLLER_SET: u8 = 15;
+const BROKER_STATUS_SET: u8 = 16;
 const ASSIGNED: u8 = 17;
 const SERVING: u8 = 18;
-const BEAT: u8 = 19;
+const CONTROLLER_HEARTBEAT: u8 = 19;
 const UNREGISTERED: u8 = 20;
-const MOVE_TRIED: u8 = 21;
+const MOVE_ATTEMPT_STARTED: u8 = 21;
 const REPLICAS: u8 = 22;
-const SECURED: u8 = 23;
+const SECURITY_CHANGED: u8 = 23;
 const REGISTERED_WITH_LISTENERS: u8 = 24;
 const CONFIGURED: u8 = 25;
 /// Since format level 2.
@@ -51,127 +51,128 @@ const REGISTRY: u8 = 30;
 /// Since format level 2.
 const MIRROR: u8 = 31;
 
-/// The role of a shard of groups; the others are the tags of their storage classes.
+/// The tag of the role of a group shard. A partition shard's role is encoded as the tag of its storage class.
 const GROUPS: u8 = 3;
 
 /// A change of the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterRecord {
-    /// The cluster began.
-    Begun {
-        /// Its id.
+    /// The cluster was initialized.
+    Initialized {
+        /// The cluster's id.
         id: [u8; 16],
-        /// The shards beside the cluster's own.
+        /// The initial shards, other than shard 0.
         shards: Vec<(ShardId, ShardRole)>,
     },
-    /// The cluster is at this format level from here on.
+    /// The cluster's format level was raised to this level.
     FormatLevelRaised(FormatLevel),
-    /// There is one more shard.
+    /// A shard was added.
     ShardAdded(ShardId, ShardRole),
-    /// A shard with a single replica is gone, and so is all that it owed.
+    /// A shard with a single replica was removed, together with its pending effects.
     ShardRemoved {
         /// The shard.
         shard: ShardId,
-        /// A new shard, which owes its partitions; None if it had none.
+        /// The new shard that recreates the removed shard's partitions. None if it had no partitions.
         successor: Option<ShardId>,
     },
-    /// A broker was taken in.
+    /// A broker registered.
     Registered(Registration),
-    /// A broker took shard 0 over.
-    Led {
-        /// Its id.
+    /// A broker took over shard 0, and became the controller.
+    ControllerSet {
+        /// The id of the new controller.
         controller: BrokerId,
-        /// What only the cluster's brokers know.
+        /// The cluster's secret, which only its brokers know.
         secret: [u8; 32],
     },
-    /// A broker stands otherwise.
-    StandingSet(BrokerId, Standing),
-    /// A broker is forgotten.
+    /// A broker became live, leaving or fenced.
+    BrokerStatusSet(BrokerId, BrokerStatus),
+    /// A broker was unregistered.
     Unregistered(BrokerId),
-    /// Shards got other owners.
+    /// Shards were assigned to these brokers.
     Assigned(Vec<(ShardId, BrokerId)>),
-    /// The owner of a shard serves it, in this epoch.
+    /// A shard's owner started to serve it, in this epoch.
     Serving(ShardId, Epoch),
-    /// Copies of shards are on these brokers.
+    /// The replicas of these shards are now on these brokers.
     ReplicasSet(Vec<(ShardId, Vec<Replica>)>),
-    /// Users may do something else, or log in otherwise.
-    Secured(Vec<SecurityChange>),
+    /// ACLs, credentials, delegation tokens, quotas, roles or sessions changed.
+    SecurityChanged(Vec<SecurityChange>),
     /// The schema registry changed.
     Registry(klamm_registry::Change),
-    /// The mirror of this name changed.
+    /// The mirror with this name changed.
     Mirror(String, MirrorChange),
-    /// There is a controller.
-    Beat,
-    /// A topic was made; its shards owe its partitions.
+    /// Shows that the controller is alive. It changes no state.
+    ControllerHeartbeat,
+    /// A topic was created. Its shards get effects that create its partitions.
     TopicCreated(Topic),
-    /// A topic is gone; its shards owe its removal.
+    /// A topic was deleted. Its shards get effects that remove its partitions and its committed offsets.
     TopicDeleted(TopicId),
-    /// A topic has more partitions; their shards owe them.
+    /// Partitions were added to a topic. Their shards get effects that create them.
     PartitionsAdded {
         /// The topic.
         topic: TopicId,
-        /// The new ones, after those that it has.
+        /// The new partitions, which follow the existing ones.
         partitions: Vec<TopicPartition>,
     },
-    /// A topic was made that begins with another one's records; its shards owe its partitions.
+    /// A topic was created as a fork of another one. Its shards get effects that create its partitions.
     TopicForked {
         /// The new topic.
         topic: Topic,
-        /// The topic that has the records.
+        /// The topic that was forked.
         source: TopicId,
-        /// The first offset of its own, for each partition.
-        ends: Vec<Offset>,
+        /// For each partition, the end of the inherited records, which is the first offset that the fork writes itself.
+        end_offsets: Vec<Offset>,
     },
-    /// Partitions of a topic were given a shard: they move there, or stay where it is their own.
-    Placed {
+    /// Partitions of a topic were assigned to shards. Each starts to move, or stays if it is in that shard already. Earlier moves of these
+    /// partitions are canceled.
+    PartitionsPlaced {
         /// The topic.
         topic: TopicId,
-        /// The partitions and their shards.
-        places: Vec<(i32, ShardId)>,
+        /// The index and the target shard of each partition.
+        placements: Vec<(i32, ShardId)>,
     },
-    /// Shards are pinned to these brokers; None ends a pin.
+    /// Shards were pinned to these brokers; None removes a pin.
     Pinned(Vec<(ShardId, Option<BrokerId>)>),
-    /// A reassignment named the replicas of partitions in these orders.
+    /// A reassignment listed the replicas of these partitions in this order.
     ReplicasOrdered(Vec<(PartitionId, Vec<BrokerId>)>),
-    /// The move of a partition is tried, under a new number.
-    MoveTried(PartitionId),
-    /// A partition has moved.
+    /// A new attempt to move a partition started. The move gets a new number.
+    MoveAttemptStarted(PartitionId),
+    /// A partition's move is complete.
     Moved {
         /// The partition.
         partition: PartitionId,
         /// See [`TopicPartition::reserved_end`].
         reserved_end: Offset,
-        /// Its leader epoch in the new shard.
+        /// The partition's leader epoch in the new shard.
         leader_epoch: Epoch,
     },
-    /// A topic's own configuration was replaced.
+    /// A topic's configuration overrides were replaced.
     ConfigsSet {
         /// The topic.
         topic: TopicId,
-        /// Its storage class, if it changed.
+        /// The topic's new storage class, if it changed.
         class: Option<StorageClass>,
-        /// All of it.
+        /// All of the topic's configuration overrides.
         configs: BTreeMap<String, String>,
     },
-    /// What is configured for a broker or for clients was replaced.
+    /// The dynamic configuration of a resource other than a topic was replaced.
     Configured {
-        /// Whose configuration it is.
+        /// The resource whose configuration was replaced.
         owner: ConfigOwner,
-        /// All of it.
+        /// All of the resource's configurations.
         configs: BTreeMap<String, String>,
     },
-    /// Producer ids below this one have been given out.
+    /// All producer ids below this one have been reserved.
     ProducerIdsReserved(ProducerId),
-    /// Offsets of a partition in memory were reserved.
+    /// Offsets were reserved for an in-memory partition.
     OffsetsReserved {
         /// The partition.
         partition: PartitionId,
-        /// The reservation's end.
+        /// The exclusive end of the reservation.
         end: Offset,
     },
-    /// An effect was carried out.
+    /// A shard has applied an effect, which is removed from the outbox.
     EffectDone {
-        /// Its number.
+        /// The effect's sequence number.
         sequence: u64,
     },
 }
@@ -190,7 +191,7 @@ fn decode_role(input: &mut PayloadReader) -> Result<ShardRole, Corrupt> {
     }
 }
 
-/// Writes the copies of a shard.
+/// Encodes a shard's replicas.
 pub fn encode_replicas(out: &mut PayloadWriter, replicas: &[Replica]) {
     out.u32(replicas.len() as u32);
     for replica in replicas {
@@ -199,10 +200,10 @@ pub fn encode_replicas(out: &mut PayloadWriter, replicas: &[Replica]) {
     }
 }
 
-/// Reads what [`encode_replicas`] wrote.
+/// Decodes the output of [`encode_replicas`].
 ///
 /// # Errors
-/// If it is something else.
+/// If the input is not a valid list of replicas.
 pub fn decode_replicas(input: &mut PayloadReader) -> Result<Vec<Replica>, Corrupt> {
     let count = input.count(5)?;
     (0..count).map(|_| Ok(Replica { broker: input.i32()?, is_in_sync: input.u8()? != 0 })).collect()
@@ -300,8 +301,8 @@ pub(crate) fn decode_topic(input: &mut PayloadReader) -> Result<Topic, Corrupt> 
 impl Record for ClusterRecord {
     fn encode(&self, out: &mut PayloadWriter) {
         match self {
-            Self::Begun { id, shards } => {
-                out.u8(BEGUN);
+            Self::Initialized { id, shards } => {
+                out.u8(INITIALIZED);
                 out.raw(id);
                 encode_shards(out, shards.iter().copied());
             }
@@ -331,20 +332,20 @@ impl Record for ClusterRecord {
                     brokers::encode_listeners(out, &registration.listeners);
                 }
             }
-            Self::Secured(changes) => {
-                out.u8(SECURED);
+            Self::SecurityChanged(changes) => {
+                out.u8(SECURITY_CHANGED);
                 out.u32(changes.len() as u32);
                 changes.iter().for_each(|change| change.encode(out));
             }
-            Self::Led { controller, secret } => {
-                out.u8(LED);
+            Self::ControllerSet { controller, secret } => {
+                out.u8(CONTROLLER_SET);
                 out.i32(*controller);
                 out.raw(secret);
             }
-            Self::StandingSet(id, standing) => {
-                out.u8(STANDING_SET);
+            Self::BrokerStatusSet(id, standing) => {
+                out.u8(BROKER_STATUS_SET);
                 out.i32(*id);
-                out.u8(brokers::broker_state_tag(*standing));
+                out.u8(brokers::broker_status_tag(*standing));
             }
             Self::Unregistered(id) => {
                 out.u8(UNREGISTERED);
@@ -380,7 +381,7 @@ impl Record for ClusterRecord {
                 out.u8(MIRROR);
                 change.encode(name, out);
             }
-            Self::Beat => out.u8(BEAT),
+            Self::ControllerHeartbeat => out.u8(CONTROLLER_HEARTBEAT),
             Self::TopicCreated(topic) => {
                 out.u8(TOPIC_CREATED);
                 encode_topic(out, topic);
@@ -394,18 +395,18 @@ impl Record for ClusterRecord {
                 out.raw(&topic.0);
                 encode_partitions(out, partitions);
             }
-            Self::TopicForked { topic, source, ends } => {
+            Self::TopicForked { topic, source, end_offsets } => {
                 out.u8(TOPIC_FORKED);
                 encode_topic(out, topic);
                 out.raw(&source.0);
-                out.u32(ends.len() as u32);
-                ends.iter().for_each(|end| out.i64(*end));
+                out.u32(end_offsets.len() as u32);
+                end_offsets.iter().for_each(|end| out.i64(*end));
             }
-            Self::Placed { topic, places } => {
-                out.u8(PLACED);
+            Self::PartitionsPlaced { topic, placements } => {
+                out.u8(PARTITIONS_PLACED);
                 out.raw(&topic.0);
-                out.u32(places.len() as u32);
-                for (index, shard) in places {
+                out.u32(placements.len() as u32);
+                for (index, shard) in placements {
                     out.i32(*index);
                     out.u32(shard.0);
                 }
@@ -418,8 +419,8 @@ impl Record for ClusterRecord {
                 out.u8(REPLICAS_ORDERED);
                 replica_order::encode(out, orders);
             }
-            Self::MoveTried(partition) => {
-                out.u8(MOVE_TRIED);
+            Self::MoveAttemptStarted(partition) => {
+                out.u8(MOVE_ATTEMPT_STARTED);
                 out.raw(&partition.to_bytes());
             }
             Self::Moved { partition, reserved_end, leader_epoch } => {
@@ -457,7 +458,7 @@ impl Record for ClusterRecord {
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
-            BEGUN => Ok(Self::Begun { id: input.array()?, shards: decode_shards(input)? }),
+            INITIALIZED => Ok(Self::Initialized { id: input.array()?, shards: decode_shards(input)? }),
             FORMAT_LEVEL_RAISED => format_level::decode(input).map(Self::FormatLevelRaised),
             SHARD_ADDED => Ok(Self::ShardAdded(ShardId(input.u32()?), decode_role(input)?)),
             SHARD_REMOVED => Ok(Self::ShardRemoved {
@@ -470,12 +471,12 @@ impl Record for ClusterRecord {
                 registration.listeners = brokers::decode_listeners(input)?;
                 Ok(Self::Registered(registration))
             }
-            SECURED => {
+            SECURITY_CHANGED => {
                 let changes = (0..input.count(5)?).map(|_| SecurityChange::decode(input));
-                Ok(Self::Secured(changes.collect::<Result<_, _>>()?))
+                Ok(Self::SecurityChanged(changes.collect::<Result<_, _>>()?))
             }
-            LED => Ok(Self::Led { controller: input.i32()?, secret: input.array()? }),
-            STANDING_SET => Ok(Self::StandingSet(input.i32()?, brokers::broker_state_of(input.u8()?)?)),
+            CONTROLLER_SET => Ok(Self::ControllerSet { controller: input.i32()?, secret: input.array()? }),
+            BROKER_STATUS_SET => Ok(Self::BrokerStatusSet(input.i32()?, brokers::broker_status_of(input.u8()?)?)),
             UNREGISTERED => Ok(Self::Unregistered(input.i32()?)),
             ASSIGNED => {
                 let count = input.count(8)?;
@@ -490,7 +491,7 @@ impl Record for ClusterRecord {
             }
             REGISTRY => klamm_registry::Change::decode(input).map(Self::Registry),
             MIRROR => MirrorChange::decode(input).map(|(name, change)| Self::Mirror(name, change)),
-            BEAT => Ok(Self::Beat),
+            CONTROLLER_HEARTBEAT => Ok(Self::ControllerHeartbeat),
             TOPIC_CREATED => decode_topic(input).map(Self::TopicCreated),
             TOPIC_DELETED => Ok(Self::TopicDeleted(TopicId(input.array()?))),
             PARTITIONS_ADDED => Ok(Self::PartitionsAdded {
@@ -505,17 +506,17 @@ impl Record for ClusterRecord {
             TOPIC_FORKED => {
                 let (topic, source) = (decode_topic(input)?, TopicId(input.array()?));
                 let count = input.count(8)?;
-                let ends = (0..count).map(|_| input.i64()).collect::<Result<_, Corrupt>>()?;
-                Ok(Self::TopicForked { topic, source, ends })
+                let end_offsets = (0..count).map(|_| input.i64()).collect::<Result<_, Corrupt>>()?;
+                Ok(Self::TopicForked { topic, source, end_offsets })
             }
-            PLACED => {
+            PARTITIONS_PLACED => {
                 let (topic, count) = (TopicId(input.array()?), input.count(8)?);
-                let place = |_| Ok((input.i32()?, ShardId(input.u32()?)));
-                Ok(Self::Placed { topic, places: (0..count).map(place).collect::<Result<_, Corrupt>>()? })
+                let placement = |_| Ok((input.i32()?, ShardId(input.u32()?)));
+                Ok(Self::PartitionsPlaced { topic, placements: (0..count).map(placement).collect::<Result<_, Corrupt>>()? })
             }
             PINNED => pins::decode(input).map(Self::Pinned),
             REPLICAS_ORDERED => replica_order::decode(input).map(Self::ReplicasOrdered),
-            MOVE_TRIED => Ok(Self::MoveTried(PartitionId::from_bytes(input.array()?))),
+            MOVE_ATTEMPT_STARTED => Ok(Self::MoveAttemptStarted(PartitionId::from_bytes(input.array()?))),
             MOVED => Ok(Self::Moved {
                 partition: PartitionId::from_bytes(input.array()?),
                 reserved_end: input.i64()?,

@@ -9,7 +9,7 @@ use klamm_registry::{Command, Registry};
 use crate::{Cluster, ClusterRecord, Reply};
 
 impl Cluster {
-    /// The schema registry.
+    /// Returns the state of the schema registry.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
@@ -31,7 +31,7 @@ impl Cluster {
         let reply = Reply::Registry { outcome, revision };
         match change {
             Some(change) => Decision::record(ClusterRecord::Registry(change), reply),
-            // A controller that was replaced could name a version that has been deleted since.
+            // The reply needs proof of ownership: a controller that has been replaced could return a version that has since been deleted.
             None => Decision::proven(reply),
         }
     }

@@ -1,13 +1,13 @@
-//! The order in which a reassignment named the replicas of a partition. It decides nothing. Metadata lists replicas in it, because
-//! `kafka-reassign-partitions --verify` compares that list with the one that it asked for.
+//! The order in which a reassignment listed the replicas of a partition. It does not affect placement or leadership. Metadata responses
+//! list replicas in this order, because `kafka-reassign-partitions --verify` compares their list with the one that it requested.
 
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, FormatLevel, PartitionId, TopicId, use_format_level};
 
 use crate::{Cluster, ClusterRecord, Reply};
 
-/// Partitions with the brokers that were named for each.
-pub(crate) type Orders = Vec<(PartitionId, Vec<BrokerId>)>;
+/// Partitions, each with its replicas in the requested order.
+pub(crate) type ReplicaOrders = Vec<(PartitionId, Vec<BrokerId>)>;
 
 /// The bytes that [`encode`] writes for one partition, without its brokers.
 const PARTITION_BYTES: usize = 24;
@@ -24,7 +24,7 @@ pub(crate) fn encode(out: &mut PayloadWriter, orders: &[(PartitionId, Vec<Broker
     }
 }
 
-pub(crate) fn decode(input: &mut PayloadReader) -> Result<Orders, Corrupt> {
+pub(crate) fn decode(input: &mut PayloadReader) -> Result<ReplicaOrders, Corrupt> {
     let count = input.count(PARTITION_BYTES)?;
     (0..count).map(|_| Ok((PartitionId::from_bytes(input.array()?), decode_brokers(input)?))).collect()
 }
@@ -41,18 +41,18 @@ pub(crate) fn decode_brokers(input: &mut PayloadReader) -> Result<Vec<BrokerId>,
 }
 
 impl Cluster {
-    /// Sorts brokers as the last reassignment of a partition named them. The others follow, in the order that they had.
+    /// Sorts brokers in the order that the partition's last reassignment listed them. Unlisted brokers follow in their existing order.
     pub fn order_replicas(&self, partition: PartitionId, brokers: &mut [BrokerId]) {
         if let Some(order) = self.replica_orders.get(&partition) {
             brokers
-                .sort_by_key(|broker| order.iter().position(|named| named == broker).unwrap_or(usize::MAX));
+                .sort_by_key(|broker| order.iter().position(|listed| listed == broker).unwrap_or(usize::MAX));
         }
     }
 
-    pub(crate) fn decide_replica_orders(&self, mut orders: Orders) -> Decision<ClusterRecord, Reply> {
+    pub(crate) fn decide_replica_orders(&self, mut orders: ReplicaOrders) -> Decision<ClusterRecord, Reply> {
         orders.retain(|(partition, brokers)| {
             self.partition(*partition).is_some()
-                && self.replica_orders.get(partition).is_none_or(|known| known[..] != brokers[..])
+                && self.replica_orders.get(partition).is_none_or(|existing| existing[..] != brokers[..])
         });
         if orders.is_empty() || self.format_level < FormatLevel::REPLICA_ORDER {
             return Decision::reply(Reply::Done);
@@ -66,7 +66,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn forget_replica_orders(&mut self, topic: TopicId) {
+    pub(crate) fn remove_replica_orders(&mut self, topic: TopicId) {
         let all = PartitionId { topic, index: 0 }..=PartitionId { topic, index: i32::MAX };
         let ordered: Vec<_> = self.replica_orders.range(all).map(|(partition, _)| *partition).collect();
         for partition in ordered {

@@ -383,7 +383,7 @@ impl Cluster {
         changes.extend(self.revocations(&changes));
         match changes.is_empty() {
             true => Decision::reply(Reply::Done),
-            false => Decision::record(ClusterRecord::Secured(changes), Reply::Done),
+            false => Decision::record(ClusterRecord::SecurityChanged(changes), Reply::Done),
         }
     }
 

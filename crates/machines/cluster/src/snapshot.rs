@@ -91,7 +91,7 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
     }
     for (id, broker) in &cluster.brokers {
         pairs.push(pair(BROKER, &id.to_be_bytes(), |out| {
-            out.u8(brokers::broker_state_tag(broker.standing));
+            out.u8(brokers::broker_status_tag(broker.status));
             broker.registration.encode(out);
         }));
     }
@@ -205,7 +205,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             if cluster.names.contains_key(&topic.name) || cluster.topics.contains_key(&topic.id) {
                 return Err(Corrupt::Duplicate("a topic that is there twice in a cluster snapshot"));
             }
-            cluster.insert(topic);
+            cluster.insert_topic(topic);
         }
         MOVE => {
             let partition = PartitionId::from_bytes(key.array()?);
@@ -213,15 +213,15 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
                 return Err(Corrupt::MissingReferent("a move of a partition that is not there"));
             }
             let (to, number) = (ShardId(input.u32()?), input.u64()?);
-            cluster.begin_move(partition, PartitionMove { to, number });
-            cluster.look_at_partition(partition);
+            cluster.start_move(partition, PartitionMove { to, number });
+            cluster.update_misplaced_for_partition(partition);
         }
         MEMORY_EPOCH => cluster.memory_epoch = Epoch(input.u32()?),
         BROKER => {
-            let standing = brokers::broker_state_of(input.u8()?)?;
+            let status = brokers::broker_status_of(input.u8()?)?;
             let registration = Registration::decode(&mut input)?;
             cluster.last_id = cluster.last_id.max(registration.id);
-            cluster.brokers.insert(registration.id, Arc::new(Broker { registration, standing }));
+            cluster.brokers.insert(registration.id, Arc::new(Broker { registration, status }));
         }
         LISTENERS => {
             let broker = cluster.brokers.get_mut(&key.i32()?);

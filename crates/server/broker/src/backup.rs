@@ -130,7 +130,7 @@ impl Caller {
     fn require_restoring(&self, backup: &str) -> Result<(), Failure> {
         self.require(Operation::Alter, Resource::Cluster)?;
         let image = self.broker.parts.image.load();
-        if image.restoring() == Some(backup) {
+        if image.restoring_backup() == Some(backup) {
             Ok(())
         } else if image.restored() == Some(backup) {
             Err(Failure::fatal("another run has finished this restore"))

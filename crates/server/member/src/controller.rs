@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::future::join_all;
 use klamm_cluster::{
-    Cluster, Command, IdTaken, Registration, Reply, Standing,
+    Cluster, Command, IdTaken, Registration, Reply, BrokerStatus,
     balancing::{Balancer, CounterReading},
 };
 use klamm_env::{CLOCK_SKEW_MAX_MS, LogLimit, watch};
@@ -161,7 +161,7 @@ impl Controller {
     fn urgency(&self, common: &Common, now: Duration, has_changed: bool) -> Urgency {
         let image = common.parts.image.load();
         let is_in_transition = image.brokers().any(|broker| {
-            broker.standing != Standing::Live && !self.fenced.lock().is_absent(broker.registration.id, now)
+            broker.status != BrokerStatus::Live && !self.fenced.lock().is_absent(broker.registration.id, now)
         });
         let reported = self.waited.lock().values().copied().max().unwrap_or_default();
         Urgency {
@@ -257,7 +257,7 @@ impl Controller {
             }
             if interval.is_some_and(|interval| now >= written + interval) && now >= beat + BEAT {
                 beat = now;
-                if let Ok(Ok(_)) = timeout(BEAT, self.cluster.ask(Command::Beat)).await {
+                if let Ok(Ok(_)) = timeout(BEAT, self.cluster.ask(Command::ControllerHeartbeat)).await {
                     written = now;
                 }
             }
@@ -413,7 +413,7 @@ impl Controller {
 
     async fn fence(&self, common: &Common, known: &Registration) -> Result<(), klamm_shard::ShardError> {
         let (id, incarnation) = (known.id, known.incarnation);
-        self.cluster.ask(Command::SetBrokerState { id, incarnation, standing: Standing::Fenced }).await?;
+        self.cluster.ask(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced }).await?;
         // Until then, it may have been heard again.
         self.heard.lock().remove(&id);
         self.waited.lock().remove(&id);
@@ -493,7 +493,7 @@ impl Controller {
             && common.is_closed(&last.registration).await
         {
             let incarnation = last.registration.incarnation;
-            commands.push(Command::SetBrokerState { id: new.id, incarnation, standing: Standing::Fenced });
+            commands.push(Command::SetBrokerStatus { id: new.id, incarnation, status: BrokerStatus::Fenced });
         }
         commands.push(Command::Register(new));
         let mut replies = self.cluster.submit(commands, Ack::Durable).await?;
@@ -528,7 +528,7 @@ impl Controller {
     pub(crate) async fn leave(&self, common: &Common, id: BrokerId) -> Result<(), ServeError> {
         let Some(broker) = common.parts.image.load().broker(id).cloned() else { return Ok(()) };
         let incarnation = broker.registration.incarnation;
-        let leaving = Command::SetBrokerState { id, incarnation, standing: Standing::Leaving };
+        let leaving = Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Leaving };
         self.cluster.ask(leaving).await?;
         let mut changes = common.parts.image.changes();
         let image = common.parts.image.load();
@@ -540,7 +540,7 @@ impl Controller {
                 let image = common.parts.image.load();
                 let by_other = |shard: &ShardId| image.owner(*shard).is_some_and(|(owner, _)| owner != id);
                 // If all brokers end, nobody takes the shards.
-                own.iter().all(by_other) || image.brokers().all(|broker| broker.standing != Standing::Live)
+                own.iter().all(by_other) || image.brokers().all(|broker| broker.status != BrokerStatus::Live)
             };
             while !are_served() && changes.changed().await.is_ok() {}
         };

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use klamm_cluster::{Cluster, Command, IdTaken, Standing};
+use klamm_cluster::{Cluster, Command, IdTaken, BrokerStatus};
 use klamm_env::{Backoff, LogLimit};
 use klamm_model::{BrokerId, Bug, Epoch, FormatLevel, ShardId, Slot, planted};
 use klamm_peer::{PeerError, Unreachable};
@@ -165,7 +165,7 @@ pub(crate) async fn run(
 fn turn(common: &Common, cluster: &Cluster, controller: Option<BrokerId>) -> u32 {
     let others = cluster.brokers().filter(|broker| {
         let id = broker.registration.id;
-        broker.standing == Standing::Live && Some(id) != controller && id < common.id
+        broker.status == BrokerStatus::Live && Some(id) != controller && id < common.id
     });
     others.count() as u32
 }
@@ -246,10 +246,10 @@ async fn take_over(
         return Err(FatalError::Unsupported(why));
     }
     let last = last.and_then(|id| image.broker(id)).filter(|broker| broker.is_live());
-    let fence = last.map(|broker| Command::SetBrokerState {
+    let fence = last.map(|broker| Command::SetBrokerStatus {
         id: broker.registration.id,
         incarnation: broker.registration.incarnation,
-        standing: Standing::Fenced,
+        status: BrokerStatus::Fenced,
     });
     let register = Command::Register(common.registration.clone());
     let commands = fence.into_iter().chain([register, lead(&common.env, common.id)]).collect();

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use klamm_broker::Parts;
-use klamm_cluster::{Cluster, Command, IdTaken, Registration, Reply, Standing};
+use klamm_cluster::{Cluster, Command, IdTaken, Registration, Reply, BrokerStatus};
 use klamm_env::{Backoff, Env, Listener};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
 use klamm_peer::{Limits, Member as Peer, PeerAddress, PeerError, Peers, Secret};
@@ -358,7 +358,7 @@ async fn begin(
     for known in known.brokers().map(|broker| &broker.registration) {
         let (id, incarnation) = (known.id, known.incarnation);
         if is_alone || last.gone == Some(incarnation) {
-            commands.push(Command::SetBrokerState { id, incarnation, standing: Standing::Fenced });
+            commands.push(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced });
         }
         if is_alone {
             commands.push(Command::Unregister(id));
@@ -383,7 +383,7 @@ async fn begin(
                     continue;
                 }
                 let (id, incarnation) = (registration.id, last.registration.incarnation);
-                let fence = Command::SetBrokerState { id, incarnation, standing: Standing::Fenced };
+                let fence = Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced };
                 if !matches!(cluster.ask(fence).await?, Reply::Done) {
                     return Err(LoadError::DiskFull.into());
                 }

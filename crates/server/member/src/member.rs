@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_broker::{Broker, KINDS_FROM, Others};
-use klamm_cluster::{Cluster, Command, Standing};
+use klamm_cluster::{Cluster, Command, BrokerStatus};
 use klamm_env::{Backoff, ClusterTime};
 use klamm_machine::PayloadReader;
 use klamm_model::{BrokerId, Replica, ShardId, StorageClass};
@@ -296,7 +296,7 @@ impl Member {
         let others = image.brokers().filter(|broker| broker.is_live() && broker.registration.id != common.id);
         // Those that stay before those that end, too.
         let mut others: Vec<_> =
-            others.map(|other| (other.standing != Standing::Live, other.registration.id)).collect();
+            others.map(|other| (other.status != BrokerStatus::Live, other.registration.id)).collect();
         if others.is_empty() {
             return;
         }
@@ -390,7 +390,7 @@ async fn load_shards(state: &State, cluster: &Shard<Cluster>) -> Result<(), Star
         // Only a write shows whether another broker has taken shard 0.
         if common.stores.are_shared() && now > beat + BEAT {
             beat = now;
-            let _ = timeout(BEAT, cluster.ask(Command::Beat)).await;
+            let _ = timeout(BEAT, cluster.ask(Command::ControllerHeartbeat)).await;
         }
     }
     Ok(())

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use klamm_cluster::{Cluster, Command, Standing};
+use klamm_cluster::{Cluster, Command, BrokerStatus};
 use klamm_model::{BrokerId, Epoch, ShardId};
 use klamm_shard::{Shard, ShardError};
 use tokio::time::timeout;
@@ -24,13 +24,13 @@ pub(crate) async fn remove_shards(common: &Common, cluster: &Shard<Cluster>) -> 
             remove_lost(common, cluster, id).await?;
         } else if let Some(holder) = holder.filter(|holder| common.stores.is_leaving(*holder)) {
             // So that it gets no new partitions, and no new shard.
-            if let Some(known) = image.broker(holder).filter(|known| known.standing == Standing::Live) {
+            if let Some(known) = image.broker(holder).filter(|known| known.status == BrokerStatus::Live) {
                 let incarnation = known.registration.incarnation;
                 cluster
-                    .ask(Command::SetBrokerState { id: holder, incarnation, standing: Standing::Leaving })
+                    .ask(Command::SetBrokerStatus { id: holder, incarnation, status: BrokerStatus::Leaving })
                     .await?;
             }
-            let step = common.parts.image.load().evacuation(id);
+            let step = common.parts.image.load().next_evacuation_step(id);
             if let Some(command) = step {
                 cluster.ask(command).await?;
                 common.broker.deliver();

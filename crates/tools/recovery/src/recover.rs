@@ -166,7 +166,7 @@ fn remove_brokers(shards: &mut Shards, survivor: &Survivor, env: &Env, owner: &O
     // The old brokers know the old secret, with which they could call this one.
     let mut secret = [0; 32];
     env.entropy.fill(&mut secret);
-    shards.metadata.amend(&ClusterRecord::Led { controller: broker, secret }, owner);
+    shards.metadata.amend(&ClusterRecord::ControllerSet { controller: broker, secret }, owner);
     let durable = shards.groups.keys().chain(shards.partitions.keys()).copied().chain([ShardId::CLUSTER]);
     let replicas = durable.map(|shard| (shard, vec![Replica { broker, is_in_sync: true }])).collect();
     shards.metadata.amend(&ClusterRecord::ReplicasSet(replicas), owner);

@@ -1,7 +1,7 @@
 //! What machines write when they are asked a few things: the first inputs of the targets `payload` and `checkpoint`.
 
 use klamm_broker::{Coordinators, Either};
-use klamm_cluster::{Cluster, ConfigChange, ConfigsChange, Endpoint, NewTopic, Registration, Standing};
+use klamm_cluster::{Cluster, ConfigChange, ConfigsChange, Endpoint, NewTopic, Registration, BrokerStatus};
 use klamm_group::{Committer, Generation, GenerationMember, NewOffset, Request, Transaction};
 use klamm_machine::{At, Machine, Now, PayloadWriter, Record as _};
 use klamm_model::{Epoch, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName};
@@ -69,8 +69,8 @@ fn cluster() -> Vec<klamm_cluster::Command> {
         SetController { controller: 1, secret: [3; 32] },
         Assign(vec![(ShardId(1), 2)]),
         Serving { shard: ShardId(1), owner: 2, epoch: EPOCH, handovers: 1 },
-        SetBrokerState { id: 2, incarnation: [2; 16], standing: Standing::Fenced },
-        Beat,
+        SetBrokerStatus { id: 2, incarnation: [2; 16], status: BrokerStatus::Fenced },
+        ControllerHeartbeat,
         new("a", TOPIC, 2, StorageClass::Disk),
         new("b", kept, 1, StorageClass::Memory),
         AddPartitions { topic: kept, total: 3, assigned: None },
@@ -95,7 +95,7 @@ fn cluster() -> Vec<klamm_cluster::Command> {
                 ConfigChange::Set("object".into()),
             )]),
         },
-        Place(kept),
+        PlacePartitions(kept),
         ReserveProducerIds { count: 1000 },
         ReserveOffsets { partition: PartitionId { topic: kept, index: 0 }, end: 1 << 40 },
         EffectDone { sequence: 0 },

@@ -4,7 +4,7 @@ use klamm_machine::Machine;
 use klamm_model::{BrokerId, Epoch, ShardId};
 
 use super::Story;
-use crate::{Cluster, Command, IdTaken, Registration, Reply, Standing, UnregisterError};
+use crate::{Cluster, Command, IdTaken, Registration, Reply, BrokerStatus, UnregisterError};
 
 fn broker(id: BrokerId, start: u8) -> Registration {
     Registration {
@@ -27,8 +27,8 @@ impl Story {
         }
     }
 
-    fn stand(&mut self, id: BrokerId, start: u8, standing: Standing) {
-        self.tell(Command::SetBrokerState { id, incarnation: [start; 16], standing });
+    fn stand(&mut self, id: BrokerId, start: u8, status: BrokerStatus) {
+        self.tell(Command::SetBrokerStatus { id, incarnation: [start; 16], status });
     }
 }
 
@@ -40,9 +40,9 @@ fn an_id_has_one_live_broker() {
     assert_eq!(story.register(-1, 3), Ok(8), "nobody had it");
     assert_eq!(story.register(7, 2), Ok(7), "it asks again");
     assert_eq!(story.register(7, 4), Err(IdTaken { peer: "here:2".to_owned() }));
-    story.stand(7, 9, Standing::Fenced);
+    story.stand(7, 9, BrokerStatus::Fenced);
     assert!(story.register(7, 4).is_err(), "another start was fenced");
-    story.stand(7, 2, Standing::Fenced);
+    story.stand(7, 2, BrokerStatus::Fenced);
     assert_eq!(story.register(7, 4), Ok(7));
 }
 
@@ -75,7 +75,7 @@ fn only_a_broker_that_is_gone_is_forgotten() {
         other => panic!("{other:?}"),
     };
     assert_eq!(forget(&mut story), Err(UnregisterError::Live));
-    story.stand(1, 1, Standing::Fenced);
+    story.stand(1, 1, BrokerStatus::Fenced);
     assert_eq!(forget(&mut story), Ok(()));
     assert_eq!(forget(&mut story), Err(UnregisterError::Unknown));
     assert_eq!(story.0.brokers().count(), 0);
@@ -86,12 +86,12 @@ fn only_a_broker_that_is_gone_is_forgotten() {
 fn no_id_is_given_to_another_address() {
     let mut story = Story::begin();
     assert_eq!((story.register(-1, 1), story.register(-1, 2)), (Ok(1), Ok(2)));
-    story.stand(1, 1, Standing::Fenced);
+    story.stand(1, 1, BrokerStatus::Fenced);
     assert_eq!(story.register(-1, 3), Ok(3));
     let again = Registration { port: 9001, ..broker(-1, 4) };
     assert_eq!(story.tell(Command::Register(again)), Reply::Registered(Ok(1)), "it was here before");
     for (id, start) in [(1, 4), (2, 2), (3, 3)] {
-        story.stand(id, start, Standing::Fenced);
+        story.stand(id, start, BrokerStatus::Fenced);
         story.tell(Command::Unregister(id));
     }
     assert_eq!(story.register(-1, 5), Ok(4));
@@ -104,7 +104,7 @@ fn a_broker_that_is_always_alone_is_the_first() {
     for start in 1..4 {
         let alone = Registration { peer: String::new(), ..broker(-1, start) };
         assert_eq!(story.tell(Command::Register(alone)), Reply::Registered(Ok(1)));
-        story.stand(1, start, Standing::Fenced);
+        story.stand(1, start, BrokerStatus::Fenced);
         story.tell(Command::Unregister(1));
     }
 }
@@ -144,14 +144,14 @@ fn a_shard_is_served_once_its_owner_says_so() {
     assert_eq!(story.0.owner(shard), None, "that was before another one had it");
     story.tell(serving(2, 11, 3));
     assert_eq!(story.0.owner(shard), Some((2, Epoch(11))));
-    story.stand(2, 2, Standing::Fenced);
+    story.stand(2, 2, BrokerStatus::Fenced);
     assert_eq!(story.0.owner(shard), None);
 }
 
 /// A broker that starts again fences its last incarnation before it registers.
 #[test]
 fn a_start_needs_no_free_space() {
-    let fence = Command::SetBrokerState { id: 1, incarnation: [1; 16], standing: Standing::Fenced };
+    let fence = Command::SetBrokerStatus { id: 1, incarnation: [1; 16], status: BrokerStatus::Fenced };
     let (register, lead) =
         (Command::Register(broker(1, 2)), Command::SetController { controller: 1, secret: [0; 32] });
     for command in [fence, Command::Unregister(1), register, lead, Command::Assign(Vec::new())] {

@@ -9,7 +9,7 @@ use klamm_model::{
 
 use super::{Story, alter};
 use crate::{
-    Cluster, Command, ConfigChange, ConfigsChange, EffectKind, NewTopic, Pool, Reply, Standing,
+    Cluster, Command, ConfigChange, ConfigsChange, EffectKind, NewTopic, Pool, Reply, BrokerStatus,
     balancing::{Balancer, Policy},
     topic_config::{Configs, REPLICATION_FACTOR},
 };
@@ -29,8 +29,8 @@ fn set_replicas(story: &mut Story, shard: ShardId, brokers: &[BrokerId]) {
     story.tell(Command::SetReplicas(vec![(shard, replicas)]));
 }
 
-fn stand(story: &mut Story, id: BrokerId, standing: Standing) {
-    story.tell(Command::SetBrokerState { id, incarnation: [0; 16], standing });
+fn stand(story: &mut Story, id: BrokerId, status: BrokerStatus) {
+    story.tell(Command::SetBrokerStatus { id, incarnation: [0; 16], status });
 }
 
 fn create_single(story: &mut Story, name: &str, id: TopicId) {
@@ -87,7 +87,7 @@ fn other_topics_and_shards_keep_apart_from_homed_ones() {
     let mut story = with_singles();
     story.create("b", 2, 3, CLASS);
     assert_eq!(shards(&story, TopicId([2; 16])), [ORDINARY; 3]);
-    story.tell(Command::Reassign { topic: TopicId([2; 16]), places: vec![(0, homed(1, 1))] });
+    story.tell(Command::Reassign { topic: TopicId([2; 16]), placements: vec![(0, homed(1, 1))] });
     assert!(targets(&story).is_empty(), "a reassignment keeps the factor");
     story.tell(Command::EnsureShards(CLASS, 2));
     assert!(story.0.shards_for(CLASS).eq([ORDINARY, ShardId(5)]));
@@ -120,7 +120,7 @@ fn a_new_factor_moves_the_topic() {
     let mut change = |change: ConfigsChange| {
         assert_eq!(alter(&mut story, change).0, Ok(()));
         while story.0.misplaced().count() > 0 {
-            assert_eq!(story.tell(Command::Place(TOPIC)), Reply::Done);
+            assert_eq!(story.tell(Command::PlacePartitions(TOPIC)), Reply::Done);
         }
         check_snapshot(&story);
         targets(&story)
@@ -134,11 +134,11 @@ fn a_new_factor_moves_the_topic() {
 
 #[test]
 fn a_single_replica_stays_with_its_broker_and_new_partitions_avoid_it() {
-    for standing in [Standing::Leaving, Standing::Fenced] {
+    for standing in [BrokerStatus::Leaving, BrokerStatus::Fenced] {
         let mut story = with_singles();
         stand(&mut story, 2, standing);
         assert!(new_owners(&story).is_empty());
-        assert_eq!(story.0.lacks_quorum(homed(1, 2)), standing == Standing::Fenced);
+        assert_eq!(story.0.lacks_quorum(homed(1, 2)), standing == BrokerStatus::Fenced);
         create_single(&mut story, "b", TopicId([2; 16]));
         assert!(!shards(&story, TopicId([2; 16])).contains(&homed(1, 2)));
     }
@@ -150,7 +150,7 @@ fn a_homed_shard_fails_over_and_comes_home() {
     story.tell(Command::EnsureHomedShard(CLASS.into(), 2));
     assert_eq!(story.0.shards_of_leaders(CLASS.into(), &[2].into())[&2], shard);
     set_replicas(&mut story, shard, &[1, 2, 3]);
-    for (standing, owner) in [(Standing::Live, 2), (Standing::Fenced, 1), (Standing::Live, 2)] {
+    for (standing, owner) in [(BrokerStatus::Live, 2), (BrokerStatus::Fenced, 1), (BrokerStatus::Live, 2)] {
         stand(&mut story, 2, standing);
         assert_eq!(new_owners(&story), [(shard, owner)]);
         story.hand_over(&[(shard, owner)]);
@@ -161,11 +161,11 @@ fn a_homed_shard_fails_over_and_comes_home() {
 fn a_leaving_shard_is_emptied_before_it_is_removed() {
     let (mut story, shard) = (with_singles(), homed(1, 2));
     story.tell(Command::RemoveShard { shard, is_lost: false });
-    assert!(story.0.shard(shard).is_some() && story.0.evacuation(shard).is_none());
-    stand(&mut story, 2, Standing::Leaving);
-    let reassign = story.0.evacuation(shard).unwrap();
+    assert!(story.0.shard(shard).is_some() && story.0.next_evacuation_step(shard).is_none());
+    stand(&mut story, 2, BrokerStatus::Leaving);
+    let reassign = story.0.next_evacuation_step(shard).unwrap();
     story.tell(reassign);
-    assert!(story.0.evacuation(shard).is_none(), "its partition moves");
+    assert!(story.0.next_evacuation_step(shard).is_none(), "its partition moves");
     let partition = PartitionId { topic: TOPIC, index: 1 };
     let number = story.0.move_of(partition).unwrap().number;
     story.tell(Command::Moved {
@@ -175,12 +175,12 @@ fn a_leaving_shard_is_emptied_before_it_is_removed() {
         leader_epoch: Epoch(2),
         epoch_lead: 1,
     });
-    let remove = story.0.evacuation(shard).unwrap();
+    let remove = story.0.next_evacuation_step(shard).unwrap();
     story.tell(remove);
     assert_eq!(shards(&story, TOPIC), [1, 1, 3].map(|home| homed(1, home)));
     assert!(story.0.removed_shards().eq([shard]));
 
-    stand(&mut story, 2, Standing::Live);
+    stand(&mut story, 2, BrokerStatus::Live);
     story.tell(Command::EnsureHomedShard(SINGLES, 2));
     assert_eq!(story.0.shards_in(SINGLES).last(), ShardId::homed(1, 2).nth(1), "an id is used once");
     check_snapshot(&story);
@@ -189,7 +189,7 @@ fn a_leaving_shard_is_emptied_before_it_is_removed() {
 #[test]
 fn lost_partitions_begin_again_on_another_broker() {
     let (mut story, shard) = (with_singles(), homed(1, 2));
-    story.tell(Command::Reassign { topic: TOPIC, places: vec![(0, shard), (1, homed(1, 3))] });
+    story.tell(Command::Reassign { topic: TOPIC, placements: vec![(0, shard), (1, homed(1, 3))] });
     let epoch = story.0.shard(shard).unwrap().epoch;
     story.tell(Command::RemoveShard { shard, is_lost: true });
 

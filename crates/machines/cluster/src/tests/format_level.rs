@@ -7,7 +7,7 @@ use klamm_model::{BrokerId, FormatLevel, NEWER, Replica, ShardId, StorageClass, 
 use super::Story;
 use crate::{
     Blocker, Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, RaiseError,
-    Registration, Reply, Standing, version_with_levels,
+    Registration, Reply, BrokerStatus, version_with_levels,
 };
 
 const ONE: FormatLevel = FormatLevel(1);
@@ -56,7 +56,7 @@ fn an_old_broker_blocks_the_raise_until_it_is_upgraded_or_unregistered() {
     assert_eq!(story.0.check_raise(TWO), Ok(()));
     // It goes back, and stops.
     story.tell(Command::Register(broker(2, ONE)));
-    story.tell(Command::SetBrokerState { id: 2, incarnation: [1; 16], standing: Standing::Fenced });
+    story.tell(Command::SetBrokerStatus { id: 2, incarnation: [1; 16], status: BrokerStatus::Fenced });
     assert_eq!(raise(&mut story, TWO), blocked(2, false, Some(ONE)));
     let said = story.0.check_raise(TWO).unwrap_err().to_string();
     assert!(said.contains("broker 2 is fenced and supports up to level 1"), "{said}");

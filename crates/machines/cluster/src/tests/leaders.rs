@@ -3,7 +3,7 @@
 use klamm_model::{BrokerId, Replica, ShardId, StorageClass, TopicId, TopicName};
 
 use super::Story;
-use crate::{Command, NewTopic, Standing};
+use crate::{Command, NewTopic, BrokerStatus};
 
 fn chosen(story: &Story, class: StorageClass, leaders: &[BrokerId]) -> Vec<(BrokerId, u32)> {
     let chosen = story.0.shards_of_leaders(class.into(), &leaders.iter().copied().collect());
@@ -36,7 +36,7 @@ fn a_broker_that_is_down_does_not_lead() {
     let mut story = Story::with_three_shards();
     story.join(2);
     assert_eq!(story.0.leader_among(&[2, 1]), Some(2));
-    story.tell(Command::SetBrokerState { id: 2, incarnation: [0; 16], standing: Standing::Fenced });
+    story.tell(Command::SetBrokerStatus { id: 2, incarnation: [0; 16], status: BrokerStatus::Fenced });
     assert_eq!([story.0.leader_among(&[2, 1]), story.0.leader_among(&[2])], [Some(1), None]);
 }
 

@@ -22,7 +22,7 @@ impl Story {
     fn place(&mut self) -> Vec<(i32, ShardId)> {
         loop {
             let Some(topic) = self.0.misplaced().next() else { break };
-            self.tell(Command::Place(topic));
+            self.tell(Command::PlacePartitions(topic));
         }
         self.0.moves().map(|(partition, one)| (partition.index, one.to)).collect()
     }
@@ -111,7 +111,7 @@ fn a_large_topic_is_placed_step_by_step() {
     let mut story = Story::begin();
     story.create("a", 1, 2500, StorageClass::Disk);
     set_class(&mut story, "memory").unwrap();
-    story.tell(Command::Place(TOPIC));
+    story.tell(Command::PlacePartitions(TOPIC));
     assert_eq!(story.0.moves().count(), 1000);
     assert_eq!(restored(&story.0), story.0);
     assert_eq!(story.place().len(), 2500);
@@ -132,7 +132,7 @@ fn a_fork_begins_where_its_source_is() {
     let fork = |name: &str, ends: &[i64]| Command::ForkTopic {
         source: TOPIC,
         new: new(name, StorageClass::Memory),
-        ends: ends.to_vec(),
+        end_offsets: ends.to_vec(),
     };
     assert_eq!(story.tell(fork("a", &[1, 2])), Reply::Created(Err(CreateError::Exists)));
     assert_eq!(story.tell(fork("b", &[1])), Reply::Created(Err(CreateError::SourceChanged)));
@@ -151,7 +151,7 @@ fn partitions_are_reassigned_within_their_class() {
     story.create("a", 1, 3, StorageClass::Disk);
     story.tell(Command::EnsureShards(StorageClass::Disk, 2));
     let other = ShardId(4);
-    let reassign = |places: &[(i32, ShardId)]| Command::Reassign { topic: TOPIC, places: places.to_vec() };
+    let reassign = |places: &[(i32, ShardId)]| Command::Reassign { topic: TOPIC, placements: places.to_vec() };
     story.tell(reassign(&[(0, other), (1, MEMORY), (2, DISK), (9, other)]));
     assert_eq!(
         story.place(),

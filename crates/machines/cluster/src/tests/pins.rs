@@ -6,7 +6,7 @@ use klamm_machine::Machine;
 use klamm_model::{BrokerId, Epoch, PartitionId, Replica, ShardId, StorageClass, TopicId};
 
 use super::Story;
-use crate::{Cluster, Command, Standing};
+use crate::{Cluster, Command, BrokerStatus};
 
 /// Partitions 0 and 3 are in shard 1 on broker 1, 1 and 4 in shard 4 on broker 2, 2 and 5 in shard 5 on broker 3.
 fn spread() -> Story {
@@ -17,10 +17,10 @@ fn spread() -> Story {
     story
 }
 
-fn transfers(story: &Story, leaders: &[(i32, BrokerId)]) -> Vec<(u32, BrokerId)> {
+fn transferable_shards(story: &Story, leaders: &[(i32, BrokerId)]) -> Vec<(u32, BrokerId)> {
     let of = |&(index, leader): &(i32, BrokerId)| (PartitionId { topic: TopicId([1; 16]), index }, leader);
     let leaders: BTreeMap<_, _> = leaders.iter().map(of).collect();
-    story.0.transfers(&leaders).into_iter().map(|(shard, to)| (shard.0, to)).collect()
+    story.0.transferable_shards(&leaders).into_iter().map(|(shard, to)| (shard.0, to)).collect()
 }
 
 #[test]
@@ -62,11 +62,11 @@ fn a_pin_lasts_until_its_broker_leaves() {
     story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
     assert_eq!(restored, story.0);
 
-    let stand = |standing| Command::SetBrokerState { id: 2, incarnation: [0; 16], standing };
-    story.tell(stand(Standing::Leaving));
+    let stand = |status| Command::SetBrokerStatus { id: 2, incarnation: [0; 16], status };
+    story.tell(stand(BrokerStatus::Leaving));
     assert!(story.0.has_lapsed_pins() && story.0.pin_of(ShardId(1)).is_none());
     story.tell(Command::RemoveLapsedPins);
-    story.tell(stand(Standing::Live));
+    story.tell(stand(BrokerStatus::Live));
     assert!(!story.0.has_lapsed_pins() && story.0.pin_of(ShardId(1)).is_none());
 }
 

@@ -18,7 +18,7 @@ pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
         brokers,
         group_shards: image.group_shards().map(|shard| shard.0).collect(),
         groups: broker.group_count() as u64,
-        restoring: image.restoring().unwrap_or_default().to_owned(),
+        restoring: image.restoring_backup().unwrap_or_default().to_owned(),
         has_table_store: broker.table_store()?.is_some(),
         knows_share_groups: true,
         knows_registry: true,
@@ -31,7 +31,7 @@ pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Resu
     let broker = &caller.broker;
     broker.parts.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
     let (image, tunables) = (broker.parts.image.load(), broker.tunables());
-    if let Some(backup) = image.restoring() {
+    if let Some(backup) = image.restoring_backup() {
         return Err(Failure::fatal(format!(
             "the restore of backup {backup} into this cluster is unfinished"
         )));

@@ -72,7 +72,7 @@ pub(super) async fn batches(
     let aborted =
         seal.aborted.iter().map(|one| (one.producer_id, one.first_offset, one.last_offset)).collect();
     // The producers of a running cluster go on with their sequence numbers.
-    let forgotten_below = match image.restoring() {
+    let forgotten_below = match image.restoring_backup() {
         Some(_) => seal.next_producer_id,
         None => image.next_producer_id(),
     };

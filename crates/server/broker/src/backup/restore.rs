@@ -33,7 +33,7 @@ pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::N
     check_rights(caller, &request)?;
     check_contents(broker, &request)?;
     let image = broker.parts.image.load();
-    let is_resumed = image.restoring() == Some(request.backup.as_str());
+    let is_resumed = image.restoring_backup() == Some(request.backup.as_str());
     if is_resumed {
         check_retention(broker, &image, &request.catalog)?;
     } else {
@@ -130,7 +130,7 @@ pub(super) fn check_part_size(broker: &Broker, part_bytes_max: u64) -> Result<()
 }
 
 fn check_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
-    if let Some(other) = image.restoring() {
+    if let Some(other) = image.restoring_backup() {
         return Err(Failure::fatal(format!(
             "the restore of backup {other} into this cluster is unfinished; finish it with --backup {other}, or \
              restore into a new cluster"
@@ -293,7 +293,7 @@ pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec
 pub(super) async fn finish(caller: &Caller, request: api::Finish) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
     let image = broker.parts.image.load();
-    if image.restoring().is_none() && image.restored() == Some(request.backup.as_str()) {
+    if image.restoring_backup().is_none() && image.restored() == Some(request.backup.as_str()) {
         return Ok(api::Notes::default());
     }
     caller.require_restoring(&request.backup)?;

@@ -76,7 +76,7 @@ pub(crate) async fn place(cluster: &Shard<Cluster>, image: &Image<Cluster>) -> R
         let Some(topic) = image.load().misplaced().next() else { return Ok(any) };
         any = true;
         cluster.ready().await.map_err(|_| ShardError::NotServing)?;
-        if cluster.ask(Command::Place(topic)).await? != Reply::Done {
+        if cluster.ask(Command::PlacePartitions(topic)).await? != Reply::Done {
             // The disk is full.
             return Err(ShardError::Busy);
         }

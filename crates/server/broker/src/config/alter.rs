@@ -3,7 +3,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use klamm_cluster::{Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Standing, Topic};
+use klamm_cluster::{Command, ConfigError, ConfigOwner, ConfigsChange, Reply, BrokerStatus, Topic};
 use klamm_model::{BrokerId, TopicName};
 use klamm_protocol::{ErrorCode, Str, Uuid};
 
@@ -191,12 +191,12 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
     let Some(broker) = image.broker(id).filter(|broker| broker.is_live()) else {
         return Err((ErrorCode::BROKER_NOT_AVAILABLE, format!("broker {id} is not live")));
     };
-    let standing = if drains { Standing::Leaving } else { Standing::Live };
+    let status = if drains { BrokerStatus::Leaving } else { BrokerStatus::Live };
     let incarnation = broker.registration.incarnation;
     let failed = |error| (errors::of_shard(&error), "try again".to_owned());
     let cluster = parts.cluster().map_err(failed)?;
     let Reply::Done =
-        cluster.ask(Command::SetBrokerState { id, incarnation, standing }).await.map_err(failed)?
+        cluster.ask(Command::SetBrokerStatus { id, incarnation, status }).await.map_err(failed)?
     else {
         return Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned()));
     };

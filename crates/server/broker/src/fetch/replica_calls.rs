@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_cluster::{Cluster, Standing};
+use klamm_cluster::{Cluster, BrokerStatus};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 
 /// The owner answers a poll after this time, if no entry became durable.
@@ -23,5 +23,5 @@ pub(crate) fn can_follow(image: &Cluster, shard: ShardId, broker: BrokerId) -> b
     };
     has_data
         && image.format_level() >= FormatLevel::FOLLOWER_FETCH
-        && image.broker(broker).is_some_and(|known| known.standing == Standing::Live)
+        && image.broker(broker).is_some_and(|known| known.status == BrokerStatus::Live)
 }

@@ -42,7 +42,7 @@ pub(crate) async fn handle<'a>(
         return Ok(response);
     }
     let image = incoming.broker.parts.image.load();
-    let transfers = image.transfers(&leaders(incoming, &image, &request.topics));
+    let transfers = image.transferable_shards(&leaders(incoming, &image, &request.topics));
     let mut seats = Seats::new(&image, &transfers);
     for topic in request.topics {
         response.responses.push(reassign(incoming, &mut seats, topic).await);
@@ -186,13 +186,13 @@ fn place(
 async fn apply(
     incoming: &Incoming,
     topic: &Topic,
-    places: Vec<(i32, ShardId)>,
+    placements: Vec<(i32, ShardId)>,
     pins: BTreeMap<ShardId, BrokerId>,
     orders: Vec<(PartitionId, Vec<BrokerId>)>,
 ) -> Result<(), TopicError> {
     let broker = &incoming.broker;
-    let partitions = places.len();
-    let mut commands = vec![Command::Reassign { topic: topic.id, places }];
+    let partitions = placements.len();
+    let mut commands = vec![Command::Reassign { topic: topic.id, placements }];
     if broker.parts.others().is_some() {
         // After the moves have begun: an empty shard can't be pinned.
         commands.push(Command::PinShards(pins.into_iter().collect()));
