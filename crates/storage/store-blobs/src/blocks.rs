@@ -1,6 +1,6 @@
-//! The cache for reading segments. A segment is read in blocks of 1 MiB. Neighbouring blocks that are missing are read with one
-//! request; a block that is being read is waited for, not read again. Whoever reads from one block to the next gets the following
-//! ones ahead of time, with several requests in flight if the store is slower than the reader.
+//! The read cache for segments. A segment is read in blocks of 1 MiB. Adjacent missing blocks are fetched with one request, and a reader
+//! waits for a block that is already in flight instead of fetching it again. Sequential readers trigger read-ahead, with several requests
+//! in flight if the store is slower than the reader.
 
 use std::{
     ops::Range,
@@ -22,112 +22,113 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The size of a block.
 const BLOCK_BYTES: u64 = 1 << 20;
-/// The memory of a block beside its bytes. It matters only for small ones.
-const ENTRY_BYTES: u64 = 256;
-/// How many blocks are read ahead while the store keeps up with the reader.
-const AHEAD_MAX: u64 = 8;
-/// How many blocks are read ahead at most when it does not.
-const PARALLEL_AHEAD_MAX: u64 = 32;
-/// The blocks of each further request then.
-const REQUEST_BLOCKS: u64 = AHEAD_MAX / 2;
+/// The memory overhead of a cached block. It matters only for small blocks.
+const BLOCK_OVERHEAD_BYTES: u64 = 256;
+/// The number of blocks to read ahead while the store keeps up with the reader.
+const READ_AHEAD_BLOCKS: u64 = 8;
+/// The maximum number of blocks to read ahead when the store is slower than the reader.
+const READ_AHEAD_BLOCKS_MAX: u64 = 32;
+/// The number of blocks in a prefetch, and in each additional parallel read-ahead request.
+const REQUEST_BLOCKS: u64 = READ_AHEAD_BLOCKS / 2;
 
+/// A blob's name and the number of a block within it.
 type Place = (Arc<str>, u64);
 
 #[derive(Clone)]
 struct Block {
     bytes: Bytes,
-    /// What was read ahead has a part of the cache until somebody reads it, or it goes.
-    ahead: Arc<Mutex<Option<OwnedSemaphorePermit>>>,
+    /// The block's share of the read-ahead budget, if it was read ahead. It is released when the block is first read or evicted.
+    read_ahead_permit: Arc<Mutex<Option<OwnedSemaphorePermit>>>,
 }
 
 #[derive(Clone)]
-struct Bytewise;
+struct BlockWeighter;
 
-impl Weighter<Place, Block> for Bytewise {
+impl Weighter<Place, Block> for BlockWeighter {
     fn weight(&self, _: &Place, block: &Block) -> u64 {
-        (block.bytes.len() as u64 + ENTRY_BYTES).min(BLOCK_BYTES)
+        (block.bytes.len() as u64 + BLOCK_OVERHEAD_BYTES).min(BLOCK_BYTES)
     }
 }
 
-/// Blocks of segments, shared by all shards of a broker. The oldest go first, however often they were read: what is read ahead
-/// stays until its turn comes.
+/// A cache of segment blocks, shared by all shards of a broker. Eviction is first in, first out, regardless of how often a block was read,
+/// so that blocks that were read ahead survive until the reader reaches them.
 pub struct BlockCache {
-    blocks: Cache<Place, Block, Bytewise>,
-    /// How many more blocks may be read ahead: a quarter of the cache is for them.
-    ahead: Arc<Semaphore>,
-    /// Of readers only. The inner cache's counters miss `peek`, and count the look-ups of read-ahead.
+    blocks: Cache<Place, Block, BlockWeighter>,
+    /// The read-ahead budget, with one permit for each block. It is a quarter of the cache.
+    read_ahead_budget: Arc<Semaphore>,
+    /// Hits and misses count only the lookups of readers. The inner cache's counters would omit `peek` and include read-ahead.
     hits: AtomicU64,
     misses: AtomicU64,
 }
 
-/// Why bytes could not be had.
+/// The reason why a block could not be read.
 #[derive(Debug)]
 pub(crate) enum BlockError {
-    /// There is no value of this name any more.
+    /// The blob no longer exists.
     Gone,
     Store(BlobError),
 }
 
-/// What is read of a value.
+/// A request to read a byte range of a blob.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
-    /// These bytes.
+pub(crate) struct ReadRequest {
+    /// The bytes to read.
     pub(crate) range: Range<u64>,
-    /// Who reads on wants what is within.
+    /// The surrounding range that a sequential reader is expected to read. It limits read-ahead.
     pub(crate) within: Range<u64>,
-    /// The size of the value.
+    /// The size of the blob.
     pub(crate) total: u64,
 }
 
 impl BlockCache {
-    /// A cache of so many bytes.
+    /// Creates a cache with a capacity of `bytes_max`.
     pub fn new(bytes_max: u64) -> Arc<Self> {
-        let room = bytes_max / BLOCK_BYTES;
+        let blocks_max = bytes_max / BLOCK_BYTES;
         let mut options = OptionsBuilder::new();
-        // One piece without favourites. A block must fit into their part all the same.
+        // Approximate FIFO with one cache shard and a minimal hot section. A block must still fit in the hot section.
         let hot = (2.0 * BLOCK_BYTES as f64 / bytes_max as f64).min(1.0);
         options.shards(1).hot_allocation(hot).ghost_allocation(0.0).weight_capacity(bytes_max);
-        options.estimated_items_capacity(room.max(16) as usize);
+        options.estimated_items_capacity(blocks_max.max(16) as usize);
         let options = options.build().expect("all of it is set");
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
-        let blocks = Cache::with_options(options, Bytewise, hasher, lifecycle);
-        let ahead = Arc::new(Semaphore::new(room as usize / 4));
-        Arc::new(Self { blocks, ahead, hits: AtomicU64::new(0), misses: AtomicU64::new(0) })
+        let blocks = Cache::with_options(options, BlockWeighter, hasher, lifecycle);
+        let read_ahead_budget = Arc::new(Semaphore::new(blocks_max as usize / 4));
+        Arc::new(Self { blocks, read_ahead_budget, hits: AtomicU64::new(0), misses: AtomicU64::new(0) })
     }
 
-    /// The bytes that it holds, and the most that it may.
+    /// Returns the cache's current size and its capacity, in bytes.
     pub fn bytes_and_capacity(&self) -> (u64, u64) {
         (self.blocks.weight(), self.blocks.capacity())
     }
 
-    /// How often a block was there that was wanted, and how often it was not.
+    /// Returns the number of cache hits and misses among the blocks that readers requested.
     pub fn hits_and_misses(&self) -> (u64, u64) {
         (self.hits.load(Relaxed), self.misses.load(Relaxed))
     }
 
-    /// Bytes of a value, as slices of its blocks. Empty if the value ends before.
+    /// Reads a byte range of a blob, as slices of cached blocks. The result is empty if the blob ends before the range does.
     pub(crate) async fn read(
         self: &Arc<Self>,
         blobs: &Arc<dyn Blobs>,
         name: &Arc<str>,
-        Wanted { range, within, total }: Wanted,
+        ReadRequest { range, within, total }: ReadRequest,
     ) -> Result<Value, BlockError> {
         let (first, last) = (range.start / BLOCK_BYTES, range.end.saturating_sub(1) / BLOCK_BYTES);
-        // At the beginning, or where somebody was in the block before, this may be a step of a long walk.
-        if range.start == within.start || first > 0 && self.has(name, first - 1) {
+        // The reader may be sequential if it starts at the beginning of its range, or if the previous block is cached.
+        if range.start == within.start || first > 0 && self.is_cached(name, first - 1) {
             let is_scan = range.start == within.start && self.follows_other_partitions(name, &within);
             let end = if is_scan { total } else { within.end };
             self.read_ahead(blobs, name, last + 1..end.div_ceil(BLOCK_BYTES), total);
         }
-        let blocks = self.blocks(blobs, name, total, first..last + 1, None).await?;
-        blocks.iter().for_each(|block| drop(block.ahead.lock().take()));
+        let blocks = self.load_blocks(blobs, name, total, first..last + 1, None).await?;
+        blocks.iter().for_each(|block| drop(block.read_ahead_permit.lock().take()));
         let skip = (range.start - first * BLOCK_BYTES) as usize;
         let want = (range.end - range.start) as usize;
         let pieces: Value = blocks.into_iter().map(|block| block.bytes).collect();
         Ok(slice(&pieces, skip, want).unwrap_or_default())
     }
 
-    /// Begins to read the first blocks of a range that a reader will come to.
+    /// Starts to load the first blocks of a range that a reader will soon request.
     pub(crate) fn prefetch(
         self: &Arc<Self>,
         blobs: &Arc<dyn Blobs>,
@@ -137,58 +138,59 @@ impl BlockCache {
     ) {
         let (first, end) = (range.start / BLOCK_BYTES, range.end.div_ceil(BLOCK_BYTES));
         let mut blocks = first..end.min(first + REQUEST_BLOCKS);
-        if let Some(missing) = blocks.find(|block| !self.has(name, *block))
-            && !self.is_under_way(name, missing)
+        if let Some(missing) = blocks.find(|block| !self.is_cached(name, *block))
+            && !self.is_in_flight(name, missing)
         {
             self.spawn_read(blobs, name, missing..blocks.end, total);
         }
     }
 
-    /// Forgets what was read of a value of this size.
-    pub(crate) fn forget(&self, name: &Arc<str>, total: u64) {
+    /// Evicts all blocks of a blob of size `total`.
+    pub(crate) fn evict(&self, name: &Arc<str>, total: u64) {
         (0..total.div_ceil(BLOCK_BYTES))
             .for_each(|block| drop(self.blocks.remove(&(Arc::clone(name), block))));
     }
 
-    /// A look, which does not count as a use.
-    fn has(&self, name: &Arc<str>, block: u64) -> bool {
+    /// Returns true if a block is cached. The lookup does not count as a use.
+    fn is_cached(&self, name: &Arc<str>, block: u64) -> bool {
         self.blocks.peek(&(Arc::clone(name), block)).is_some()
     }
 
-    /// Whether a partition's part is too small for read-ahead of its own, and the parts before it were read. Then a consumer reads
-    /// partition after partition, and will want those behind it.
+    /// Returns true if a partition's byte range is too small for its own read-ahead, and the preceding blocks are cached. That indicates a
+    /// consumer that reads one partition after another, and will need the following ones too.
     fn follows_other_partitions(&self, name: &Arc<str>, part: &Range<u64>) -> bool {
         let first = part.start / BLOCK_BYTES;
         let is_small = part.end - part.start <= REQUEST_BLOCKS * BLOCK_BYTES;
-        is_small && first >= 2 && self.has(name, first - 1) && self.has(name, first - 2)
+        is_small && first >= 2 && self.is_cached(name, first - 1) && self.is_cached(name, first - 2)
     }
 
-    /// Begins to read what a walk will want next.
+    /// Starts read-ahead of the blocks in `next`, which a sequential reader will request soon.
     fn read_ahead(self: &Arc<Self>, blobs: &Arc<dyn Blobs>, name: &Arc<str>, next: Range<u64>, total: u64) {
-        let end = next.end.min(next.start + AHEAD_MAX);
-        let Some(first) = (next.start..end).find(|block| !self.has(name, *block)) else { return };
-        if self.is_under_way(name, first) {
-            // The reader is catching up with the store: one more request.
-            let limit = next.end.min(next.start + PARALLEL_AHEAD_MAX);
-            let is_unclaimed = |block: &u64| !self.has(name, *block) && !self.is_under_way(name, *block);
+        let end = next.end.min(next.start + READ_AHEAD_BLOCKS);
+        let Some(first) = (next.start..end).find(|block| !self.is_cached(name, *block)) else { return };
+        if self.is_in_flight(name, first) {
+            // The reader is catching up with the store, so start another request in parallel.
+            let limit = next.end.min(next.start + READ_AHEAD_BLOCKS_MAX);
+            let is_unclaimed = |block: &u64| !self.is_cached(name, *block) && !self.is_in_flight(name, *block);
             if let Some(first) = (first..limit).find(is_unclaimed) {
                 self.spawn_read(blobs, name, first..next.end.min(first + REQUEST_BLOCKS), total);
             }
             return;
         }
-        // Half of what was read ahead is still to come: that is enough for now.
-        if first - next.start >= AHEAD_MAX / 2 {
+        // At least half of the read-ahead window is still cached and unread, so do not refill it yet.
+        if first - next.start >= READ_AHEAD_BLOCKS / 2 {
             return;
         }
-        let room = (self.ahead.available_permits() as u64).min(end - first);
-        // Many who walk at a time would take the cache from each other, and make many small requests.
-        if room < (end - first).min(AHEAD_MAX / 2) {
+        let count = (self.read_ahead_budget.available_permits() as u64).min(end - first);
+        // Skip read-ahead if the budget is low. Many concurrent readers would otherwise evict each other's blocks and make many small
+        // requests.
+        if count < (end - first).min(READ_AHEAD_BLOCKS / 2) {
             return;
         }
-        self.spawn_read(blobs, name, first..first + room, total);
+        self.spawn_read(blobs, name, first..first + count, total);
     }
 
-    /// Reads blocks in the background, if the part of the cache for read-ahead has room for all of them.
+    /// Loads blocks in the background, if the read-ahead budget covers all of them.
     fn spawn_read(
         self: &Arc<Self>,
         blobs: &Arc<dyn Blobs>,
@@ -197,62 +199,62 @@ impl BlockCache {
         total: u64,
     ) {
         let count = (numbers.end - numbers.start) as u32;
-        let Ok(permit) = Arc::clone(&self.ahead).try_acquire_many_owned(count) else { return };
+        let Ok(permit) = Arc::clone(&self.read_ahead_budget).try_acquire_many_owned(count) else { return };
         let (cache, blobs, name) = (Arc::clone(self), Arc::clone(blobs), Arc::clone(name));
-        // Nobody waits for it: an error is met again by whoever needs the blocks.
+        // Errors are ignored here. A reader that needs the blocks fetches them again and gets the error itself.
         tokio::spawn(
-            async move { cache.blocks(&blobs, &name, total, numbers, Some(permit)).await.map(drop) },
+            async move { cache.load_blocks(&blobs, &name, total, numbers, Some(permit)).await.map(drop) },
         );
     }
 
-    /// Whether a block that is not there is being read.
-    fn is_under_way(&self, name: &Arc<str>, block: u64) -> bool {
+    /// Returns true if another task is currently loading the block.
+    fn is_in_flight(&self, name: &Arc<str>, block: u64) -> bool {
         let found = self.blocks.get_value_or_guard(&(Arc::clone(name), block), Some(Duration::ZERO));
         matches!(found, GuardResult::Timeout)
     }
 
-    /// Whole blocks, in order. Blocks are claimed in rising order, so that nobody waits in a circle.
-    async fn blocks(
+    /// Returns the blocks in order, and loads those that are missing. Blocks are claimed in ascending order to avoid deadlocks.
+    async fn load_blocks(
         &self,
         blobs: &Arc<dyn Blobs>,
         name: &Arc<str>,
         total: u64,
         numbers: Range<u64>,
-        mut ahead: Option<OwnedSemaphorePermit>,
+        mut permits: Option<OwnedSemaphorePermit>,
     ) -> Result<Vec<Block>, BlockError> {
         let (mut blocks, mut claimed) = (Vec::new(), Vec::new());
         for number in numbers {
-            let place = (Arc::clone(name), number);
-            let cached = self.blocks.peek(&place);
-            if ahead.is_none() {
+            let key = (Arc::clone(name), number);
+            let cached = self.blocks.peek(&key);
+            if permits.is_none() {
                 let counter = if cached.is_some() { &self.hits } else { &self.misses };
                 counter.fetch_add(1, Relaxed);
             }
             let found = match cached {
                 Some(block) => Ok(block),
-                None => self.blocks.get_value_or_guard_async(&place).await,
+                None => self.blocks.get_value_or_guard_async(&key).await,
             };
             match found {
                 Ok(block) => {
-                    fill(blobs, name, total, &mut claimed, &mut blocks, &mut ahead).await?;
+                    load_claimed(blobs, name, total, &mut claimed, &mut blocks, &mut permits).await?;
                     blocks.push(block);
                 }
                 Err(guard) => claimed.push((number, guard)),
             }
         }
-        fill(blobs, name, total, &mut claimed, &mut blocks, &mut ahead).await?;
+        load_claimed(blobs, name, total, &mut claimed, &mut blocks, &mut permits).await?;
         Ok(blocks)
     }
 }
 
-/// Reads neighbouring claimed blocks with one request.
-async fn fill(
+/// Loads adjacent claimed blocks with one request, and inserts them into the cache.
+async fn load_claimed(
     blobs: &Arc<dyn Blobs>,
     name: &Arc<str>,
     total: u64,
-    claimed: &mut Vec<(u64, Claim<'_>)>,
+    claimed: &mut Vec<(u64, BlockGuard<'_>)>,
     blocks: &mut Vec<Block>,
-    ahead: &mut Option<OwnedSemaphorePermit>,
+    permits: &mut Option<OwnedSemaphorePermit>,
 ) -> Result<(), BlockError> {
     let Some((first, _)) = claimed.first() else { return Ok(()) };
     let start = first * BLOCK_BYTES;
@@ -264,19 +266,19 @@ async fn fill(
         let to = (from + BLOCK_BYTES as usize).min(bytes.len());
         // A slice would pin the store's buffer, which may be far larger than the block.
         let bytes = Bytes::copy_from_slice(&bytes[from..to]);
-        let permit = ahead.as_mut().and_then(|ahead| ahead.split(1));
-        let block = Block { bytes, ahead: Arc::new(Mutex::new(permit)) };
+        let permit = permits.as_mut().and_then(|permits| permits.split(1));
+        let block = Block { bytes, read_ahead_permit: Arc::new(Mutex::new(permit)) };
         let _ = guard.insert(block.clone());
         blocks.push(block);
     }
     Ok(())
 }
 
-type Claim<'a> = quick_cache::sync::PlaceholderGuard<
+type BlockGuard<'a> = quick_cache::sync::PlaceholderGuard<
     'a,
     Place,
     Block,
-    Bytewise,
+    BlockWeighter,
     DefaultHashBuilder,
     DefaultLifecycle<Place, Block>,
 >;
@@ -288,9 +290,9 @@ mod tests {
 
     use super::*;
 
-    /// Large values that count what is read of them.
+    /// A store of large, zero-filled blobs that counts the reads from it.
     #[derive(Default)]
-    struct Counted {
+    struct CountingBlobs {
         gets: AtomicU64,
         bytes: AtomicU64,
         latency: Option<Duration>,
@@ -299,7 +301,7 @@ mod tests {
     }
 
     #[async_trait]
-    impl Blobs for Counted {
+    impl Blobs for CountingBlobs {
         async fn put(&self, _: &str, _: Value) -> Result<(), BlobError> {
             unreachable!("only ranges are read")
         }
@@ -324,23 +326,24 @@ mod tests {
         }
     }
 
-    /// Values are read from end to end, side by side, through a cache that holds a part of them.
-    async fn walk(walkers: usize) -> (u64, u64) {
+    /// Reads several blobs sequentially and interleaved, through a cache that is at most as large as one of them. Returns the MiB per get,
+    /// and the bytes fetched as a percentage of the bytes read.
+    async fn read_sequentially(readers: usize) -> (u64, u64) {
         const TOTAL: u64 = 64 << 20;
         const STEP: u64 = 1_000_000;
-        let (store, cache) = (Arc::new(Counted::default()), BlockCache::new(64 << 20));
+        let (store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
         let blobs: Arc<dyn Blobs> = Arc::clone(&store) as _;
-        let names: Vec<_> = (0..walkers).map(|name| Arc::<str>::from(name.to_string())).collect();
+        let names: Vec<_> = (0..readers).map(|name| Arc::<str>::from(name.to_string())).collect();
         for at in (0..TOTAL).step_by(STEP as usize) {
             for name in &names {
                 let range = at..(at + STEP).min(TOTAL);
                 let bytes = range.end - range.start;
-                let wanted = Wanted { range, within: 0..TOTAL, total: TOTAL };
-                assert_eq!(value_bytes(&cache.read(&blobs, name, wanted).await.unwrap()) as u64, bytes);
+                let request = ReadRequest { range, within: 0..TOTAL, total: TOTAL };
+                assert_eq!(value_bytes(&cache.read(&blobs, name, request).await.unwrap()) as u64, bytes);
                 tokio::task::yield_now().await;
             }
         }
-        let all = walkers as u64 * (TOTAL >> 20);
+        let all = readers as u64 * (TOTAL >> 20);
         (all / store.gets.load(Relaxed), 100 * (store.bytes.load(Relaxed) >> 20) / all)
     }
 
@@ -349,40 +352,40 @@ mod tests {
         let (buffer, blobs) = (Bytes::from(vec![1; 1 << 20]), klamm_store::memory::MemoryBlobs::default());
         blobs.put("index", vec![buffer.slice(..100)]).await.unwrap();
         let (blobs, cache): (Arc<dyn Blobs>, _) = (Arc::new(blobs), BlockCache::new(64 << 20));
-        let wanted = Wanted { range: 0..100, within: 0..100, total: 100 };
-        cache.read(&blobs, &"index".into(), wanted).await.unwrap();
+        let request = ReadRequest { range: 0..100, within: 0..100, total: 100 };
+        cache.read(&blobs, &"index".into(), request).await.unwrap();
         drop(blobs);
-        assert!(buffer.is_unique() && cache.has(&"index".into(), 0));
+        assert!(buffer.is_unique() && cache.is_cached(&"index".into(), 0));
     }
 
     #[tokio::test]
     async fn hits_and_misses_count_the_blocks_that_readers_ask_for() {
         const TOTAL: u64 = 4 * BLOCK_BYTES;
-        let (store, cache) = (Arc::new(Counted::default()), BlockCache::new(64 << 20));
+        let (store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
         let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
-        // The second block is read ahead, which is no miss.
+        // The second block is read ahead, which does not count as a miss.
         for (at, expected) in [(0, (0, 1)), (100, (1, 1)), (BLOCK_BYTES, (2, 1))] {
-            let wanted = Wanted { range: at..at + 100, within: 0..TOTAL, total: TOTAL };
-            cache.read(&blobs, &name, wanted).await.unwrap();
-            while !cache.has(&name, 1) {
+            let request = ReadRequest { range: at..at + 100, within: 0..TOTAL, total: TOTAL };
+            cache.read(&blobs, &name, request).await.unwrap();
+            while !cache.is_cached(&name, 1) {
                 tokio::task::yield_now().await;
             }
             assert_eq!(cache.hits_and_misses(), expected, "at {at}");
         }
     }
 
-    /// Reads these parts of one value from a slow store, each in steps. Returns the MiB that were got, the gets, and the most of them
-    /// that were in flight.
+    /// Reads these ranges of one blob from a slow store, block by block. Returns the MiB fetched, the number of gets, and the peak number
+    /// of gets in flight.
     async fn read_parts(parts: impl Iterator<Item = Range<u64>>) -> (u64, u64, u64) {
-        let store = Arc::new(Counted { latency: Some(Duration::from_millis(50)), ..Counted::default() });
+        let store = Arc::new(CountingBlobs { latency: Some(Duration::from_millis(50)), ..CountingBlobs::default() });
         let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
         let cache = BlockCache::new(64 << 20);
         for part in parts {
             for at in part.clone().step_by(BLOCK_BYTES as usize) {
-                let wanted =
-                    Wanted { range: at..at + BLOCK_BYTES, within: part.clone(), total: 48 * BLOCK_BYTES };
+                let request =
+                    ReadRequest { range: at..at + BLOCK_BYTES, within: part.clone(), total: 48 * BLOCK_BYTES };
                 assert_eq!(
-                    value_bytes(&cache.read(&blobs, &name, wanted).await.unwrap()) as u64,
+                    value_bytes(&cache.read(&blobs, &name, request).await.unwrap()) as u64,
                     BLOCK_BYTES
                 );
                 tokio::task::yield_now().await;
@@ -406,10 +409,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_reads_from_end_to_end_reads_once() {
-        for (walkers, mib_a_get, percent_max) in [(1, 3, 100), (4, 2, 105), (30, 1, 130)] {
-            let (mib, percent) = walk(walkers).await;
-            assert!(mib >= mib_a_get && percent <= percent_max, "{walkers}: {mib} MiB a get, {percent} %");
+    async fn sequential_readers_fetch_each_block_about_once() {
+        for (readers, mib_per_get, percent_max) in [(1, 3, 100), (4, 2, 105), (30, 1, 130)] {
+            let (mib, percent) = read_sequentially(readers).await;
+            assert!(mib >= mib_per_get && percent <= percent_max, "{readers}: {mib} MiB a get, {percent} %");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Makes multipart segments, and merges them (`docs/adr/0036`). A part that stays as it is goes into the result by its name. The others
-//! are written again, one at a time, so memory holds two parts and the index.
+//! Creates and merges multipart segments (`docs/adr/0036`). An unchanged part is included in the result by name. The other parts are
+//! rewritten one at a time, so memory holds only two parts and the index.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -13,32 +13,32 @@ use klamm_store::{
 use crate::{
     RemoteShard,
     parts::{Part, Written},
-    segments::{Collected, io},
+    segments::{MergeBuffer, io},
     table::Stored,
 };
 
-/// How many inputs' indexes are read at a time.
-const READS_MAX: usize = 4;
-/// How many extents are decoded or encoded before the shard's other work may run.
+/// The number of input indexes that are read concurrently.
+const INDEX_READS_MAX: usize = 4;
+/// The number of extents to decode or encode before yielding to the shard's other work.
 const YIELD_EXTENTS: usize = 32;
 
 /// Batches of a part, sorted by partition and offset.
 pub(crate) type PartBatches = Vec<(PartitionId, BatchAt)>;
 
-/// The segment that is being made.
-struct Output {
+/// The merged segment under construction.
+struct SegmentBuilder {
     id: SegmentId,
     slots: Range<Slot>,
     parts: Vec<Part>,
     /// The batches of `parts`, at their positions in this segment.
     index: BTreeMap<PartitionId, Vec<BatchAt>>,
-    /// Copied batches that follow those of `parts`. They become one part.
+    /// Copied batches that follow those of `parts`, and are not stored yet. They become the next part.
     copied: Vec<((PartitionId, BatchAt), Value)>,
-    /// The parts that were put, or may have been.
+    /// The names of the new parts that were put, or may have been. They are deleted if the merge fails.
     new_parts: Vec<String>,
 }
 
-impl Output {
+impl SegmentBuilder {
     /// Appends a part that consists of these batches.
     fn push(&mut self, written: Written, batches: &[(PartitionId, BatchAt)]) {
         let start = self.parts.last().map_or(0, Part::end);
@@ -58,7 +58,7 @@ impl Output {
         self.copied.iter().map(|((_, batch), _)| u64::from(batch.bytes)).sum()
     }
 
-    /// The copied batches in the order of a part, and their bytes.
+    /// Takes the copied batches and their bytes, sorted by partition and offset as a part requires.
     fn take_copied(&mut self) -> (PartBatches, Vec<Value>) {
         self.copied.sort_by_key(|((partition, batch), _)| (*partition, batch.base_offset));
         std::mem::take(&mut self.copied).into_iter().unzip()
@@ -69,8 +69,8 @@ fn bytes_of(batches: &[(PartitionId, BatchAt)]) -> u64 {
     batches.iter().map(|(_, batch)| u64::from(batch.bytes)).sum()
 }
 
-/// Whether a part consists of these batches and nothing else.
-fn is_all_of(part: &Part, batches: &[(PartitionId, BatchAt)]) -> bool {
+/// Returns true if these batches fill the part completely, so that the merge drops none of it.
+fn fills_part(part: &Part, batches: &[(PartitionId, BatchAt)]) -> bool {
     let mut end = part.start;
     let follows = |(_, batch): &(PartitionId, BatchAt)| {
         let start = end;
@@ -80,8 +80,8 @@ fn is_all_of(part: &Part, batches: &[(PartitionId, BatchAt)]) -> bool {
     batches.iter().all(follows) && end == part.end()
 }
 
-/// The base offsets of each partition's first and last batch.
-fn ends_of(by_part: &[PartBatches]) -> BTreeMap<PartitionId, [Offset; 2]> {
+/// Returns the base offsets of each partition's first and last batch.
+fn edge_offsets(by_part: &[PartBatches]) -> BTreeMap<PartitionId, [Offset; 2]> {
     let mut ends = BTreeMap::new();
     for run in by_part.iter().flat_map(|batches| batches.chunk_by(|one, other| one.0 == other.0)) {
         let ((partition, first), (_, last)) = (run[0], run[run.len() - 1]);
@@ -91,7 +91,7 @@ fn ends_of(by_part: &[PartBatches]) -> BTreeMap<PartitionId, [Offset; 2]> {
 }
 
 impl RemoteShard {
-    /// The batches of each part of a segment: all, or those that a merge keeps. The index is read with one request.
+    /// Returns a segment's batches, grouped by part: all of them, or only those that `merge` retains. Reads the index with one request.
     pub(crate) async fn batches_by_part(
         &self,
         stored: &Stored,
@@ -106,11 +106,11 @@ impl RemoteShard {
             return Ok(by_part);
         }
         let Some(index) = self.index.get(&name).await.map_err(io)? else {
-            return Err(self.missing(id, &name).await);
+            return Err(self.missing_blob_error(id, &name).await);
         };
         let at = |position: u64| position.min(index.len() as u64) as usize;
-        for some in extents.chunks(YIELD_EXTENTS) {
-            for extent in some {
+        for chunk in extents.chunks(YIELD_EXTENTS) {
+            for extent in chunk {
                 let block = index.slice(at(extent.index_at)..at(extent.index_at + block_bytes(extent)));
                 check_block(extent, &block, stored.data_bytes)
                     .map_err(|error| self.unreadable_index(id, &name, &error))?;
@@ -131,7 +131,7 @@ impl RemoteShard {
         Ok(by_part)
     }
 
-    /// [`klamm_store::Segments::merge`] that writes only the parts that change.
+    /// Like [`klamm_store::Segments::merge`], but writes only the parts that change.
     pub(crate) async fn merge_by_parts(
         &self,
         merge: &Merge,
@@ -144,36 +144,36 @@ impl RemoteShard {
         merge.check_inputs(&inputs.iter().map(summary).collect::<Vec<_>>(), self.head())?;
         let slots = inputs[0].info.slots.start..inputs[inputs.len() - 1].info.slots.end;
         let (parts, index, copied, new_parts) = Default::default();
-        let mut output = Output { id: merge.output()?, slots, parts, index, copied, new_parts };
-        let made = match self.fill(&mut output, merge, inputs).await {
+        let mut output = SegmentBuilder { id: merge.output()?, slots, parts, index, copied, new_parts };
+        let result = match self.add_parts(&mut output, merge, inputs).await {
             Ok(()) => self.finish(&mut output, &merge.inputs).await,
             Err(error) => Err(error),
         };
-        if made.is_err() {
+        if result.is_err() {
             self.abandon(output.new_parts).await;
         }
-        made
+        result
     }
 
-    async fn fill(
+    async fn add_parts(
         &self,
-        output: &mut Output,
+        output: &mut SegmentBuilder,
         merge: &Merge,
         inputs: &[Arc<Stored>],
     ) -> Result<(), SegmentError> {
         let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(|part| part.bytes);
         let part_bytes_max = sizes.max().unwrap_or(0);
         let reads: Vec<_> = inputs.iter().map(|stored| self.kept_batches(stored, merge)).collect();
-        // Not across a put: a request that nobody polls would run into its deadline.
+        // Finish all reads before the first put. A read that is not polled during a put would run into its deadline.
         let mut kept = Vec::with_capacity(inputs.len());
-        let mut reads = stream::iter(reads).buffered(READS_MAX);
+        let mut reads = stream::iter(reads).buffered(INDEX_READS_MAX);
         while let Some(by_part) = reads.next().await {
             kept.push(by_part?);
             tokio::task::yield_now().await;
         }
         let mut last_offsets = BTreeMap::<PartitionId, Offset>::new();
         for (stored, by_part) in inputs.iter().zip(kept) {
-            let ends = ends_of(&by_part);
+            let ends = edge_offsets(&by_part);
             for (part, batches) in stored.parts.iter().zip(by_part) {
                 check_order(stored.info.id, &batches, &mut last_offsets)?;
                 let changed = match self.changed_batches(merge, stored, part, &batches, &ends).await {
@@ -183,7 +183,7 @@ impl RemoteShard {
                     changed => changed?,
                 };
                 match changed {
-                    Some(Collected { batches, values }) => {
+                    Some(MergeBuffer { batches, values }) => {
                         if output.copied_bytes() + bytes_of(&batches) > part_bytes_max {
                             self.put_copied(output).await?;
                         }
@@ -209,8 +209,8 @@ impl RemoteShard {
         }
     }
 
-    /// What takes the place of a part of which these batches are kept; None if it stays as it is. Only the partitions that are
-    /// rewritten are read to find that out.
+    /// Returns the batches that replace a part, given its retained batches, or `None` if the part is unchanged. To find that out, it reads
+    /// only the partitions that the merge rewrites.
     async fn changed_batches(
         &self,
         merge: &Merge,
@@ -218,8 +218,8 @@ impl RemoteShard {
         part: &Part,
         kept: &[(PartitionId, BatchAt)],
         ends: &BTreeMap<PartitionId, [Offset; 2]>,
-    ) -> Result<Option<Collected>, SegmentError> {
-        let (mut sink, mut is_changed) = (Collected::default(), !is_all_of(part, kept));
+    ) -> Result<Option<MergeBuffer>, SegmentError> {
+        let (mut sink, mut is_changed) = (MergeBuffer::default(), !fills_part(part, kept));
         let runs: Vec<_> = kept.chunk_by(|one, other| one.0 == other.0).collect();
         for is_rewritten in [true, false] {
             for run in &runs {
@@ -237,12 +237,12 @@ impl RemoteShard {
         Ok(Some(sink))
     }
 
-    async fn put_copied(&self, output: &mut Output) -> Result<(), SegmentError> {
+    async fn put_copied(&self, output: &mut SegmentBuilder) -> Result<(), SegmentError> {
         let (batches, values) = output.take_copied();
         if batches.is_empty() {
             return Ok(());
         }
-        let written = self.new_name(&output.slots);
+        let written = self.new_blob_name(&output.slots);
         let name = self.segment_name(&written);
         output.new_parts.push(name.to_string());
         self.log.put(&name, values.into_iter().flatten().collect()).await.map_err(io)?;
@@ -250,10 +250,10 @@ impl RemoteShard {
         Ok(())
     }
 
-    /// Writes the index. The segment counts from now on, in place of those that it replaces.
+    /// Writes the index, and registers the new segment in place of those in `replaces`.
     async fn finish(
         &self,
-        output: &mut Output,
+        output: &mut SegmentBuilder,
         replaces: &[SegmentId],
     ) -> Result<Option<SegmentInfo>, SegmentError> {
         let (id, slots) = (output.id, output.slots.clone());
@@ -275,7 +275,7 @@ impl RemoteShard {
                 tokio::task::yield_now().await;
             }
         }
-        let (written, index_bytes) = (self.new_name(&slots), index.len() as u64);
+        let (written, index_bytes) = (self.new_blob_name(&slots), index.len() as u64);
         self.index.put(&self.index_name(&written), vec![index.into()]).await.map_err(io)?;
         let parts = std::mem::take(&mut output.parts);
         let info = SegmentInfo { id, slots, bytes: parts.last().map_or(0, Part::end) + index_bytes, extents };
@@ -284,7 +284,7 @@ impl RemoteShard {
     }
 }
 
-/// Whether a part's batches follow those of the parts before it, whose last offsets are noted.
+/// Checks that each partition's batches in a part follow those in the earlier parts, and updates `last_offsets`.
 fn check_order(
     id: SegmentId,
     batches: &[(PartitionId, BatchAt)],

@@ -1,5 +1,5 @@
-//! The journal's newest entries in memory, from their append, or from the scan of a new owner, until they are trimmed. So a
-//! segment is made without reading the journal, and a new owner reads the journal once.
+//! A cache of the journal's newest entries. An entry is cached from its append, or from a new owner's scan, until it is trimmed. So sealing
+//! a segment needs no journal reads, and a new owner reads the journal only once.
 
 use std::collections::BTreeMap;
 
@@ -7,24 +7,24 @@ use klamm_model::Slot;
 use klamm_store::{Key, Name, Value, value_bytes};
 use parking_lot::Mutex;
 
-/// More than this is not kept; the rest is read from the store again.
+/// The cache's capacity. Entries that do not fit are read from the store again.
 const BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
-struct Kept {
+struct CacheState {
     entries: BTreeMap<Key, Value>,
     bytes: usize,
 }
 
-/// Entries that were written or read. Their bytes are shared with readers.
+/// A cache of the journal entries that were written or read. It shares their bytes with readers.
 #[derive(Default)]
-pub(crate) struct Entries(Mutex<Kept>);
+pub(crate) struct EntryCache(Mutex<CacheState>);
 
-impl Entries {
-    pub(crate) fn keep(&self, key: Key, value: &Value) {
-        let (mut kept, bytes) = (self.0.lock(), value_bytes(value));
-        if kept.bytes + bytes <= BYTES_MAX && kept.entries.insert(key, value.clone()).is_none() {
-            kept.bytes += bytes;
+impl EntryCache {
+    pub(crate) fn insert(&self, key: Key, value: &Value) {
+        let (mut state, bytes) = (self.0.lock(), value_bytes(value));
+        if state.bytes + bytes <= BYTES_MAX && state.entries.insert(key, value.clone()).is_none() {
+            state.bytes += bytes;
         }
     }
 
@@ -32,31 +32,31 @@ impl Entries {
         self.0.lock().entries.get(&key).cloned()
     }
 
-    /// Forgets what another owner trimmed.
-    pub(crate) fn forget_below(&self, slot: Slot) {
-        let kept = &mut *self.0.lock();
-        let trimmed = kept.entries.extract_if(.., |key, _| key.slot < slot);
-        kept.bytes -= trimmed.map(|(_, value)| value_bytes(&value)).sum::<usize>();
+    /// Evicts the entries below `slot`, which another owner may have trimmed.
+    pub(crate) fn evict_below(&self, slot: Slot) {
+        let state = &mut *self.0.lock();
+        let trimmed = state.entries.extract_if(.., |key, _| key.slot < slot);
+        state.bytes -= trimmed.map(|(_, value)| value_bytes(&value)).sum::<usize>();
     }
 
-    pub(crate) fn forget(&self, names: &[Name]) {
-        let mut kept = self.0.lock();
+    pub(crate) fn evict(&self, names: &[Name]) {
+        let mut state = self.0.lock();
         for name in names {
             if let Name::Entry(key) = name
-                && let Some(value) = kept.entries.remove(key)
+                && let Some(value) = state.entries.remove(key)
             {
-                kept.bytes -= value_bytes(&value);
+                state.bytes -= value_bytes(&value);
             }
         }
     }
 }
 
 #[test]
-fn what_others_trimmed_makes_room() {
+fn evicts_entries_below_the_head() {
     let key = |slot| Key { epoch: klamm_model::Epoch(1), slot: Slot(slot) };
-    let entries = Entries::default();
-    (0..4).for_each(|slot| entries.keep(key(slot), &vec![bytes::Bytes::from_static(b"abc")]));
-    entries.forget_below(Slot(3));
+    let entries = EntryCache::default();
+    (0..4).for_each(|slot| entries.insert(key(slot), &vec![bytes::Bytes::from_static(b"abc")]));
+    entries.evict_below(Slot(3));
     assert_eq!([2, 3].map(|slot| entries.get(key(slot)).is_some()), [false, true]);
     assert_eq!(entries.0.lock().bytes, 3);
 }

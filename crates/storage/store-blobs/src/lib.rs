@@ -1,21 +1,26 @@
-//! What a shard is kept in on remote stores: object stores and databases.
+//! Shard storage on remote stores: object stores and databases.
 //!
 //! ```text
 //! log store     the journal's entries, one by one, until they are sealed
 //!               shard-0001/segments/<slots>-<generation>-<epoch>    batches, sorted by partition and offset
-//! index store   shard-0001/indexes/<the same name>                  where each batch is in its segment
+//! index store   shard-0001/indexes/<the same name>                  the position of each batch in its segment
 //!               shard-0001/snapshots/<chunk>                        machine state, and the list of segments
 //! ```
-//! Code map: [`RemoteShard`] is the journal's driver and the segments; `entries` keeps entries in memory until they are
-//! sealed; `table` knows the segments and what a checkpoint remembers of them; `parts` describes the values of a segment,
-//! and `combining` makes segments of several; `blocks` is the cache for reading, which `prefetch` fills;
-//! `local` reads past it from replicas on this disk; `tiers` brings segments from a near store to a far one; [`BlobSnapshots`] keeps snapshots.
+//! Code map:
 //!
-//! **What counts.** A segment counts only if the newest checkpoint on the journal's chain names it, or if this owner sealed
-//! it. An owner that was replaced and does not know it yet can write what it likes. Nobody reads it, and the next owner's
-//! sweep removes it. Such an owner may also still make its newest checkpoint the head, and delete what that checkpoint does
-//! not need. So a new owner loads from the newest checkpoint, even if the head marker names an older one. Slots above the
-//! checkpoint are always replayed from the journal, never taken from segments.
+//! - [`RemoteShard`] implements the journal's driver and the segments.
+//! - `entries` caches journal entries in memory until they are trimmed.
+//! - `table` tracks the segments, and encodes them for a checkpoint's manifest.
+//! - `parts` describes the blobs of a segment, and `combining` creates multipart segments.
+//! - `blocks` is the read cache, which `prefetch` fills. `local` bypasses it for replicas on this broker's disk.
+//! - `tiers` moves segments from a near store to a far one.
+//! - [`BlobSnapshots`] stores snapshots.
+//!
+//! **Valid segments.** A segment is valid only if the newest checkpoint on the journal's chain refers to it, or if this owner sealed it. An
+//! owner that is fenced but has not noticed yet can still write blobs. No broker reads them, and the next owner's sweep deletes them. Such
+//! an owner may also still make its newest checkpoint the head, and delete the data that this checkpoint does not need. So a new owner
+//! loads from the newest checkpoint, even if the head marker points to an older one. Slots above the checkpoint are always replayed from
+//! the journal, never taken from segments.
 
 mod blocks;
 mod combining;
@@ -40,12 +45,12 @@ pub use snapshots::BlobSnapshots;
 
 use crate::tiers::Tiers;
 
-/// The folder of a shard's named values.
+/// Returns the folder that holds a shard's blobs.
 fn folder(shard: ShardId) -> String {
     format!("shard-{:04}", shard.0)
 }
 
-/// What a shard of the storage class `tiered` is kept in: complete segments come from `log` to `far`. See [`open`].
+/// Like [`open`], for a shard of the storage class `tiered`, whose sealed segments move from `log` to `far`.
 pub fn open_tiered(
     shard: ShardId,
     driver: Arc<dyn Driver>,
@@ -60,7 +65,7 @@ pub fn open_tiered(
     store(shard, RemoteShard { tiers: Some(tiers), ..remote }, index, pace)
 }
 
-/// What a shard is kept in: its journal behind `driver`, segments in `log`, indexes and snapshots in `index`.
+/// Opens a shard's storage, with its journal in `driver`, its segments in `log`, and its indexes and snapshots in `index`.
 pub fn open(
     shard: ShardId,
     driver: Arc<dyn Driver>,

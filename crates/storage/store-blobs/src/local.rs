@@ -1,5 +1,5 @@
-//! Reads batches from segments on this broker's own disk. The page cache serves repeated reads, so the block cache would only add
-//! copies, and read whole blocks for single batches.
+//! Reads batches from segments on this broker's own disk, bypassing the block cache. The page cache serves repeated reads, so the block
+//! cache would only copy more, and read whole blocks for single batches.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -7,19 +7,19 @@ use klamm_store::{BatchAt, Place, Value};
 
 use crate::{RemoteShard, parts::Written, table::Stored};
 
-/// The batches that are wanted of one part of a segment.
+/// The byte ranges to read from one part of a segment.
 #[derive(Default)]
-struct Request {
-    /// Which of the caller's batches they are.
+struct PartRead {
+    /// For each range, the index of its batch in the caller's list.
     indexes: Vec<usize>,
     ranges: Vec<Range<u64>>,
 }
 
 impl RemoteShard {
-    /// The bytes of batches, with one call for each part. None if one of them can't be had so; the caller then reads through the
-    /// cache, which heals or reports what is wrong.
+    /// Reads batches from the local disk, with one call for each part. Returns `None` if any batch can't be read this way. The caller then
+    /// reads through the block cache, and that path repairs or reports the problem.
     pub(crate) async fn read_local(&self, batches: &[BatchAt]) -> Option<Vec<Value>> {
-        let mut requests = BTreeMap::<Written, Request>::new();
+        let mut requests = BTreeMap::<Written, PartRead>::new();
         let mut last: Option<Arc<Stored>> = None;
         for (index, batch) in batches.iter().enumerate() {
             if let Place::Segment { id, position } = batch.place {
@@ -45,7 +45,7 @@ impl RemoteShard {
         let mut entries = BTreeMap::new();
         for (batch, value) in batches.iter().zip(&mut values) {
             if batch.segment().is_none() {
-                *value = self.in_journal(batch, &mut entries).await.ok()?;
+                *value = self.read_from_journal(batch, &mut entries).await.ok()?;
             }
         }
         Some(values)

@@ -1,4 +1,4 @@
-//! The stored values that have a segment's batches, and their names (`docs/adr/0036`). Pure.
+//! The parts of a segment, which are the blobs that hold its batches, and their names (`docs/adr/0036`). This module does no I/O.
 //!
 //! Invariants: A segment's parts are in the order of their offsets, and its positions run through them without a gap. Within a part,
 //! batches are sorted by partition and offset. No part is empty.
@@ -11,16 +11,16 @@ use klamm_store::index::IndexError;
 
 const MAGIC: [u8; 4] = *b"KLP1";
 const PART_BYTES: usize = 40;
-/// [`Part::boundaries`] divides a part into so many cells.
+/// The number of equal cells into which [`Part::boundaries`] divides a part.
 const CELLS: u64 = u64::BITS as u64;
 
-/// The name of an index or a part in the stores. Each try to write one has a name of its own, so that a late put never changes what
-/// is read.
+/// The name of an index or a part in the blob stores. Each write attempt uses a new name, so that a late put never changes a blob that is
+/// being read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Written {
     pub(crate) first: u64,
     pub(crate) end: u64,
-    /// The epoch of the owner that wrote it, and which of its tries it was.
+    /// The epoch of the owner that wrote the blob. `serial` numbers that owner's write attempts.
     pub(crate) epoch: Epoch,
     pub(crate) serial: u32,
 }
@@ -33,7 +33,7 @@ impl fmt::Display for Written {
 }
 
 impl Written {
-    /// Reads a name; None if it is not one.
+    /// Parses a name. Returns `None` if it does not have the exact format.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut parts = name.split('-').map(|part| u64::from_str_radix(part, 16).ok());
         let mut next = || parts.next().flatten();
@@ -44,20 +44,20 @@ impl Written {
     }
 }
 
-/// A value with batches of a segment.
+/// A blob that holds some or all of a segment's batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Part {
     pub(crate) written: Written,
-    /// The position of its first byte in the segment.
+    /// The position of the part's first byte in the segment.
     pub(crate) start: u64,
     pub(crate) bytes: u64,
-    /// One bit for each 64th of it: whether a partition's batches end there. It only steers read-ahead. A segment of one value has
-    /// its extents for that.
+    /// A bitmap with one bit for each 64th of the part, which is set if a partition's batches end there. It only guides read-ahead. A
+    /// single-part segment uses its extents instead.
     pub(crate) boundaries: u64,
 }
 
 impl Part {
-    /// A part in which partitions have so many bytes, one after the other.
+    /// Creates a part that stores partitions contiguously. `partitions` holds the size of each in bytes.
     pub(crate) fn new(written: Written, start: u64, partitions: &[u64]) -> Self {
         let mut part = Self { written, start, bytes: partitions.iter().sum(), boundaries: 0 };
         let mut end = 0;
@@ -68,7 +68,7 @@ impl Part {
         part
     }
 
-    /// The position behind it.
+    /// Returns the position in the segment just after the part.
     pub(crate) fn end(&self) -> u64 {
         self.start + self.bytes
     }
@@ -77,13 +77,13 @@ impl Part {
         self.bytes.div_ceil(CELLS).max(1)
     }
 
-    /// The cell of the byte before `end`.
+    /// Returns the cell that contains the byte before `end`.
     fn last_cell(&self, end: u64) -> u64 {
         (end.saturating_sub(1) / self.cell_bytes()).min(CELLS - 1)
     }
 
-    /// These bytes of the part, and about what follows them of the same partition.
-    pub(crate) fn partition_from(&self, range: &Range<u64>) -> Range<u64> {
+    /// Extends a byte range of the part to approximately the end of its partition's batches.
+    pub(crate) fn extend_to_partition_end(&self, range: &Range<u64>) -> Range<u64> {
         let cell = self.last_cell(range.end);
         match u64::from((self.boundaries >> cell).trailing_zeros()) {
             0 => range.clone(),
@@ -92,12 +92,12 @@ impl Part {
     }
 }
 
-/// The length of what [`encode`] writes.
+/// Returns the number of bytes that [`encode`] writes.
 pub(crate) fn encoded_bytes(parts: &[Part]) -> usize {
     MAGIC.len() + 4 + parts.len() * PART_BYTES
 }
 
-/// Writes the parts of a multipart segment, which its manifest entry has before its directory.
+/// Encodes the parts of a multipart segment. In the segment's manifest entry, they precede the directory.
 pub(crate) fn encode(parts: &[Part], out: &mut BytesMut) {
     use_format_level(FormatLevel::MULTIPART_SEGMENTS);
     out.put_slice(&MAGIC);
@@ -112,7 +112,8 @@ pub(crate) fn encode(parts: &[Part], out: &mut BytesMut) {
     }
 }
 
-/// Takes the parts of a segment with so many bytes of batches; None if `input` does not begin with parts.
+/// Decodes the parts of a segment whose batches total `data_bytes`, and advances `input`. Returns `None` if `input` does not start with a
+/// list of parts.
 pub(crate) fn decode(input: &mut Bytes, data_bytes: u64) -> Result<Option<Vec<Part>>, IndexError> {
     if !input.starts_with(&MAGIC) {
         return Ok(None);
@@ -127,7 +128,7 @@ pub(crate) fn decode(input: &mut Bytes, data_bytes: u64) -> Result<Option<Vec<Pa
         let written = Written { first, end, epoch: Epoch(input.get_u32()), serial: input.get_u32() };
         let (bytes, boundaries) = (input.get_u64(), input.get_u64());
         if bytes == 0 || bytes > data_bytes - start {
-            return Err(IndexError("one has a size that it can't have"));
+            return Err(IndexError("one has an invalid size"));
         }
         parts.push(Part { written, start, bytes, boundaries });
         start += bytes;
@@ -150,13 +151,13 @@ mod tests {
     #[test]
     fn read_ahead_stays_near_the_partition() {
         let part = part(0, &[30, 40, 3030, 3300]);
-        assert_eq!(part.partition_from(&(0..30)), 0..30, "a small one");
-        assert_eq!(part.partition_from(&(70..250)), 70..3100);
-        assert_eq!(part.partition_from(&(3100..3300)), 3100..6400);
+        assert_eq!(part.extend_to_partition_end(&(0..30)), 0..30, "a small one");
+        assert_eq!(part.extend_to_partition_end(&(70..250)), 70..3100);
+        assert_eq!(part.extend_to_partition_end(&(3100..3300)), 3100..6400);
     }
 
     #[test]
-    fn parts_are_read_back_or_refused() {
+    fn round_trips_and_rejects_invalid_parts() {
         let (parts, mut out) = ([part(0, &[5, 7]), part(12, &[8])], BytesMut::new());
         encode(&parts, &mut out);
         let out = out.freeze();

@@ -1,4 +1,5 @@
-//! Gets the beginning of a reader's next part into the cache, with its index. Read-ahead within a part is the cache's own.
+//! Prefetches the index and the first blocks of the segment part that a reader needs next. The block cache does its own read-ahead within a
+//! part.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use klamm_store::{
     index::{block_bytes, check_block, decode_block},
 };
 
-use crate::{RemoteShard, blocks::Wanted, segments::part_name};
+use crate::{RemoteShard, blocks::ReadRequest, segments::part_name};
 
 fn position(batch: &BatchAt) -> Option<u64> {
     match batch.place {
@@ -18,7 +19,7 @@ fn position(batch: &BatchAt) -> Option<u64> {
 }
 
 impl RemoteShard {
-    /// Nobody waits for it: an error is met again by the reader.
+    /// Starts the prefetch in the background. Errors are ignored, because the reader gets them again on its own read.
     pub(crate) fn spawn_prefetch(&self, id: SegmentId, extent: Extent, from: Offset) {
         let Ok(stored) = self.table.lock().get(id) else { return };
         if stored.parts.last().is_none_or(|part| self.log.is_local(&self.segment_name(&part.written))) {
@@ -28,8 +29,8 @@ impl RemoteShard {
         let (folder, index_name) = (self.folder.clone(), self.index_name(&stored.written));
         tokio::spawn(async move {
             let range = extent.index_at..extent.index_at + block_bytes(&extent);
-            let wanted = Wanted { within: range.clone(), range, total: stored.index_bytes };
-            let block = flatten(cache.read(&index, &index_name, wanted).await.ok()?);
+            let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
+            let block = flatten(cache.read(&index, &index_name, request).await.ok()?);
             check_block(&extent, &block, stored.data_bytes).ok()?;
             let batches = decode_block(id, &block);
             let batches = &batches[batches.partition_point(|batch| batch.last_offset < from)..];

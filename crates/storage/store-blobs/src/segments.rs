@@ -1,4 +1,4 @@
-//! Segments on remote stores: written whole, read in parts.
+//! Segments on remote stores. Each blob is written with one put, and read by byte ranges.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -22,12 +22,12 @@ use klamm_store::{
 
 use crate::{
     RemoteShard,
-    blocks::{BlockError, Wanted},
+    blocks::{BlockError, ReadRequest},
     parts::{Part, Written},
     table::{EntryError, Stored, Table},
 };
 
-/// No pace allows more entries in flight.
+/// The largest number of entries in flight that any `Pace` allows.
 const IN_FLIGHT_MAX: usize = Pace::LOCAL.in_flight_max;
 
 pub(crate) fn io(error: BlobError) -> SegmentError {
@@ -71,14 +71,14 @@ impl RemoteShard {
 
     fn begin_at(&self, epoch: Epoch, head: Slot) {
         self.tiers.iter().for_each(|tiers| tiers.forget());
-        self.entries.forget_below(head);
+        self.entries.evict_below(head);
         self.epoch.store(epoch.0, Ordering::Relaxed);
         self.head.store(head.0, Ordering::Relaxed);
         self.active_bytes.store(0, Ordering::Relaxed);
     }
 
-    /// The bytes of a batch that is still in the journal. `entries` holds what was read for its neighbours.
-    pub(crate) async fn in_journal(
+    /// Reads a batch that is still in the journal. `entries` caches the journal entries that were read for earlier batches.
+    pub(crate) async fn read_from_journal(
         &self,
         batch: &BatchAt,
         entries: &mut BTreeMap<Key, Value>,
@@ -109,7 +109,7 @@ impl RemoteShard {
         merge.inputs.iter().map(|id| table.get(*id)).collect()
     }
 
-    /// Deletes parts that no segment will have. If that fails, it is done before the next merge or deletion.
+    /// Deletes parts that will never belong to a segment. A failed deletion is retried before the next merge or segment deletion.
     pub(crate) async fn abandon(&self, names: Vec<String>) {
         self.abandoned.lock().extend(names);
         let _ = self.delete_abandoned().await;
@@ -124,13 +124,13 @@ impl RemoteShard {
         Ok(())
     }
 
-    /// A name that no value has had.
-    pub(crate) fn new_name(&self, slots: &Range<Slot>) -> Written {
+    /// Returns a blob name that has never been used.
+    pub(crate) fn new_blob_name(&self, slots: &Range<Slot>) -> Written {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         Written { first: slots.start.0, end: slots.end.0, epoch: self.epoch(), serial }
     }
 
-    /// Writes a segment: the batches and their index. It counts from now on, in place of the segments that it replaces.
+    /// Writes a segment's batches and index, and registers the segment in place of those in `replaces`.
     pub(crate) async fn write(
         &self,
         id: SegmentId,
@@ -146,7 +146,7 @@ impl RemoteShard {
             position += u64::from(batch.bytes);
         }
         let (index, extents) = encode_blocks(0, &placed);
-        let written = self.new_name(&slots);
+        let written = self.new_blob_name(&slots);
         let (data_bytes, index_bytes) = (position, index.len() as u64);
         if !batches.is_empty() {
             let data: Value = values.into_iter().flatten().collect();
@@ -161,7 +161,7 @@ impl RemoteShard {
             } else {
                 let put = try_join(put, put_index).await;
                 if put.is_err() {
-                    // The next try has another name, and nobody would look for this one's records.
+                    // A retry uses a new name, so this attempt's blob would be orphaned with its records.
                     self.abandon(vec![self.segment_name(&written).to_string()]).await;
                 }
                 put.map_err(io)?;
@@ -173,7 +173,7 @@ impl RemoteShard {
         Ok(info)
     }
 
-    /// The bytes of the first batches that lie side by side in one part. `position` is the first one's.
+    /// Reads the longest prefix of `batches` that is contiguous within one part. `position` is the position of the first batch.
     async fn read_run(
         &self,
         id: SegmentId,
@@ -190,8 +190,8 @@ impl RemoteShard {
         });
         let run = &batches[..run.count()];
         let range = position - part.start..end - part.start;
-        let wanted = Wanted { within: stored.partition_around(part, &range), range, total: part.bytes };
-        let pieces = self.cached(&self.log, id, &self.segment_name(&part.written), wanted).await?;
+        let request = ReadRequest { within: stored.partition_around(part, &range), range, total: part.bytes };
+        let pieces = self.read_cached(&self.log, id, &self.segment_name(&part.written), request).await?;
         let mut at = 0;
         let values = run.iter().map(|batch| {
             let value = slice(&pieces, at, batch.bytes as usize).expect("the whole run was read");
@@ -201,30 +201,30 @@ impl RemoteShard {
         Ok(values.collect())
     }
 
-    /// Has other copies take the place of a segment's index, and of one of its parts. Whether one did.
+    /// Replaces a segment's index, and optionally one of its parts, with other replicas. Returns true if either was replaced.
     pub(crate) async fn heal_part(&self, stored: &Stored, part: Option<&Part>) -> Result<bool, SegmentError> {
         let mut is_healed = false;
         if let Some(part) = part {
             let name = self.segment_name(&part.written);
             is_healed |= self.log.heal(&name).await.map_err(io)?;
-            self.cache.forget(&name, part.bytes);
+            self.cache.evict(&name, part.bytes);
         }
         let index = self.index_name(&stored.written);
         is_healed |= self.index.heal(&index).await.map_err(io)?;
-        self.cache.forget(&index, stored.index_bytes);
+        self.cache.evict(&index, stored.index_bytes);
         Ok(is_healed)
     }
 
-    async fn cached(
+    async fn read_cached(
         &self,
         blobs: &Arc<dyn klamm_store::Blobs>,
         id: SegmentId,
         name: &Arc<str>,
-        wanted: Wanted,
+        request: ReadRequest,
     ) -> Result<Value, SegmentError> {
-        let expected = wanted.range.end - wanted.range.start;
-        let bytes = match self.cache.read(blobs, name, wanted).await {
-            Err(BlockError::Gone) => return Err(self.missing(id, name).await),
+        let expected = request.range.end - request.range.start;
+        let bytes = match self.cache.read(blobs, name, request).await {
+            Err(BlockError::Gone) => return Err(self.missing_blob_error(id, name).await),
             Err(BlockError::Store(error)) => return Err(io(error)),
             Ok(bytes) => bytes,
         };
@@ -235,12 +235,12 @@ impl RemoteShard {
         Err(SegmentError::Damaged { id, what })
     }
 
-    /// Says why a value is not there. This owner or a later one deleted it, or the store lost it.
-    pub(crate) async fn missing(&self, id: SegmentId, name: &str) -> SegmentError {
+    /// Returns the error for a missing blob: `Gone` if this owner or a later one may have deleted it, and `Damaged` if the store lost it.
+    pub(crate) async fn missing_blob_error(&self, id: SegmentId, name: &str) -> SegmentError {
         if let Err(gone) = self.table.lock().get(id) {
             return gone;
         }
-        match self.is_replaced().await {
+        match self.has_later_owner().await {
             Ok(true) => SegmentError::Gone(id),
             Ok(false) => {
                 let what = format!("{name} is missing; restore it, or check what deletes from this store");
@@ -250,9 +250,9 @@ impl RemoteShard {
         }
     }
 
-    /// Whether the journal has entries of a later owner. The first of them is a Takeover under this owner's key-epoch. Behind
-    /// it there can be a few entries that this owner had in flight.
-    async fn is_replaced(&self) -> Result<bool, DriverError> {
+    /// Returns true if the journal has entries of a later owner. The first of them is a Takeover under this owner's key-epoch, and it may
+    /// be followed by a few entries that this owner had in flight.
+    async fn has_later_owner(&self) -> Result<bool, DriverError> {
         let own = Key { epoch: self.epoch(), slot: Slot(0) };
         let names = self.driver.list(Listing::EntriesFrom(own)).await?;
         for name in names.into_iter().rev().take(IN_FLIGHT_MAX + 1) {
@@ -365,7 +365,7 @@ impl Segments for RemoteShard {
         Ok(())
     }
 
-    /// Files are an owner's notion here: what one did not seal, the next one seals with its own.
+    /// A remote store has no physical journal files. The next owner seals any unsealed entries together with its own.
     fn unsealed(&self) -> Vec<Range<Slot>> {
         Vec::new()
     }
@@ -377,7 +377,7 @@ impl Segments for RemoteShard {
     ) -> Result<SegmentInfo, SegmentError> {
         let (mut values, mut entries) = (Vec::with_capacity(batches.len()), BTreeMap::new());
         for (_, batch) in &batches {
-            values.push(self.in_journal(batch, &mut entries).await?);
+            values.push(self.read_from_journal(batch, &mut entries).await?);
         }
         self.write(SegmentId::sealed(slots.start), slots, &batches, values, &[]).await
     }
@@ -394,14 +394,14 @@ impl Segments for RemoteShard {
         let stored = self.table.lock().get(id)?;
         let (name, range) =
             (self.index_name(&stored.written), extent.index_at..extent.index_at + block_bytes(extent));
-        let wanted = Wanted { within: range.clone(), range, total: stored.index_bytes };
-        let block = flatten(self.cached(&self.index, id, &name, wanted).await?);
+        let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
+        let block = flatten(self.read_cached(&self.index, id, &name, request).await?);
         check_block(extent, &block, stored.data_bytes)
             .map_err(|error| self.unreadable_index(id, &name, &error))?;
         Ok(decode_block(id, &block))
     }
 
-    /// A replica's batches lie in its log, in the order in which they were written.
+    /// A local replica stores batches in its log, in write order.
     fn is_interleaved(&self) -> bool {
         self.tiers.is_none() && self.log.is_local(&self.folder)
     }
@@ -414,7 +414,7 @@ impl Segments for RemoteShard {
             (Vec::with_capacity(batches.len()), BTreeMap::new(), batches);
         while let Some(first) = rest.first() {
             let Place::Segment { id, position } = first.place else {
-                values.push(self.in_journal(first, &mut entries).await?);
+                values.push(self.read_from_journal(first, &mut entries).await?);
                 rest = &rest[1..];
                 continue;
             };
@@ -457,10 +457,10 @@ impl Segments for RemoteShard {
         }
         let inputs: Vec<SegmentInfo> = inputs.iter().map(|stored| stored.info.decompress()).collect();
         merge.check_inputs(&inputs, self.head())?;
-        let (id, mut sink) = (merge.output()?, Collected::default());
+        let (id, mut sink) = (merge.output()?, MergeBuffer::default());
         match merge.copy(self, &inputs, &mut sink).await {
             Err(SegmentError::Damaged { id, .. }) if !self.is_newer(id) && self.heal(id).await? => {
-                sink = Collected::default();
+                sink = MergeBuffer::default();
                 merge.copy(self, &inputs, &mut sink).await?;
             }
             copied => copied?,
@@ -500,7 +500,7 @@ impl Segments for RemoteShard {
             self.log.delete(&unshared).await.map_err(io)?;
         }
         self.table.lock().remove(id);
-        self.cache.forget(&self.index_name(&stored.written), stored.index_bytes);
+        self.cache.evict(&self.index_name(&stored.written), stored.index_bytes);
         Ok(())
     }
 
@@ -509,29 +509,30 @@ impl Segments for RemoteShard {
     }
 
     async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
-        let mut named: Vec<_> = self.table.lock().current().cloned().collect();
-        named.retain(|stored| dead.binary_search(&stored.info.id).is_err());
-        let bytes = named.iter().map(|stored| stored.info.bytes).sum();
-        let mut check = StorageCheck { segments: named.len(), bytes, ..StorageCheck::default() };
+        let mut live: Vec<_> = self.table.lock().current().cloned().collect();
+        live.retain(|stored| dead.binary_search(&stored.info.id).is_err());
+        let bytes = live.iter().map(|stored| stored.info.bytes).sum();
+        let mut check = StorageCheck { segments: live.len(), bytes, ..StorageCheck::default() };
         for (blobs, folder, is_index) in [(&self.log, "segments", false), (&self.index, "indexes", true)] {
             let all = blobs.list(&format!("{}/{folder}", self.folder)).await.map_err(io)?;
-            let there: BTreeSet<_> = all.into_iter().map(|info| info.name).collect();
-            let wanted =
-                named.iter().filter(|stored| stored.data_bytes > 0).flat_map(|stored| match is_index {
+            let present: BTreeSet<_> = all.into_iter().map(|info| info.name).collect();
+            let expected =
+                live.iter().filter(|stored| stored.data_bytes > 0).flat_map(|stored| match is_index {
                     true => vec![self.index_name(&stored.written)],
                     false => stored.parts.iter().map(|part| self.segment_name(&part.written)).collect(),
                 });
-            check.missing.extend(wanted.filter(|name| !there.contains(&**name)).map(|name| name.to_string()));
+            check.missing.extend(expected.filter(|name| !present.contains(&**name)).map(|name| name.to_string()));
             let epoch = self.epoch();
             let used = if is_index { self.table.lock().indexes() } else { self.table.lock().parts() };
-            // What the present owner writes just now is its own affair; what it left unfinished, its successor removes.
+            // Skip blobs of the current epoch, which may still be in the middle of a write. If they stay unfinished, the next owner deletes
+            // them.
             let is_left_over = |name: &String| {
                 let written = name.rsplit('/').next().and_then(Written::parse);
                 written.is_some_and(|written| {
                     written.epoch < epoch && (planted(Bug::SweepWhatIsNamed) || !used.contains(&written))
                 })
             };
-            check.left_over.extend(there.into_iter().filter(is_left_over));
+            check.left_over.extend(present.into_iter().filter(is_left_over));
         }
         Ok(check)
     }
@@ -549,15 +550,15 @@ impl Segments for RemoteShard {
     }
 }
 
-/// A merged segment, in memory until it is written.
+/// The batches of a merged segment, buffered in memory until they are written.
 #[derive(Default)]
-pub(crate) struct Collected {
+pub(crate) struct MergeBuffer {
     pub(crate) batches: Vec<(PartitionId, BatchAt)>,
     pub(crate) values: Vec<Value>,
 }
 
 #[async_trait]
-impl MergeSink for Collected {
+impl MergeSink for MergeBuffer {
     async fn put(
         &mut self,
         partition: PartitionId,
@@ -565,7 +566,7 @@ impl MergeSink for Collected {
         values: Vec<Bytes>,
     ) -> Result<(), SegmentError> {
         self.batches.extend(batches.iter().map(|batch| (partition, *batch)));
-        // Copies: a slice would keep a whole block of the cache in memory for each small batch.
+        // Copy the bytes, because a slice would pin a whole cache block for each small batch.
         self.values.extend(values.iter().map(|value| vec![Bytes::copy_from_slice(value)]));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The journal's driver: the store's own, with the newest entries in memory.
+//! The journal's driver for remote stores. It wraps the store's own driver, and caches the newest entries in memory.
 
 use std::{
     sync::{
@@ -16,34 +16,34 @@ use klamm_store::{
 };
 use parking_lot::Mutex;
 
-use crate::{BlockCache, entries::Entries, table::Table, tiers::Tiers};
+use crate::{BlockCache, entries::EntryCache, table::Table, tiers::Tiers};
 
-/// A shard on remote stores: see the crate's page.
+/// The journal driver and segments of a shard on remote stores. The crate's documentation describes the layout.
 pub struct RemoteShard {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) log: Arc<dyn Blobs>,
     pub(crate) index: Arc<dyn Blobs>,
     pub(crate) cache: Arc<BlockCache>,
     pub(crate) folder: String,
-    pub(crate) entries: Entries,
+    pub(crate) entries: EntryCache,
     pub(crate) table: Mutex<Table>,
     /// Bytes appended since the last roll.
     pub(crate) active_bytes: AtomicU64,
-    /// Where the journal begins, as far as this process knows.
+    /// The journal's first slot, as far as this process knows.
     pub(crate) head: AtomicU64,
     pub(crate) epoch: AtomicU32,
-    /// Numbers the tries to write a segment.
+    /// Numbers the attempts to write a blob, so that each gets a unique name.
     pub(crate) serial: AtomicU32,
-    /// Parts that failed merges may have put. They have this owner's epoch, so no sweep of its own finds them.
+    /// Parts that failed merges may have stored. They have this owner's epoch, so this owner's sweep does not delete them.
     pub(crate) abandoned: Mutex<Vec<String>>,
-    /// The two stores that `log` is, if it is two.
+    /// The near and far stores behind `log`, if the shard is tiered.
     pub(crate) tiers: Option<Arc<Tiers>>,
     /// The segments in whose index a read has found a format of a later release.
     pub(crate) newer: NewerSet<SegmentId>,
 }
 
 impl RemoteShard {
-    /// A client of a shard. Nothing is read yet.
+    /// Creates a client of a shard, without any I/O.
     pub fn new(
         shard: ShardId,
         driver: Arc<dyn Driver>,
@@ -88,7 +88,7 @@ impl Driver for RemoteShard {
         self.driver.put(name, value.clone(), written).await?;
         if let Name::Entry(key) = name {
             self.active_bytes.fetch_add(value_bytes(&value) as u64, Ordering::Relaxed);
-            self.entries.keep(key, &value);
+            self.entries.insert(key, &value);
         }
         Ok(())
     }
@@ -100,7 +100,7 @@ impl Driver for RemoteShard {
         }
         let value = self.driver.get(name).await?;
         if let Some(value) = &value {
-            self.entries.keep(key, value);
+            self.entries.insert(key, value);
         }
         Ok(value)
     }
@@ -112,7 +112,7 @@ impl Driver for RemoteShard {
         }
         let small = self.driver.get_small(name, bytes_max).await?;
         if let Small::Value(Some(value)) = &small {
-            self.entries.keep(key, value);
+            self.entries.insert(key, value);
         }
         Ok(small)
     }
@@ -120,8 +120,8 @@ impl Driver for RemoteShard {
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
         let confirmed = self.driver.confirm(name, prefix).await;
         if !matches!(confirmed, Ok(true)) {
-            // A failover may give this key to another entry.
-            self.entries.forget(&[name]);
+            // Evict the entry, because after a failover this key may hold a different one.
+            self.entries.evict(&[name]);
         }
         confirmed
     }
@@ -131,7 +131,7 @@ impl Driver for RemoteShard {
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        self.entries.forget(names);
+        self.entries.evict(names);
         self.driver.delete(names).await
     }
 
@@ -143,7 +143,7 @@ impl Driver for RemoteShard {
         self.driver.append_max(bytes)
     }
 
-    async fn rest(&self, failed: u32) {
-        self.driver.rest(failed).await;
+    async fn rest(&self, failures: u32) {
+        self.driver.rest(failures).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Snapshots as named values.
+//! Snapshot chunks stored as blobs.
 
 use std::sync::Arc;
 
@@ -7,14 +7,14 @@ use bytes::Bytes;
 use klamm_model::ShardId;
 use klamm_store::{BlobError, Blobs, SnapshotError, Snapshots};
 
-/// The snapshots of a shard in a store of named values.
+/// The snapshots of a shard in a blob store.
 pub struct BlobSnapshots {
     blobs: Arc<dyn Blobs>,
     folder: String,
 }
 
 impl BlobSnapshots {
-    /// The snapshots of this shard.
+    /// Creates a client for the snapshots of `shard`.
     pub fn new(shard: ShardId, blobs: Arc<dyn Blobs>) -> Self {
         Self { blobs, folder: format!("{}/snapshots", crate::folder(shard)) }
     }

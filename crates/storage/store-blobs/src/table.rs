@@ -125,7 +125,7 @@ impl Stored {
     /// What a reader of these bytes of a part will want of it: the batches of the same partition.
     pub(crate) fn partition_around(&self, part: &Part, range: &Range<u64>) -> Range<u64> {
         if self.is_multipart() {
-            return part.partition_from(range);
+            return part.extend_to_partition_end(range);
         }
         let end = self.info.extents.bytes();
         self.info.extents.span_at(range.start).unwrap_or(end..self.data_bytes.max(end))

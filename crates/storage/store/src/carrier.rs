@@ -155,7 +155,7 @@ impl<D: Driver> Carrier<D> {
                 None if entries.is_empty() && from < end => {
                     return Err(match self.head().await? {
                         Some(head) if head.slot > from => ReadError::Trimmed { asked: from, head: head.slot },
-                        _ => ReadError::Damaged { slot: from, what: "it was there and is gone".to_owned() },
+                        _ => ReadError::Damaged { slot: from, what: "an entry that existed earlier is missing".to_owned() },
                     });
                 }
                 None => break,
@@ -375,7 +375,7 @@ impl<D: Driver> Journal for Carrier<D> {
                     if self.head().await? != current_head {
                         continue;
                     }
-                    let what = format!("it is gone, yet slot {beyond} was written when it was durable");
+                    let what = format!("the entry is missing, but slot {beyond} records that it was durable");
                     return Err(ReadError::Damaged { slot: next.slot, what });
                 }
             }

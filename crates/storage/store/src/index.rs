@@ -233,7 +233,7 @@ fn check_extents(extents: &[Extent], directory_at: u64) -> Result<(), IndexError
     let mut bytes = 0_u64;
     for extent in extents {
         if extent.batches == 0 || extent.base_offset > extent.last_offset || extent.last_offset == i64::MAX {
-            return Err(IndexError("it names offsets that no batches have"));
+            return Err(IndexError("it has an invalid offset range or batch count"));
         }
         bytes = bytes.saturating_add(extent.bytes);
         let block_end = extent.index_at.checked_add(block_bytes(extent));
@@ -343,7 +343,7 @@ mod tests {
         };
         assert_eq!(decoded(&|_| {}), Ok(extents.clone()));
         let (offsets, too_much) =
-            ("it names offsets that no batches have", "it refers to more bytes than its file has");
+            ("it has an invalid offset range or batch count", "it refers to more bytes than its file has");
         for (what, change) in [
             (offsets, (|extent| extent.batches = 0) as fn(&mut Extent)),
             (offsets, |extent| extent.base_offset = 14),

@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use klamm_model::Slot;
 
-use crate::{Entry, EntryHash, Head, Key, Written, newer::verdict};
+use crate::{Entry, EntryHash, Head, Key, Written, newer::damage_phrase};
 
 /// The end of the chain, as found by a valid scan (rule 7 of `docs/adr/0002`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub enum ReadError {
     },
     /// An entry breaks the hash chain, an acknowledged entry is missing, or a later release wrote the data ([`Journal::is_newer`]). The
     /// shard halts.
-    #[error("the journal {} at slot {slot}: {what}", verdict(.what))]
+    #[error("the journal {} at slot {slot}: {what}", damage_phrase(.what))]
     Damaged {
         /// The first unreadable slot.
         slot: Slot,

@@ -3,11 +3,11 @@
 //! Code map:
 //!
 //! - [`entry`] is the persisted form of a journal entry.
-//! - [`Driver`] is what a carrier must offer: `put-if-absent | get | list | delete`.
-//! - [`Carrier`] is the logic of the journal over any driver, by the rules of `docs/adr/0002`.
+//! - [`Driver`] has the primitives that a storage backend must provide: put-if-absent, get, list and delete.
+//! - [`Carrier`] implements the journal protocol of `docs/adr/0002` over any driver.
 //! - [`acquire`] takes over a shard for a new owner.
-//! - [`Segments`] and [`Snapshots`] hold what checkpoints need. [`Merge`] rewrites segments.
-//! - [`ExtentList`] keeps extents in memory, compressed.
+//! - [`Segments`] and [`Snapshots`] store the data that checkpoints refer to. [`Merge`] rewrites segments.
+//! - [`ExtentList`] holds extents in memory, compressed.
 //! - [`memory`] implements all of this in memory.
 //! - [`suite`] contains the tests that every carrier must pass.
 
@@ -64,19 +64,19 @@ pub use usage::{Count, Request, Usage};
 
 use std::sync::Arc;
 
-/// What one shard is kept in.
+/// The storage of one shard: its journal, segments and snapshots.
 #[derive(Clone)]
 pub struct ShardStore {
-    /// The only durable write path.
+    /// The shard's journal, which is the only durable write path.
     pub journal: Arc<dyn Journal>,
-    /// Sealed parts of the journal, and batches by position.
+    /// The sealed parts of the journal. Also reads batches by their location.
     pub segments: Arc<dyn Segments>,
-    /// Machine snapshots.
+    /// Snapshots of the shard's state machine.
     pub snapshots: Arc<dyn Snapshots>,
-    /// How often the journal wants to be written to.
+    /// The batching and pipelining limits for journal writes.
     pub pace: Pace,
     /// Whether another process can take the shard over while this one runs.
     pub is_shared: bool,
-    /// The copies on the disks of several brokers, if there are some.
+    /// The shard's replicas on the brokers' disks, if the store is replicated.
     pub replication: Option<Arc<dyn Replication>>,
 }

@@ -1,18 +1,19 @@
-//! The manifest: what a checkpoint remembers of a shard's segments, as sorted pairs. It is written and read in parts, because the
-//! whole of it grows with what is kept.
+//! The manifest: a checkpoint's record of a shard's segments, as sorted key-value pairs. It is written and read incrementally, because its
+//! size grows with the retained data.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
 use crate::SegmentError;
 
-/// A pair of the manifest whose value is encoded only when it is needed.
+/// A key-value pair of the manifest, whose value is encoded lazily.
 pub trait ManifestEntry: Send + Sync {
-    /// The key.
+    /// Returns the key.
     fn key(&self) -> &[u8];
-    /// While a shard has one owner, entries with the same key and version have the same value. None promises nothing.
+    /// Returns a version of the value. As long as the shard's owner does not change, entries with the same key and version have the same
+    /// value. `None` gives no such guarantee.
     fn version(&self) -> Option<u64>;
-    /// The length of [`ManifestEntry::value`].
+    /// Returns the length of [`ManifestEntry::value`].
     fn value_bytes(&self) -> usize;
     /// Encodes the value.
     fn value(&self) -> Bytes;
@@ -36,5 +37,5 @@ impl ManifestEntry for (Bytes, Bytes) {
     }
 }
 
-/// The pairs of a manifest in order, some at a time.
+/// A stream of a manifest's key-value pairs, in order and in batches.
 pub type ManifestStream<'a> = BoxStream<'a, Result<Vec<(Bytes, Bytes)>, SegmentError>>;

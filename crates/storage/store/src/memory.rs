@@ -1,4 +1,4 @@
-//! The memory carrier: driver, segments and snapshots in one process's memory. Nothing is copied: values are shared.
+//! The in-memory backend: a driver, segments and snapshots in one process. Values are shared, not copied.
 
 mod blobs;
 
@@ -32,7 +32,7 @@ pub struct MemoryStore {
 #[derive(Default)]
 struct State {
     values: BTreeMap<Name, Value>,
-    /// The first slots of the files; the last is active.
+    /// The first slot of each journal file. The last file is the active one.
     files: Vec<Slot>,
     active_bytes: u64,
     segments: BTreeMap<SegmentId, Segment>,
@@ -46,7 +46,7 @@ struct Segment {
 }
 
 impl MemoryStore {
-    /// An empty shard.
+    /// Creates the store of an empty shard.
     pub fn open(shard: ShardId) -> ShardStore {
         let store = Arc::new(Self::default());
         ShardStore {
@@ -81,13 +81,13 @@ impl Driver for MemoryStore {
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         let state = self.state.lock();
-        let wanted = |name: &&Name| match (listing, name) {
+        let is_selected = |name: &&Name| match (listing, name) {
             (Listing::Heads, Name::Head(_)) => true,
             (Listing::EntriesBelow(slot), Name::Entry(key)) => key.slot < slot,
             (Listing::EntriesFrom(from), Name::Entry(key)) => *key >= from,
             _ => false,
         };
-        Ok(state.values.keys().filter(wanted).copied().collect())
+        Ok(state.values.keys().filter(is_selected).copied().collect())
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
@@ -170,7 +170,7 @@ impl Segments for MemoryStore {
 
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
         let inputs = self.state.lock().inputs(merge)?;
-        let mut sink = Sink { id: merge.output()?, batches: Vec::new(), bytes: Vec::new() };
+        let mut sink = MergeBuffer { id: merge.output()?, batches: Vec::new(), bytes: Vec::new() };
         merge.copy(self, &inputs, &mut sink).await?;
         if sink.batches.is_empty() {
             return Ok(None);
@@ -201,15 +201,15 @@ impl Segments for MemoryStore {
     }
 }
 
-/// Collects a merged segment.
-struct Sink {
+/// Collects the batches of a merged segment.
+struct MergeBuffer {
     id: SegmentId,
     batches: Vec<(PartitionId, BatchAt)>,
     bytes: Vec<Value>,
 }
 
 #[async_trait]
-impl MergeSink for Sink {
+impl MergeSink for MergeBuffer {
     async fn put(
         &mut self,
         partition: PartitionId,
@@ -227,14 +227,14 @@ impl MergeSink for Sink {
 }
 
 impl State {
-    /// Whether a merged segment has these slots, too.
+    /// Returns true if a merged segment of a later generation covers this segment's slots.
     fn is_replaced(&self, info: &SegmentInfo) -> bool {
         let others = self.segments.range(..=SegmentId { generation: u32::MAX, ..info.id });
         let mut newer = others.filter(|(id, _)| id.generation > info.id.generation);
         newer.any(|(_, other)| other.info.slots.end >= info.slots.end)
     }
 
-    /// The inputs of a merge, if they may be merged.
+    /// Looks up the input segments of a merge, and checks that they may be merged.
     fn inputs(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
         let find =
             |id| self.segments.get(id).map(|segment| segment.info.clone()).ok_or(SegmentError::Gone(*id));

@@ -1,6 +1,6 @@
-//! Rewriting segments without data that nobody needs. This file contains what all carriers share: the
-//! description of a merge, and the loop over the inputs. The loop goes partition by partition and in pieces,
-//! so that its memory is bounded. The carrier's [`MergeSink`] stores the pieces.
+//! Segment merges, which rewrite segments without the data that is no longer needed. This file contains the parts that all carriers share:
+//! the description of a merge, and the loop over its inputs. The loop copies one partition at a time, in small chunks, so that its memory
+//! is bounded. The carrier's [`MergeSink`] stores the chunks.
 
 use std::{collections::BTreeMap, fmt, ops::Range, sync::Arc};
 
@@ -10,38 +10,38 @@ use klamm_model::{Offset, PartitionId, Slot};
 
 use crate::{BatchAt, BatchTime, Extent, SegmentError, SegmentId, SegmentInfo, Segments, flatten};
 
-/// About how many bytes are read, checked and written at a time.
-const PIECE_BYTES: u64 = 256 << 10;
+/// The approximate number of bytes that a merge reads, checks and writes at a time.
+const COPY_CHUNK_BYTES: u64 = 256 << 10;
 
-/// Says whether these bytes are the batch, whole. The store can't know: it does not look into batches.
+/// Returns true if the bytes are the given batch, intact. The caller supplies this check, because the store does not parse batches.
 pub type BatchCheck = fn(&BatchAt, &Bytes) -> bool;
 
-/// Gives batches other bytes while they are copied (log compaction).
+/// Rewrites the contents of batches while a merge copies them. Log compaction uses this.
 pub trait Rewrite: Send + Sync {
-    /// The bytes that take the place of a batch's, with the same offsets; None if it stays as it is.
+    /// Returns the batch's new bytes, with the same offsets, or `None` if the batch is unchanged.
     ///
     /// # Errors
-    /// Why the batch can't be read.
+    /// Returns the reason if the batch can't be decoded.
     fn rewrite(&self, batch: &BatchAt, bytes: &Bytes) -> Result<Option<Bytes>, String>;
-    /// Whether nothing is left in a batch that was rewritten, so that it may go.
+    /// Returns true if a rewritten batch has no records left, so that the merge may drop it.
     fn is_empty(&self, bytes: &Bytes) -> bool;
-    /// The time that the index gives a batch with these bytes.
+    /// Returns the time to store in the index for a batch with these bytes.
     fn time(&self, batch: &BatchAt, bytes: &Bytes) -> BatchTime {
         let _ = bytes;
         batch.time
     }
 }
 
-/// What is to be merged, and what of it is kept.
+/// The description of a merge: its input segments, and the offsets to retain.
 #[derive(Clone)]
 pub struct Merge {
-    /// Neighbours by their slots, in order. All slots between them are in no other segment.
+    /// The segments to merge, in slot order. They must be adjacent: no other segment may hold slots between them.
     pub inputs: Vec<SegmentId>,
-    /// The offsets that are needed, by partition; of one that is not named here nothing is. They may overlap.
+    /// The offset ranges to retain for each partition. The ranges may overlap. A partition that is not listed is dropped.
     pub keep: BTreeMap<PartitionId, Vec<Range<Offset>>>,
     /// Partitions whose batches are rewritten.
     pub rewrite: BTreeMap<PartitionId, Arc<dyn Rewrite>>,
-    /// Every batch is checked while it is copied, so that damage does not get a new checksum of ours around it.
+    /// Verifies each batch while it is copied, so that damaged data is not stored again under a new, valid checksum.
     pub check: BatchCheck,
 }
 
@@ -51,10 +51,10 @@ impl fmt::Debug for Merge {
     }
 }
 
-/// Where merged batches go.
+/// The destination of a merge's batches.
 #[async_trait]
 pub trait MergeSink: Send {
-    /// Takes the next batches of a partition, and their bytes. Partitions come in order, and the batches of each.
+    /// Stores the next batches of a partition, with their bytes. Batches arrive sorted by partition and offset.
     async fn put(
         &mut self,
         partition: PartitionId,
@@ -64,20 +64,21 @@ pub trait MergeSink: Send {
 }
 
 impl Merge {
-    /// The name of what the inputs become. Generations rise by one, so an input of the last one is none that we wrote.
+    /// Returns the id of the merged segment. An input of generation `u32::MAX` is reported as damaged: generations increase by one, so no
+    /// real merge reaches it.
     pub fn output(&self) -> Result<SegmentId, SegmentError> {
         let first = self.inputs.first().expect("a merge has inputs").first;
         let newest = *self.inputs.iter().max_by_key(|id| id.generation).expect("a merge has inputs");
         match newest.generation.checked_add(1) {
             Some(generation) => Ok(SegmentId { first, generation }),
             None => {
-                let what = format!("nobody merged so often as its generation says, {}", newest.generation);
+                let what = format!("its generation, {}, is impossibly high", newest.generation);
                 Err(SegmentError::Damaged { id: newest, what })
             }
         }
     }
 
-    /// Whether the journal, which begins at `head`, lets go of the inputs, and they follow each other.
+    /// Checks that all inputs end at or before `head`, the journal's first slot. Panics if the inputs are out of order or overlap.
     pub fn check_inputs(&self, inputs: &[SegmentInfo], head: Slot) -> Result<(), SegmentError> {
         assert!(
             inputs.windows(2).all(|pair| pair[0].slots.end <= pair[1].slots.start),
@@ -92,13 +93,13 @@ impl Merge {
         }
     }
 
-    /// Whether one of these offsets is needed.
+    /// Returns true if the merge retains any offset in `first..=last`.
     pub fn needs(&self, partition: PartitionId, first: Offset, last: Offset) -> bool {
         let needed = self.keep.get(&partition).into_iter().flatten();
         needed.into_iter().any(|offsets| offsets.start <= last && first < offsets.end)
     }
 
-    /// The extents of the inputs of which something is kept, sorted by (partition, offset).
+    /// Returns the inputs' extents that contain retained offsets, sorted by partition and offset.
     fn extents(&self, inputs: &[SegmentInfo]) -> Vec<(SegmentId, Extent)> {
         let all = inputs.iter().flat_map(|info| info.extents.iter().map(|extent| (info.id, *extent)));
         let kept = |extent: &Extent| self.needs(extent.partition, extent.base_offset, extent.last_offset);
@@ -107,20 +108,20 @@ impl Merge {
         extents
     }
 
-    /// Reads what is kept of the inputs, checks it, and hands it to `sink`.
+    /// Reads the retained batches of the inputs, checks them, and passes them to `sink`.
     pub async fn copy<S: Segments>(
         &self,
         store: &S,
         inputs: &[SegmentInfo],
         sink: &mut dyn MergeSink,
     ) -> Result<(), SegmentError> {
-        let mut before: Option<(PartitionId, Offset)> = None;
+        let mut previous: Option<(PartitionId, Offset)> = None;
         for (id, extent) in self.extents(inputs) {
             let mut batches = store.index(id, &extent).await?;
             let partition = extent.partition;
-            let earlier = before.filter(|(other, _)| *other == partition).map(|(_, last_offset)| last_offset);
+            let earlier = previous.filter(|(other, _)| *other == partition).map(|(_, last_offset)| last_offset);
             Self::check_index(id, &extent, &batches, earlier)?;
-            before = Some((partition, extent.last_offset));
+            previous = Some((partition, extent.last_offset));
             batches.retain(|batch| self.needs(partition, batch.base_offset, batch.last_offset));
             if let Some((first, last)) = batches.first().zip(batches.last()) {
                 let ends = [first.base_offset, last.base_offset];
@@ -130,8 +131,8 @@ impl Merge {
         Ok(())
     }
 
-    /// Whether the index of an input's own extent agrees with it, and the extent follows `earlier`, the partition's last offset in the
-    /// inputs before it.
+    /// Checks that the indexed `batches` span the same offsets as `extent`, and that the extent starts after `earlier`, the partition's
+    /// last offset in the preceding inputs.
     pub fn check_index(
         id: SegmentId,
         extent: &Extent,
@@ -149,14 +150,14 @@ impl Merge {
         let indexed = batches.first().zip(batches.last());
         if indexed.map(|(first, last)| (first.base_offset, last.last_offset)) != Some(offsets) {
             return damaged(format!(
-                "its index has other offsets of {partition} than its directory, {offsets:?}"
+                "its index and its directory disagree on the offsets of {partition}, {offsets:?}"
             ));
         }
         Ok(())
     }
 
-    /// [`Merge::copy`] for some batches of one extent. `ends` are the base offsets of the first and the last batch that is kept of it;
-    /// these stay even if they are empty. Returns whether a batch was rewritten or left out.
+    /// Like [`Merge::copy`], for some batches of one extent. `ends` holds the base offsets of the extent's first and last retained batch;
+    /// these two are copied even if they are empty. Returns true if a batch was rewritten or dropped.
     pub async fn copy_batches<S: Segments>(
         &self,
         store: &S,
@@ -170,9 +171,9 @@ impl Merge {
         let rewrite = self.rewrite.get(&partition);
         let (mut rest, mut is_changed) = (batches, false);
         while !rest.is_empty() {
-            let (piece, after) = rest.split_at(piece(rest));
-            let (mut values, mut placed) = (Vec::with_capacity(piece.len()), Vec::with_capacity(piece.len()));
-            for (batch, value) in piece.iter().zip(store.read(piece).await?) {
+            let (chunk, after) = rest.split_at(batches_in_chunk(rest));
+            let (mut values, mut placed) = (Vec::with_capacity(chunk.len()), Vec::with_capacity(chunk.len()));
+            for (batch, value) in chunk.iter().zip(store.read(chunk).await?) {
                 let (bytes, offset) = (flatten(value), batch.base_offset);
                 if !(self.check)(batch, &bytes) {
                     return Err(damaged(format!(
@@ -181,7 +182,7 @@ impl Merge {
                 }
                 let rewritten = rewrite.map_or(Ok(None), |rewrite| rewrite.rewrite(batch, &bytes));
                 let rewritten = rewritten
-                    .map_err(|why| damaged(format!("the batch of {partition} at offset {offset}: {why}")))?;
+                    .map_err(|reason| damaged(format!("the batch of {partition} at offset {offset}: {reason}")))?;
                 is_changed |= rewritten.is_some();
                 let bytes = rewritten.unwrap_or(bytes);
                 if !ends.contains(&offset) && rewrite.is_some_and(|rewrite| rewrite.is_empty(&bytes)) {
@@ -199,12 +200,12 @@ impl Merge {
     }
 }
 
-/// How many batches make a piece; at least one.
-fn piece(batches: &[BatchAt]) -> usize {
+/// Returns the number of leading batches that fit in `COPY_CHUNK_BYTES`, but at least one.
+fn batches_in_chunk(batches: &[BatchAt]) -> usize {
     let mut bytes = 0;
     let within = batches.iter().take_while(|batch| {
         bytes += u64::from(batch.bytes);
-        bytes <= PIECE_BYTES
+        bytes <= COPY_CHUNK_BYTES
     });
     within.count().max(1)
 }

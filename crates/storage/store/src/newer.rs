@@ -1,7 +1,8 @@
-//! Tells data of a later release from damage. Such data is intact, so nothing may heal or delete it (`docs/adr/0025`).
+//! Distinguishes data that a later release wrote from damaged data. The former is intact, so it must never be repaired or deleted
+//! (`docs/adr/0025`).
 //!
-//! The released errors of the store traits have one variant, `Damaged`, for both, and can't gain another. So a store records the
-//! cause in a [`NewerSet`] before it returns the error, and callers query it through the traits' `is_newer` methods.
+//! The released errors of the store traits have one variant, `Damaged`, for both, and can't gain another. So a store records the cause in a
+//! [`NewerSet`] before it returns the error, and callers query it through the traits' `is_newer` methods.
 
 use std::{borrow::Borrow, collections::BTreeSet};
 
@@ -33,8 +34,8 @@ impl<K: Ord> NewerSet<K> {
     }
 }
 
-/// The verb in the message of a `Damaged` error. `Display` sees only the variant's released fields, so this has to go by the text.
-/// It affects nothing but the wording.
-pub(crate) fn verdict(what: &str) -> &'static str {
+/// Returns the verb phrase for the message of a `Damaged` error. `Display` sees only the variant's released fields, so the choice is based
+/// on the error's text. It affects only the wording.
+pub(crate) fn damage_phrase(what: &str) -> &'static str {
     if what.contains(NEWER) { "can't be read" } else { "is damaged" }
 }

@@ -1,28 +1,29 @@
-//! How often a journal wants to be written to. A local disk takes entries as they come; a remote store takes long for each and
-//! may charge for it, so requests are gathered into larger entries there.
+//! Batching and pipelining limits for journal writes. A local disk takes entries as they arrive. A remote store has a high latency and may
+//! charge for each write, so a shard batches requests into larger entries for it.
 
 use std::time::Duration;
 
-/// The pace of a journal.
+/// The batching, pipelining and file rolling limits that suit a journal's store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// Under load, requests are gathered this long.
+    /// The linger time: under load, requests are batched for this long before an entry is written.
     pub interval: Duration,
     /// The size at which an entry is full. One record may be larger.
     pub entry_bytes: usize,
-    /// How many entries may be in flight.
+    /// The maximum number of entries in flight.
     pub in_flight_max: usize,
-    /// After this time a journal file with records is sealed, even if it is small; None to wait until it is full.
+    /// The age at which a journal file with records is sealed, even if it is small. `None` waits until the file is full.
     pub file_age_max: Option<Duration>,
-    /// With so many entries, a journal file is sealed, too: the next owner reads them one by one.
+    /// The number of entries at which a journal file is sealed. It bounds recovery, because the next owner reads unsealed entries one by
+    /// one.
     pub file_entries_max: u64,
 }
 
 impl Pace {
-    /// No entry is larger, but for one that holds a single large record.
+    /// The maximum size of an entry. Only an entry that holds a single large record may exceed it.
     pub const ENTRY_BYTES_MAX: usize = 16 << 20;
 
-    /// The pace of a store in this process or on its disk.
+    /// The pace for a store in memory or on a local disk.
     pub const LOCAL: Self = Self {
         interval: Duration::ZERO,
         entry_bytes: 4 << 20,

@@ -1,22 +1,23 @@
-//! How short of space a store's disk is (`docs/adr/0050`).
+//! Disk space pressure of a store (`docs/adr/0050`).
 
 /// The state of a disk with little free space. Shards then free space eagerly, and in small steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpacePressure {
-    /// Whether new records are refused. The space that is left is for everything else.
+    /// True if new records are rejected. The remaining space is reserved for all other writes.
     pub is_full: bool,
-    /// The free bytes, with those that the broker has reserved.
+    /// The disk's free bytes, including those that the broker has reserved.
     pub available_bytes: u64,
 }
 
 impl SpacePressure {
-    /// A pressure with these fields.
+    /// Creates a value from its fields.
     pub fn new(is_full: bool, available_bytes: u64) -> Self {
         Self { is_full, available_bytes }
     }
 
-    /// The most that one merge may write. Several brokers may merge onto the same disk at a time.
+    /// Returns the maximum number of bytes that one merge may write. It is a fraction of the free space, because several brokers may merge
+    /// on the same disk concurrently.
     pub fn rewrite_bytes_max(&self) -> u64 {
         self.available_bytes / 4
     }

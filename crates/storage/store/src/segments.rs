@@ -1,11 +1,11 @@
 //! Segments: sealed parts of a journal, with an index sorted by (partition, offset).
 //!
-//! Contract: a segment never changes, and its extents name every batch of its slots. State names slots and
-//! offsets, never positions. So the positions here are an index of this replica that can be rebuilt.
+//! Contract: a segment never changes, and its extents cover every batch in its slots. State machines refer only to slots and offsets, never
+//! to positions. So the positions here are an index that is local to this replica and can be rebuilt.
 //!
-//! A carrier writes its journal into *files* (or groups of entries). [`Segments::roll`] begins the next file.
-//! A complete and durable file is sealed: it gets its index and is a segment from then on. Only
-//! [`Segments::merge`] rewrites segments. It leaves out what nobody needs any more.
+//! A carrier writes its journal into *files* (or groups of entries). [`Segments::roll`] starts the next file. A complete and durable file
+//! is sealed: it gets its index and is a segment from then on. Only [`Segments::merge`] rewrites segments. It drops the batches that are no
+//! longer needed.
 
 use std::{
     fmt,
@@ -22,18 +22,18 @@ use crate::{
     BatchCheck, BatchTime, ExtentList, Key, ManifestEntry, ManifestStream, Merge, SpacePressure, Value,
 };
 
-/// A segment's name within its shard. A name is never used for other bytes: whoever holds a place in a segment that was
-/// replaced is told that it is gone, and looks again.
+/// The id of a segment within its shard. An id is never reused for different bytes. A reader that holds a location in a replaced segment
+/// gets `SegmentError::Gone`, and looks the batch up again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SegmentId {
-    /// The first of its slots.
+    /// The segment's first slot.
     pub first: Slot,
     /// 0 for a sealed file; one more than its newest input for a merged segment.
     pub generation: u32,
 }
 
 impl SegmentId {
-    /// The segment that the file from this slot on becomes.
+    /// Returns the id that the journal file starting at slot `first` has once it is sealed.
     pub fn sealed(first: Slot) -> Self {
         Self { first, generation: 0 }
     }
@@ -48,37 +48,37 @@ impl fmt::Display for SegmentId {
     }
 }
 
-/// Where the bytes of a batch are.
+/// The location of a batch's bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// In the payload of a journal entry, from this byte on.
+    /// In the payload of a journal entry.
     Journal {
-        /// The entry.
+        /// The entry's key.
         key: Key,
-        /// The first byte within the payload.
+        /// The position of the batch's first byte within the payload.
         at: u32,
     },
-    /// In a segment; the position means something to its store only.
+    /// In a segment.
     Segment {
         /// The segment.
         id: SegmentId,
-        /// The store's own position.
+        /// The batch's position in the segment. Only the segment's store can interpret it.
         position: u64,
     },
 }
 
-/// A stored batch.
+/// The index entry of a stored batch: its offsets, time, location and size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchAt {
     /// The first offset.
     pub base_offset: Offset,
     /// The last offset.
     pub last_offset: Offset,
-    /// What it is found by, and what its age counts from.
+    /// The batch's time, for timestamp lookups and retention.
     pub time: BatchTime,
-    /// Where its bytes are.
+    /// The location of the batch's bytes.
     pub place: Place,
-    /// How many bytes it has.
+    /// The batch's size.
     pub bytes: u32,
 }
 
@@ -93,26 +93,26 @@ pub struct Extent {
     pub last_offset: Offset,
     /// The largest timestamp, in milliseconds; -1 if there is none.
     pub max_timestamp: i64,
-    /// The time that the age of its youngest batch counts from, in milliseconds; None if no batch says it.
+    /// The time from which retention measures the age of the youngest batch, in milliseconds. `None` if no batch has a known time.
     pub age_from_ms: Option<i64>,
-    /// The bytes of its batches.
+    /// The total size of the batches.
     pub bytes: u64,
-    /// The number of its batches.
+    /// The number of batches.
     pub batches: u32,
-    /// Where the index of its batches is; means something to its store only.
+    /// The position of the extent's batch index. Only the segment's store can interpret it.
     pub index_at: u64,
 }
 
-/// A segment as the shard sees it.
+/// The metadata of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Its name.
+    /// The segment's id.
     pub id: SegmentId,
-    /// The slots that it holds.
+    /// The journal slots that the segment covers.
     pub slots: Range<Slot>,
-    /// Its bytes in the store.
+    /// The segment's size in the store.
     pub bytes: u64,
-    /// Its contents, sorted by partition.
+    /// The segment's extents, sorted by partition.
     pub extents: Vec<Extent>,
 }
 
@@ -120,13 +120,13 @@ pub struct SegmentInfo {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct CompressedSegment {
-    /// Its name.
+    /// The segment's id.
     pub id: SegmentId,
-    /// The slots that it holds.
+    /// The journal slots that the segment covers.
     pub slots: Range<Slot>,
-    /// Its bytes in the store.
+    /// The segment's size in the store.
     pub bytes: u64,
-    /// Its contents, sorted by partition.
+    /// The segment's extents, sorted by partition.
     pub extents: ExtentList,
 }
 
@@ -137,83 +137,83 @@ impl CompressedSegment {
         Self { id: info.id, slots: info.slots.clone(), bytes: info.bytes, extents }
     }
 
-    /// What it was made of.
+    /// Returns the original `SegmentInfo`, with its extents decoded.
     pub fn decompress(&self) -> SegmentInfo {
         let extents = self.extents.iter().map(|(_, extent)| extent).collect();
         SegmentInfo { id: self.id, slots: self.slots.clone(), bytes: self.bytes, extents }
     }
 }
 
-/// Why a segment could not be written or read.
+/// The reason why a segment could not be written or read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
-    /// Bytes that are not what was written, or that a later release wrote ([`Segments::is_newer`]).
-    #[error("segment {id} {}: {what}", crate::newer::verdict(.what))]
+    /// The stored bytes are corrupt, or a later release wrote them ([`Segments::is_newer`]).
+    #[error("segment {id} {}: {what}", crate::newer::damage_phrase(.what))]
     Damaged {
         /// The segment.
         id: SegmentId,
-        /// What was found.
+        /// A description of the problem.
         what: String,
     },
-    /// Deleted meanwhile.
+    /// The segment has been deleted.
     #[error("segment {0} is gone")]
     Gone(SegmentId),
-    /// There is no space for it now. Nothing changed.
+    /// The store is out of space. The operation had no effect.
     #[error("there is no space: {0}")]
     Full(String),
-    /// The store did not do it.
+    /// The store failed to perform the operation.
     #[error("the store did not respond: {0}")]
     Io(String),
 }
 
 impl SegmentError {
-    /// True if this error of `segments` reports damage, which may be healed, and not data of a later release.
+    /// True if this error of `segments` reports damage, which may be repaired, and not data of a later release.
     pub fn is_damage(&self, segments: &dyn Segments) -> bool {
         matches!(self, Self::Damaged { id, .. } if !segments.is_newer(*id))
     }
 }
 
-/// What is kept of a partition.
+/// The retention limits of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keep {
-    /// Batches that are older than this time go, in milliseconds (now less `retention.ms`); None for no limit.
+    /// Batches older than this time in milliseconds are dropped (the current time minus `retention.ms`). `None` means no limit.
     pub since_ms: Option<i64>,
-    /// Never less than this many bytes stay because of their size (`retention.bytes`); None for no limit.
+    /// Size-based retention leaves at least this many bytes (`retention.bytes`). `None` means no limit.
     pub bytes: Option<u64>,
 }
 
-/// What is kept of each partition; None for nothing.
+/// Returns a partition's retention limits, or `None` if none of its data is retained.
 pub type KeepOf<'a> = dyn Fn(PartitionId) -> Option<Keep> + Send + Sync + 'a;
 
-/// How segments come to a far store.
+/// The parameters of tiering, which moves segments from the near store to the far store.
 #[derive(Clone, Copy)]
 pub struct Tiering<'a> {
-    /// The cluster's id: two of them can't share the far store's names.
+    /// The cluster's id. It keeps two clusters from sharing the same blob names in the far store.
     pub cluster: [u8; 16],
-    /// What of each partition stays in the near store.
+    /// The retention limits of each partition in the near store.
     pub keep: &'a KeepOf<'a>,
-    /// Says whether a batch is whole.
+    /// Verifies that a batch is intact.
     pub check: BatchCheck,
 }
 
-/// What a shard has in its stores beside the journal.
+/// The result of comparing a shard's list of segments with the contents of its stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StorageCheck {
-    /// How many segments are named.
+    /// The number of segments that the shard refers to.
     pub segments: usize,
-    /// Their bytes.
+    /// The total size of these segments.
     pub bytes: u64,
-    /// Values that are named and are not there: their records are lost.
+    /// Blobs that the shard refers to, but that are missing from the store. Their records are lost.
     pub missing: Vec<String>,
-    /// Values that nothing names: an earlier owner did not finish them. The next checkpoint of a new owner removes them.
+    /// Orphaned blobs, which an earlier owner left unfinished. They are removed after the next checkpoint of a new owner.
     pub left_over: Vec<String>,
 }
 
-/// The files of a shard's journal and what they become.
+/// Manages a shard's journal files, and the segments into which they are sealed and merged.
 #[async_trait]
 pub trait Segments: Send + Sync + 'static {
-    /// An owner begins in this epoch. The journal begins at `head`; `manifest` is what the checkpoint there remembers of the
-    /// segments. Before that call nothing else is asked.
+    /// Initializes the store for a new owner in `epoch`. The journal starts at `head`, and `manifest` is the list of segments in the
+    /// checkpoint at that slot. Must be called before any other method.
     async fn begin(
         &self,
         epoch: Epoch,
@@ -223,7 +223,7 @@ pub trait Segments: Send + Sync + 'static {
         let _ = (epoch, head, manifest);
         Ok(())
     }
-    /// [`Segments::begin`] with a manifest that need not be in memory at once. Nothing changes if the stream fails.
+    /// Like [`Segments::begin`], but streams the manifest, which need not fit in memory. Has no effect if the stream fails.
     async fn begin_streamed(
         &self,
         epoch: Epoch,
@@ -236,9 +236,9 @@ pub trait Segments: Send + Sync + 'static {
         }
         self.begin(epoch, head, all).await
     }
-    /// [`Segments::begin`] for a reader that has begun with an earlier checkpoint. The later one's manifest is that one without the
-    /// pairs whose keys are in `removed` (sorted and disjoint), and with `added`. False if the store needs the whole manifest;
-    /// nothing changes then, nor after an error.
+    /// Like [`Segments::begin`], for a reader that is advancing from an earlier checkpoint. The new manifest is the earlier one, minus the
+    /// pairs whose keys are in `removed` (sorted and disjoint), plus `added`. Returns false if the store needs the complete manifest. Has
+    /// no effect in that case, or after an error.
     fn update_manifest(
         &self,
         head: Slot,
@@ -248,141 +248,142 @@ pub trait Segments: Send + Sync + 'static {
         let _ = (head, removed, added);
         Ok(false)
     }
-    /// What a checkpoint up to `end` has to remember of the segments, as sorted pairs. Nothing where the store finds its
-    /// segments by itself.
+    /// Returns the manifest for a checkpoint up to `end`, as sorted key-value pairs. It is empty if the store discovers its segments by
+    /// itself.
     fn manifest(&self, end: Slot) -> Vec<(Bytes, Bytes)> {
         let _ = end;
         Vec::new()
     }
-    /// [`Segments::manifest`] with values that are encoded on demand. A checkpoint calls one of the two.
+    /// Like [`Segments::manifest`], but the values are encoded on demand. A checkpoint calls only one of the two.
     fn manifest_entries(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
         self.manifest(end).into_iter().map(|pair| Arc::new(pair) as Arc<dyn ManifestEntry>).collect()
     }
-    /// The journal begins at the checkpoint up to `end` now: nobody will begin from an earlier one.
+    /// Notifies the store that the checkpoint up to `end` is now the journal's head, so no owner will recover from an earlier one.
     fn head_moved(&self, end: Slot) {
         let _ = end;
     }
-    /// Compares what is named with what is there.
+    /// Compares the segments that the shard refers to with the contents of the store.
     async fn check(&self) -> Result<StorageCheck, SegmentError> {
         let segments = self.list_compressed().await?;
         let bytes = segments.iter().map(|info| info.bytes).sum();
         Ok(StorageCheck { segments: segments.len(), bytes, ..StorageCheck::default() })
     }
-    /// [`Segments::check`], where these segments (sorted) have no live records and may be deleted already.
+    /// Like [`Segments::check`], but ignores the `dead` segments (sorted), which have no live records and may already be deleted.
     async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
         let _ = dead;
         self.check().await
     }
-    /// Removes what earlier owners left unfinished. Call it after a checkpoint of this owner became the head.
+    /// Deletes the orphaned data that earlier owners left unfinished. Call it after a checkpoint of this owner has become the head.
     async fn sweep(&self) -> Result<(), SegmentError> {
         Ok(())
     }
-    /// Copies segments to the far store, if there are two, and removes from the near one what nobody wants there.
+    /// If the store is tiered, copies segments to the far store, and removes those past their local retention from the near store.
     async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentError> {
         let _ = tiering;
         Ok(())
     }
-    /// True if a [`SegmentError::Damaged`] for this segment was caused by an index of a later release. It must not be healed.
+    /// True if a [`SegmentError::Damaged`] for this segment was caused by an index of a later release. Such a segment must not be repaired.
     fn is_newer(&self, id: SegmentId) -> bool {
         let _ = id;
         false
     }
-    /// Bytes of a segment were found damaged: has another copy take its place, if the store keeps several. Whether it did.
+    /// Replaces a damaged segment with another replica of it, if the store has several. Returns true if the segment was replaced.
     async fn heal(&self, id: SegmentId) -> Result<bool, SegmentError> {
         let _ = id;
         Ok(false)
     }
-    /// [`Segments::heal`] after a read of this batch failed. Of a multipart segment, `heal` covers the index only, and this also the
-    /// batch's part.
+    /// Like [`Segments::heal`], after a read of this batch has failed. For a multipart segment, `heal` repairs only the index, whereas this
+    /// also repairs the part that holds the batch.
     async fn heal_batch(&self, id: SegmentId, batch: &BatchAt) -> Result<bool, SegmentError> {
         let _ = batch;
         self.heal(id).await
     }
-    /// Some while the store's disks are short of space.
+    /// Returns `Some` while the store's disks are short of space.
     fn pressure(&self) -> Option<SpacePressure> {
         None
     }
 
-    /// Bytes in the active file.
+    /// Returns the size of the active journal file.
     fn active_bytes(&self) -> u64;
-    /// Makes room for appends of so many bytes before they are decided. None where there is room already, or where the disk
-    /// is known to be full. Afterwards [`Segments::room`] knows whether they fit.
+    /// Reserves disk space for `bytes` of appends, before their commands are decided. Returns `None` if there already is enough space, or
+    /// if the disk is known to be full. After the future completes, [`Segments::room`] shows whether the appends fit.
     fn make_room(&self, bytes: u64) -> Option<BoxFuture<'_, ()>> {
         let _ = bytes;
         None
     }
-    /// Bytes that appends may still take; refuse requests that need more. Sure on a disk that is known to be full;
-    /// before that, space that is being made counts.
+    /// Returns the number of bytes that are available for appends. The caller must reject requests that need more. The number is exact once
+    /// the disk is known to be full; until then, it includes space that is still being allocated.
     fn room(&self) -> u64;
-    /// The same for appends that free space, or that are owed: most of what is kept for them counts. The rest is for
-    /// takeovers and checkpoints, without which nothing goes on.
+    /// Like `room`, for appends that free space or that the shard is obliged to write. These may use most of the reserved space. The
+    /// remainder is for takeovers and checkpoints, without which the shard can't make progress.
     fn room_owed(&self) -> u64;
-    /// Entries from `at` on (no lower slot may be put afterwards, no higher one before) go to a new file. On
-    /// [`SegmentError::Full`] the active file goes on; ask again later.
+    /// Starts a new journal file for the entries from slot `at` on. No lower slot may be put after this call, and no higher one before it.
+    /// On [`SegmentError::Full`], the active file stays in use, and the caller should retry later.
     async fn roll(&self, at: Slot) -> Result<(), SegmentError>;
-    /// The slots of complete files that are not sealed, in order; the active file is not among them.
+    /// Returns the slot ranges of the complete files that are not sealed yet, in order. The active file is not included.
     fn unsealed(&self) -> Vec<Range<Slot>>;
-    /// Seals the file of these slots, all of which are durable. `batches` are all of the chain's batches in it, sorted
-    /// by (partition, offset), each at a `Place::Journal`. Durable when it returns.
+    /// Seals the file with these slots, all of which must be durable. `batches` lists all batches of the chain in that file, sorted by
+    /// (partition, offset), each at a `Place::Journal`. The segment is durable when this returns.
     async fn seal(
         &self,
         slots: Range<Slot>,
         batches: Vec<(PartitionId, BatchAt)>,
     ) -> Result<SegmentInfo, SegmentError>;
-    /// All segments, sorted by id, without those that a merge replaced: no two have a slot in common. They are so until
-    /// the next merge or deletion is asked for: one whose caller did not wait for its end is done, or never will be.
+    /// Lists all segments, sorted by id, except those that a merge has replaced, so no two share a slot. The list stays valid until the
+    /// next merge or deletion is requested: an earlier one whose caller stopped waiting has either completed or never will.
     async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError>;
-    /// [`Segments::list`] in a fraction of the memory.
+    /// Like [`Segments::list`], but with compressed extents, which take far less memory.
     async fn list_compressed(&self) -> Result<Vec<CompressedSegment>, SegmentError> {
         let segments = self.list().await?;
         Ok(segments.iter().map(CompressedSegment::new).collect())
     }
-    /// [`Segments::list_compressed`] without these segments (sorted), whose directories need not be read.
+    /// Like [`Segments::list_compressed`], but omits the `skipped` segments (sorted), so their directories need not be read.
     async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
         let mut segments = self.list_compressed().await?;
         segments.retain(|info| skipped.binary_search(&info.id).is_err());
         Ok(segments)
     }
-    /// The batches of an extent, sorted by offset, each at a `Place::Segment`.
+    /// Returns the batches of an extent, sorted by offset, each at a `Place::Segment`.
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError>;
-    /// The bytes of batches, in the given order. Neighbours are read together where that pays.
+    /// Reads the bytes of batches, and returns them in the given order. Adjacent batches are read together where that is faster.
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError>;
-    /// Whether batches lie in the order in which they were written, with partitions mixed. A fetch then passes the batches of all
-    /// its partitions to one [`Segments::read`]. Otherwise it reads each partition with a call of its own, several at a time.
+    /// Returns true if batches are stored in write order, with partitions interleaved. A fetch then passes the batches of all its
+    /// partitions to one [`Segments::read`]. Otherwise it makes one call for each partition, several at a time.
     fn is_interleaved(&self) -> bool {
         false
     }
-    /// How many of these batches of an extent lie in the same part as the first. A fetch takes no more, so that a consumer of many
-    /// partitions is done with one part before it needs the next.
+    /// Returns how many of these batches of an extent are in the same segment part as the first one. A fetch reads no more than that, so
+    /// that a consumer of many partitions finishes one part before it needs the next.
     fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
         batches.len()
     }
-    /// A reader will soon want the batches of this extent from an offset on. A store that is far away begins to get them.
+    /// Hints that a reader will soon request this extent's batches, starting at offset `from`. A remote store starts to load them into its
+    /// cache.
     fn prefetch(&self, id: SegmentId, extent: &Extent, from: Offset) {
         let _ = (id, extent, from);
     }
-    /// Whether [`Segments::combine`] costs less than [`Segments::merge`].
+    /// Returns true if [`Segments::combine`] is cheaper than [`Segments::merge`].
     fn can_combine(&self) -> bool {
         false
     }
-    /// [`Segments::merge`] into a multipart segment (`docs/adr/0036`): one new index, over the stored values of the inputs. Only a
-    /// value with batches that are not needed is written again. It needs [`klamm_model::FormatLevel::MULTIPART_SEGMENTS`].
+    /// Like [`Segments::merge`], but produces a multipart segment (`docs/adr/0036`): one new index over the inputs' existing blobs. A blob
+    /// is rewritten only if it contains batches that are no longer needed. Requires [`klamm_model::FormatLevel::MULTIPART_SEGMENTS`].
     async fn combine(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
         self.merge(merge).await
     }
-    /// Merges neighbouring segments into one that contains only the batches that are still needed. The
-    /// journal must no longer need any of their slots. The new segment is durable when this returns. The
-    /// inputs stay readable until they are deleted. If no batch is needed, nothing is written, and the result
-    /// is None. A crash before the end leaves only the inputs. A crash after it leaves the merged segment.
+    /// Merges adjacent segments into one that contains only the batches that are still needed. The journal must no longer need any of their
+    /// slots. The new segment is durable when this returns, and the inputs stay readable until they are deleted. If no batch is needed,
+    /// nothing is written and the result is `None`. A crash during the merge leaves only the inputs. A crash after it leaves the merged
+    /// segment.
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError>;
-    /// Segments that a merge replaced, which are to be deleted once nobody is sent to them any more.
+    /// Returns the segments that merges have replaced. The caller deletes them once no reader is directed to them.
     fn replaced(&self) -> Vec<SegmentId>;
-    /// Deletes a segment, none of whose slots the journal needs any more.
+    /// Deletes a segment. The journal must no longer need any of its slots.
     async fn delete(&self, id: SegmentId) -> Result<(), SegmentError>;
 }
 
 impl BatchAt {
-    /// The segment of a sealed batch.
+    /// Returns the segment that holds the batch, or `None` if the batch is still in the journal.
     pub fn segment(&self) -> Option<SegmentId> {
         match self.place {
             Place::Segment { id, .. } => Some(id),
@@ -391,7 +392,7 @@ impl BatchAt {
     }
 }
 
-/// Extents of sorted batches; `index_at` is the number of the extent's first batch. Shared by the stores.
+/// Groups batches, sorted by partition and offset, into extents. Each extent's `index_at` is the index of its first batch in `batches`.
 pub fn extents(batches: &[(PartitionId, BatchAt)]) -> Vec<Extent> {
     let mut extents: Vec<Extent> = Vec::new();
     for (number, (partition, batch)) in batches.iter().enumerate() {

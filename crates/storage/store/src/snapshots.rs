@@ -1,43 +1,43 @@
-//! Snapshots: named, immutable chunks of machine state.
+//! Snapshots: named, immutable chunks of a state machine's state.
 //!
-//! Contract: a chunk counts only if a Checkpoint entry names it. All other chunks are garbage. A name always stands for
-//! the same bytes, and after its deletion it is not used again.
+//! Contract: a chunk is valid only if a Checkpoint entry refers to it. All other chunks are garbage. A name always stands for the same
+//! bytes, and is not reused after its deletion.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 
-/// Why a chunk could not be had.
+/// The reason why an operation on a snapshot chunk failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// There is no such chunk: a newer checkpoint replaced the one that names it, or it was lost.
+    /// The chunk does not exist. Either a newer checkpoint replaced the one that refers to it, or it was lost.
     #[error("snapshot chunk {0}: there is no such chunk")]
     Missing(String),
-    /// It is not what was saved, or can't be had for good.
+    /// The chunk is corrupt or permanently unreadable.
     #[error("snapshot chunk {name}: {what}")]
     Damaged {
-        /// The chunk.
+        /// The chunk's name.
         name: String,
-        /// What was found.
+        /// A description of the problem.
         what: String,
     },
-    /// The store did not do it; trying again can help.
+    /// The store failed to perform the operation. A retry may succeed.
     #[error("snapshot chunk {name}: the store did not respond: {what}")]
     Io {
-        /// The chunk; empty if it is about all of them.
+        /// The chunk's name; empty if the operation concerned all chunks.
         name: String,
-        /// What went wrong.
+        /// The store's error message.
         what: String,
     },
 }
 
-/// A store of chunks.
+/// A store of snapshot chunks.
 #[async_trait]
 pub trait Snapshots: Send + Sync + 'static {
-    /// Stores a chunk. Durable when it returns. A name that is taken has the same bytes already.
+    /// Stores a chunk, which is durable when this returns. If the name already exists, it holds the same bytes.
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), SnapshotError>;
-    /// A chunk; an error if it is not there.
+    /// Returns a chunk, or an error if it does not exist.
     async fn get(&self, name: &str) -> Result<Bytes, SnapshotError>;
-    /// A chunk was found damaged: has another copy take its place, if the store keeps several. Whether it did.
+    /// Replaces a damaged chunk with another replica of it, if the store has several. Returns true if the chunk was replaced.
     async fn heal(&self, name: &str) -> Result<bool, SnapshotError> {
         let _ = name;
         Ok(false)
@@ -47,8 +47,8 @@ pub trait Snapshots: Send + Sync + 'static {
         let _ = name;
         false
     }
-    /// All names.
+    /// Returns the names of all chunks.
     async fn list(&self) -> Result<Vec<String>, SnapshotError>;
-    /// Removes a chunk; one that is not there is fine.
+    /// Deletes a chunk. Succeeds if the chunk does not exist.
     async fn delete(&self, name: &str) -> Result<(), SnapshotError>;
 }

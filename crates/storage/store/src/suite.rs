@@ -1,28 +1,27 @@
-//! The test suite that every carrier must pass: the rules of `docs/adr/0002` as named, deterministic
-//! scenarios, and a randomized scenario with fixed seeds.
+//! The test suite that every carrier must pass: the rules of `docs/adr/0002` as named, deterministic scenarios, and a randomized scenario
+//! with fixed seeds.
 //!
 //! Contract: a scenario receives an empty store and panics when a rule is broken.
 //!
 //! A carrier's crate runs the suite like this:
 //! ```ignore
-//! struct Mine(/* whatever keeps one store */);
+//! struct Mine(/* the resources of one store */);
 //!
 //! #[async_trait]
 //! impl Harness for Mine {
 //!     type Driver = MyDriver;
 //!     async fn fresh() -> Self { /* an empty store */ }
-//!     async fn handle(&self) -> Arc<MyDriver> { /* one more client of that store */ }
+//!     async fn handle(&self) -> Arc<MyDriver> { /* another client of that store */ }
 //!     // optional: restart, damage, forget, CUTS_TORN_TAIL, SEEDS, MOMENTS_EVERY, SECONDS_MAX
 //! }
 //!
 //! #[tokio::test]
 //! async fn contract() { klamm_store::suite::journal::<Mine>().await }
 //! ```
-//! The suite builds [`Carrier`]s over the handles, all for one shard. Between them and the driver lie the
-//! drivers of `faults`, which delay and repeat puts, lose answers, and stop a call while others continue. A
-//! driver that keeps segments must also pass [`segments`]. Where the store is a server, [`appends_during`] and
-//! [`old_state_is_noticed`] run beside it. [`outcomes`] returns the result of each scenario,
-//! so that a test can plant a bug and check that the suite finds it.
+//! The suite builds [`Carrier`]s over the handles, all for one shard. It wraps the driver in the fault injectors of `faults`, which delay
+//! and repeat puts, lose responses, and suspend one call while others continue. A driver that stores segments must also pass [`segments`].
+//! If the store is a server, also run [`appends_during`] and [`old_state_is_noticed`]. [`outcomes`] returns the result of each scenario, so
+//! that a test can plant a bug and check that the suite finds it.
 
 mod basics;
 mod blobs;
@@ -53,59 +52,60 @@ use crate::{Carrier, Driver, Name, Segments};
 /// The shard of every journal in the suite.
 pub const SHARD: ShardId = ShardId(7);
 
-/// How the suite reaches a carrier's store.
+/// The test harness through which the suite creates, restarts and damages a carrier's store.
 #[async_trait]
 pub trait Harness: Sized + Send + Sync + 'static {
     /// The carrier's driver.
     type Driver: Driver;
 
-    /// Whether a restart cuts a bad entry off the end of the journal (where a write may be torn by a power cut).
-    /// Elsewhere a bad entry is damage wherever it is.
+    /// True if a restart truncates a corrupt entry at the end of the journal, because a power failure may tear the last write. Otherwise, a
+    /// corrupt entry is damage at any position.
     const CUTS_TORN_TAIL: bool = false;
-    /// Whether a slot below the head marker stays taken (where one process knows all). Elsewhere a late put may land
-    /// in a slot that a trim freed, and rule 9 makes it harmless.
+    /// True if a put to a slot below the head marker always fails, as in a store that one process controls. Otherwise, a late put may land
+    /// in a slot that a trim freed, which rule 9 makes harmless.
     const FREED_SLOTS_STAY_TAKEN: bool = false;
-    /// Whether a client keeps entries that it read in memory. It may read them after another client trimmed them.
+    /// True if a client caches the entries that it has read. It may then still return them after another client has trimmed them.
     const KEEPS_WHAT_IT_READ: bool = false;
     /// How many seeds the randomized scenario runs.
     const SEEDS: u64 = 64;
-    /// Of the moments at which scans and takeovers are interrupted, one in so many is tried. All of them where calls take no time;
-    /// a server needs minutes for them.
+    /// The stride over the points at which scans and takeovers are interrupted. The default tries every point, which suits fast stores but
+    /// takes minutes against a server.
     const MOMENTS_EVERY: usize = 1;
-    /// A scenario that takes longer hangs, and fails.
+    /// The timeout of a scenario. One that takes longer is reported as hanging, and fails.
     const SECONDS_MAX: u64 = 120;
 
-    /// An empty store; it lasts as long as the harness.
+    /// Creates an empty store that lives as long as the harness.
     async fn fresh() -> Self;
 
-    /// One more handle on this store: another client where the carrier allows several, otherwise the same one.
+    /// Returns a handle to the store: a new client if the carrier allows several, and otherwise the same one.
     async fn handle(&self) -> Arc<Self::Driver>;
 
-    /// All processes end without warning and the store comes up again. The suite dropped all handles before.
-    /// An error means that the store noticed damage and refuses to open.
+    /// Simulates a crash of all processes, and reopens the store. The suite drops all handles first. An error means that the store detected
+    /// damage and refuses to open.
     async fn restart(&self) -> Result<(), String> {
         Ok(())
     }
 
-    /// Flips bits of what is kept under a name, at the latest from the next restart on; false if the carrier can't.
+    /// Flips bits in the value under `name`, with effect from the next restart at the latest. Returns false if the harness can't do that.
     async fn damage(&self, name: Name) -> bool {
         let _ = name;
         false
     }
 
-    /// Loses what is kept under a name, at the latest from the next restart on; false if the carrier can't.
+    /// Simulates the loss of the value under `name`, with effect from the next restart at the latest. Returns false if the harness can't do
+    /// that.
     async fn forget(&self, name: Name) -> bool {
         let _ = name;
         false
     }
 }
 
-/// What came of a scenario.
+/// The result of one scenario.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The scenario, as `module::scenario`.
+    /// The scenario's name, as `module::scenario`.
     pub scenario: &'static str,
-    /// Why it failed.
+    /// `Ok` if the scenario passed, and otherwise its failure message.
     pub result: Result<(), String>,
 }
 
@@ -118,7 +118,7 @@ macro_rules! scenarios {
                 let name = concat!(stringify!($module), "::", stringify!($scenario));
                 if wanted(name) {
                     let scenario = async { Box::pin($module::$scenario(H::fresh().await)).await };
-                    let result = guarded(scenario, H::SECONDS_MAX).await;
+                    let result = run_scenario(scenario, H::SECONDS_MAX).await;
                     outcomes.push(Outcome { scenario: name, result });
                 }
             )*)*
@@ -127,9 +127,9 @@ macro_rules! scenarios {
     };
 }
 
-// One table: what is not here does not run (and is reported as dead code).
+// A scenario that is missing from this table does not run, and the compiler reports it as dead code.
 scenarios! {
-    /// Runs the wanted scenarios of the journal, each on a fresh store, and says what came of it.
+    /// Runs the journal scenarios that `wanted` selects, each on a fresh store, and returns their outcomes.
     outcomes[Harness]
     basics: empty_journal append_read_tail reads_are_bounded large_entries handles_share_one_store many_in_flight
         put_if_absent_has_one_winner listings_are_sorted_and_exact deleted_reads_as_absent written_is_told;
@@ -148,24 +148,24 @@ scenarios! {
 }
 
 scenarios! {
-    /// Runs the wanted scenarios of segments, each on a fresh store, and says what came of it.
+    /// Runs the segment scenarios that `wanted` selects, each on a fresh store, and returns their outcomes.
     segment_outcomes[Harness<Driver: Segments>]
     merging: needed_is_kept_and_the_rest_goes runs_are_sorted nothing_left_is_nothing_written
         what_the_journal_needs_is_refused damage_is_not_copied merged_segments_merge_again a_merged_segment_may_have_gaps over_a_gap
         readers_race_with_merges;
 }
 
-/// Runs every scenario of the journal; panics with all that failed.
+/// Runs all journal scenarios. Panics with the list of failures, if there are any.
 pub async fn journal<H: Harness>() {
     all_passed(&outcomes::<H>(|_| true).await);
 }
 
-/// Runs every scenario of segments, for drivers that keep them; panics with all that failed.
+/// Runs all segment scenarios, for drivers that store segments. Panics with the list of failures, if there are any.
 pub async fn segments<H: Harness<Driver: Segments>>() {
     all_passed(&segment_outcomes::<H>(|_| true).await);
 }
 
-/// Panics with all that failed, if any did.
+/// Panics with the list of failed scenarios, if there are any.
 pub fn all_passed(outcomes: &[Outcome]) {
     let failed: Vec<String> = outcomes
         .iter()
@@ -180,7 +180,7 @@ pub fn all_passed(outcomes: &[Outcome]) {
     );
 }
 
-async fn guarded(
+async fn run_scenario(
     scenario: impl Future<Output = ()> + Send + 'static,
     seconds_max: u64,
 ) -> Result<(), String> {
@@ -196,13 +196,14 @@ async fn guarded(
     }
 }
 
-/// Waits for other tasks.
+/// Yields to other tasks in a polling loop, and counts the iterations.
 #[derive(Default)]
-struct Turns(u32);
+struct Yielder(u32);
 
-impl Turns {
-    /// Others may go on. After many turns they wait for a server, which needs the processor more than this task.
-    async fn pass(&mut self) {
+impl Yielder {
+    /// Yields once, or sleeps briefly on every 256th call. After that many iterations the other tasks are probably waiting for a server,
+    /// which needs the CPU more than this loop.
+    async fn yield_now(&mut self) {
         self.0 += 1;
         if self.0.is_multiple_of(256) {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,9 +1,10 @@
-//! What a store was asked for, by kind: stores that bill each request are paid by these numbers.
-//! Invariant: counts only grow. Each client of a store has its own; the wrapper that sends the requests counts them.
+//! Counters of the requests sent to a store, by kind. They determine the cost of stores that bill for each request.
+//!
+//! Invariant: counters only grow. Each client of a store has its own counters, which the wrapper that sends the requests updates.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// A kind of request, as price lists tell them apart.
+/// A kind of request, as distinguished by the price lists of object stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Request {
     /// Writes a value, or a part of one.
@@ -19,10 +20,10 @@ pub enum Request {
 }
 
 impl Request {
-    /// Every kind.
+    /// All kinds of request.
     pub const ALL: [Self; 5] = [Self::Put, Self::Get, Self::List, Self::Delete, Self::Copy];
 
-    /// Its name in metrics and reports.
+    /// Returns the kind's name in metrics and reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -34,16 +35,16 @@ impl Request {
     }
 }
 
-/// The requests of one kind.
+/// The totals for one kind of request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Count {
-    /// How many were sent. One that failed counts, and so does each try of one that was repeated.
+    /// The number of requests sent, including failed ones and each retry.
     pub requests: u64,
-    /// The bytes of their bodies, sent and received.
+    /// The total size of the request and response bodies.
     pub bytes: u64,
 }
 
-/// All requests of one client of a store since it was opened. Any number of tasks may count and read.
+/// The request counters of one client of a store, since it was opened. Any number of tasks may update and read them.
 #[derive(Debug, Default)]
 pub struct Usage {
     requests: [AtomicU64; Request::ALL.len()],
@@ -51,7 +52,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Counts a request that is sent now.
+    /// Counts one request.
     pub fn add_request(&self, request: Request) {
         self.requests[request as usize].fetch_add(1, Relaxed);
     }
@@ -61,7 +62,7 @@ impl Usage {
         self.bytes[request as usize].fetch_add(bytes, Relaxed);
     }
 
-    /// The count of one kind.
+    /// Returns the totals for one kind of request.
     pub fn count(&self, request: Request) -> Count {
         let at = request as usize;
         Count { requests: self.requests[at].load(Relaxed), bytes: self.bytes[at].load(Relaxed) }
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_is_counted_apart() {
+    fn counts_each_kind_separately() {
         let usage = Usage::default();
         for (times, request) in Request::ALL.into_iter().enumerate() {
             for _ in 0..times {

@@ -1,4 +1,4 @@
-//! Named values in memory.
+//! An in-memory blob store.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::{BlobError, BlobInfo, Blobs, Value, flatten};
 
-/// Named values in one process's memory.
+/// A blob store in one process's memory.
 #[derive(Debug, Default)]
 pub struct MemoryBlobs(Mutex<BTreeMap<String, Bytes>>);
 
@@ -34,8 +34,8 @@ impl Blobs for MemoryBlobs {
     async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
         let folder = format!("{folder}/");
         let values = self.0.lock();
-        let within = values.range(folder.clone()..).take_while(|(name, _)| name.starts_with(&folder));
-        Ok(within.map(|(name, value)| BlobInfo { name: name.clone(), bytes: value.len() as u64 }).collect())
+        let in_folder = values.range(folder.clone()..).take_while(|(name, _)| name.starts_with(&folder));
+        Ok(in_folder.map(|(name, value)| BlobInfo { name: name.clone(), bytes: value.len() as u64 }).collect())
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {

@@ -1,4 +1,4 @@
-//! Named values: what was put is there, whole and in ranges, and what was deleted is not.
+//! Scenarios for blob stores: a stored blob can be read in full and by range, and a deleted blob is absent.
 
 use std::sync::Arc;
 
@@ -6,23 +6,23 @@ use bytes::Bytes;
 
 use crate::{BlobInfo, Blobs, value_bytes};
 
-/// Runs the scenarios of [`Blobs`]. `blobs` gives one more client of one store, which is empty at first.
+/// Runs the scenarios of [`Blobs`]. Each call of `blobs` must return another client of the same store, which starts empty.
 ///
 /// # Panics
-/// Where the contract is broken.
+/// If the store breaks the contract.
 pub async fn blobs<F: Future<Output = Arc<dyn Blobs>>>(blobs: impl Fn() -> F) {
     let (one, other) = (blobs().await, blobs().await);
-    what_was_put_is_there(&*one, &*other).await;
-    ranges(&*one).await;
+    put_get_and_delete(&*one, &*other).await;
+    range_reads(&*one).await;
     listings(&*one, &*other).await;
-    many_at_once(&one).await;
+    lists_and_deletes_many_blobs(&one).await;
 }
 
 fn name(info: &BlobInfo) -> &str {
     &info.name
 }
 
-async fn what_was_put_is_there(one: &dyn Blobs, other: &dyn Blobs) {
+async fn put_get_and_delete(one: &dyn Blobs, other: &dyn Blobs) {
     assert_eq!(one.get("a/none").await, Ok(None));
     assert_eq!(one.get_range("a/none", 0..5).await, Ok(None));
     assert_eq!(one.list("a").await, Ok(vec![]));
@@ -39,7 +39,7 @@ async fn what_was_put_is_there(one: &dyn Blobs, other: &dyn Blobs) {
     assert_eq!(other.get("a/x").await, Ok(None));
 }
 
-async fn ranges(store: &dyn Blobs) {
+async fn range_reads(store: &dyn Blobs) {
     let bytes: Vec<u8> = (0..3_000_000_u32).map(|i| (i % 251) as u8).collect();
     store.put("big/value", bytes.chunks(70_000).map(Bytes::copy_from_slice).collect()).await.unwrap();
     let size = bytes.len() as u64;
@@ -67,11 +67,11 @@ async fn listings(one: &dyn Blobs, other: &dyn Blobs) {
     assert_eq!(other.list("la").await, Ok(vec![]));
 }
 
-/// More than one page of a listing, and more than one batch of a deletion.
-async fn many_at_once(store: &Arc<dyn Blobs>) {
+/// Uses enough blobs that a listing has several pages, and a deletion has several batches.
+async fn lists_and_deletes_many_blobs(store: &Arc<dyn Blobs>) {
     let names: Vec<String> = (0..1100).map(|i| format!("many/{i:05}")).collect();
-    for some in names.chunks(50) {
-        let puts = some.iter().map(|name| {
+    for chunk in names.chunks(50) {
+        let puts = chunk.iter().map(|name| {
             let (store, name) = (Arc::clone(store), name.clone());
             tokio::spawn(async move {
                 let value = vec![Bytes::from(name.clone())];

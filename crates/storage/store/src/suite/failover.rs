@@ -1,5 +1,5 @@
-//! Rule 11: visible is not durable. The store is a simulated primary with a synchronous standby. While the standby is down,
-//! a put becomes visible and gets no answer, as in PostgreSQL after a restart. A failover loses such puts.
+//! Rule 11: a visible value may not be durable. The store is a simulated primary with a synchronous standby. While the standby is down, a
+//! put becomes visible but gets no response, as in PostgreSQL after a restart. A failover loses such puts.
 
 use std::sync::{
     Arc,
@@ -11,8 +11,8 @@ use klamm_model::Slot;
 use parking_lot::Mutex;
 
 use super::{
-    Outcome, guarded, journal_over,
-    owner::{Owner, claim, head, key, story},
+    Outcome, run_scenario, journal_over,
+    owner::{Owner, claim, head, key, describe},
 };
 use crate::{
     AppendError, Driver, DriverError, Journal, Listing, Name, PutError, Value, Written, flatten,
@@ -22,7 +22,7 @@ use crate::{
 const SECONDS_MAX: u64 = 60;
 const STANDBY_DOWN: &str = "the standby is down";
 
-/// Makes a client of a store.
+/// Wraps the simulated store in the driver under test.
 type Connect = fn(Arc<dyn Driver>) -> Arc<dyn Driver>;
 
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl Primary {
         self.is_standby_down.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the write that begins now reaches the standby. If so, all earlier ones do.
+    /// Returns true if a write that starts now reaches the standby. In that case, all earlier writes are replicated too.
     async fn replicates(&self) -> bool {
         if self.is_failover_due.swap(false, Ordering::Relaxed) {
             self.fail_over().await;
@@ -86,7 +86,7 @@ impl Driver for Primary {
     }
 }
 
-/// An owner that has written `T1 a`, and the journal of another broker.
+/// The fixture of a failover scenario: an owner that has written `T1 a`, and a second broker's client of the same journal.
 struct Setup {
     primary: Arc<Primary>,
     owner: Owner,
@@ -100,7 +100,7 @@ impl Setup {
         let open =
             || -> Arc<dyn Journal> { journal_over(&Arc::new(connect(Arc::<Primary>::clone(&primary)))) };
         let (journal, other) = (open(), open());
-        let mut owner = Owner::takes(&*journal, 1, 0).await;
+        let mut owner = Owner::take_over(&*journal, 1, 0).await;
         owner.append(&*journal, "a").await;
         Self { primary, owner, journal, other }
     }
@@ -111,16 +111,16 @@ impl Setup {
     }
 
     async fn stored(&self) -> String {
-        story(&*journal_over(&self.primary)).await
+        describe(&*journal_over(&self.primary)).await
     }
 }
 
-/// Runs the scenarios of a failover. `connect` wraps the simulated store in the driver under test, such as a cache.
+/// Runs the failover scenarios. `connect` wraps the simulated store in the driver under test, such as a cache.
 pub async fn failover_outcomes(connect: Connect) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     macro_rules! run {
         ($($scenario:ident)*) => {$(
-            let result = guarded(Box::pin($scenario(Setup::new(connect).await)), SECONDS_MAX).await;
+            let result = run_scenario(Box::pin($scenario(Setup::new(connect).await)), SECONDS_MAX).await;
             outcomes.push(Outcome { scenario: concat!("failover::", stringify!($scenario)), result });
         )*};
     }
@@ -134,24 +134,24 @@ async fn unreplicated_append_fails(mut setup: Setup) {
     assert!(matches!(appended, Err(AppendError::Unknown(Slot(2), _))), "{appended:?}");
 }
 
-/// The failover comes between the candidate's scan and its first write.
+/// The failover happens between the candidate's scan and its first write.
 async fn takeover_leaves_no_gap(mut setup: Setup) {
     let _ = setup.append_without_standby().await;
     setup.primary.is_failover_due.store(true, Ordering::Relaxed);
-    Owner::takes(&*setup.other, 2, 0).await.append(&*setup.other, "c").await;
+    Owner::take_over(&*setup.other, 2, 0).await.append(&*setup.other, "c").await;
     assert_eq!(setup.stored().await, "T1 a T2 c");
 }
 
 async fn lost_entries_are_not_cached(mut setup: Setup) {
     let _ = setup.append_without_standby().await;
-    assert!(Owner::tries(&*setup.journal, claim(1, 1)).await.is_err(), "a takeover needs the standby");
+    assert!(Owner::try_take_over(&*setup.journal, claim(1, 1)).await.is_err(), "a takeover needs the standby");
     setup.primary.fail_over().await;
-    Owner::takes(&*setup.journal, 1, 2).await.append(&*setup.journal, "c").await;
+    Owner::take_over(&*setup.journal, 1, 2).await.append(&*setup.journal, "c").await;
     assert_eq!(setup.stored().await, "T1 a T2 c");
 }
 
 async fn followers_read_durable_entries(mut setup: Setup) {
-    assert_eq!(story(&*setup.other).await, "T1 a");
+    assert_eq!(describe(&*setup.other).await, "T1 a");
     let _ = setup.append_without_standby().await;
     assert!(setup.other.read(Slot(2), 1 << 20).await.is_err(), "the entry may still be lost");
     setup.primary.is_failover_due.store(true, Ordering::Relaxed);
@@ -161,7 +161,7 @@ async fn followers_read_durable_entries(mut setup: Setup) {
 async fn unreplicated_marker_deletes_nothing(mut setup: Setup) {
     let checkpoint = setup.owner.checkpoint(&*setup.journal, "c").await;
     setup.primary.is_standby_down.store(true, Ordering::Relaxed);
-    // The second trim finds the marker of the first.
+    // The second trim finds the unreplicated marker that the first one wrote.
     for _ in 0..2 {
         assert!(setup.journal.trim(head(&checkpoint, "c")).await.is_err());
     }

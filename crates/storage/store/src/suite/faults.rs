@@ -1,10 +1,9 @@
-//! Drivers that wrap another driver and misbehave on request. They are deterministic: nothing happens except
-//! what the test asks for.
+//! Drivers that wrap another driver and inject faults. They are deterministic: only the faults that the test requests occur.
 //!
-//! - [`Held`] stops calls. The test can let a put land late, several times, or never. Any other call
-//!   continues when the test allows it.
-//! - [`Lossy`] gives the answers that the test chose: lost before or after the put took effect, refused,
-//!   unreadable, or cut short.
+//! - [`Held`] suspends calls. The test can apply a held put late, several times, or never. Any other call continues when the test releases
+//!   it.
+//! - [`Lossy`] returns scripted failures: responses that are lost before or after a put takes effect, rejected puts, failed gets, and
+//!   partial deletes.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -12,10 +11,10 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::Turns;
+use super::Yielder;
 use crate::{Driver, DriverError, Listing, Name, PutError, Value, Written};
 
-/// A call of a driver.
+/// A call of one of the driver's methods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the driver's own calls")]
 pub enum Op {
@@ -27,55 +26,55 @@ pub enum Op {
 
 type Filter = Box<dyn FnMut(&Op) -> bool + Send>;
 
-struct Call {
+struct HeldCall {
     op: Op,
     value: Value,
     waiter: Option<oneshot::Sender<Result<(), PutError>>>,
 }
 
-impl Call {
-    fn waits(&self) -> bool {
+impl HeldCall {
+    fn is_waiting(&self) -> bool {
         self.waiter.as_ref().is_some_and(|waiter| !waiter.is_closed())
     }
 
-    fn answer(&mut self, result: Result<(), PutError>) {
+    fn respond(&mut self, result: Result<(), PutError>) {
         if let Some(waiter) = self.waiter.take() {
             let _ = waiter.send(result);
         }
     }
 }
 
-/// Stops the calls that it is asked to stop. Calls are numbered in the order in which they stopped.
+/// A driver that holds the calls that match a filter until the test releases them. Held calls are numbered in order of arrival.
 pub struct Held<D> {
     driver: Arc<D>,
     filter: Mutex<Filter>,
-    calls: Mutex<Vec<Call>>,
+    calls: Mutex<Vec<HeldCall>>,
     gets_ahead: usize,
 }
 
 impl<D: Driver> Held<D> {
-    /// Stops nothing yet.
+    /// Wraps a driver. No calls are held until a filter is set.
     pub fn new(driver: Arc<D>) -> Arc<Self> {
         Self::ahead(driver, 1)
     }
 
-    /// The same, for so many gets at a time.
+    /// Like `new`, but allows `gets_ahead` concurrent read-ahead gets.
     pub fn ahead(driver: Arc<D>, gets_ahead: usize) -> Arc<Self> {
         let filter = Mutex::new(Box::new(|_: &Op| false) as Filter);
         Arc::new(Self { driver, filter, calls: Mutex::default(), gets_ahead })
     }
 
-    /// From now on stops the calls that `filter` names.
+    /// Holds all future calls that match `filter`.
     pub fn hold(&self, filter: impl FnMut(&Op) -> bool + Send + 'static) {
         *self.filter.lock() = Box::new(filter);
     }
 
-    /// Stops puts.
+    /// Holds all future puts.
     pub fn hold_puts(&self) {
         self.hold(|op| matches!(op, Op::Put(_)));
     }
 
-    /// Stops one call: the one after the next `calls` ones.
+    /// Lets the next `calls` calls through, and holds only the one after them.
     pub fn hold_after(&self, mut calls: usize) {
         self.hold(move |_| {
             calls = calls.wrapping_sub(1);
@@ -83,54 +82,54 @@ impl<D: Driver> Held<D> {
         });
     }
 
-    /// Stops nothing from now on; what was stopped stays so.
+    /// Lets all future calls through. Calls that are already held stay held.
     pub fn pass(&self) {
         self.hold(|_| false);
     }
 
-    /// Calls that wait.
+    /// Returns the held calls whose callers are still waiting, with their numbers.
     pub fn waiting(&self) -> Vec<(usize, Op)> {
         let calls = self.calls.lock();
-        calls.iter().enumerate().filter(|(_, call)| call.waits()).map(|(id, call)| (id, call.op)).collect()
+        calls.iter().enumerate().filter(|(_, call)| call.is_waiting()).map(|(id, call)| (id, call.op)).collect()
     }
 
-    /// Waits until this many calls wait; returns their numbers.
+    /// Waits until at least `count` calls are waiting, and returns their numbers.
     pub async fn until(&self, count: usize) -> Vec<usize> {
-        let mut turns = Turns::default();
+        let mut yielder = Yielder::default();
         loop {
             let waiting = self.waiting();
             if waiting.len() >= count {
                 return waiting.into_iter().map(|(id, _)| id).collect();
             }
-            turns.pass().await;
+            yielder.yield_now().await;
         }
     }
 
-    /// All puts that were ever stopped, from a call on: their numbers and values.
+    /// Returns the number and value of every put that was ever held, starting at call number `from`.
     pub fn puts(&self, from: usize) -> Vec<(usize, Value)> {
         let calls = self.calls.lock();
         let puts = calls.iter().enumerate().skip(from).filter(|(_, call)| matches!(call.op, Op::Put(_)));
         puts.map(|(id, call)| (id, call.value.clone())).collect()
     }
 
-    /// Lets a call go on; a put lands, again if it did before. Whoever still waits for a put gets its answer.
+    /// Releases a held call. A put is applied, even if it was applied before, and its caller gets the result if it is still waiting.
     pub async fn go(&self, id: usize) {
         let result = self.land(id).await;
-        self.calls.lock()[id].answer(result);
+        self.calls.lock()[id].respond(result);
     }
 
-    /// A put lands, and its answer is lost.
+    /// Applies a held put, but reports to its caller that the response was lost.
     pub async fn go_unanswered(&self, id: usize) {
         let _ = self.land(id).await;
         self.lose(id);
     }
 
-    /// A put does not land now, and its answer is lost; it may still land. Any other call has no effect and fails.
+    /// Reports a lost response for a held put without applying it; it can still be applied later. Any other call fails without effect.
     pub fn lose(&self, id: usize) {
-        self.calls.lock()[id].answer(Err(PutError::Unknown("lost".to_owned())));
+        self.calls.lock()[id].respond(Err(PutError::Unknown("lost".to_owned())));
     }
 
-    /// A put lands; whoever waits for it goes on waiting.
+    /// Applies a held put to the store, but leaves its caller waiting.
     pub async fn land(&self, id: usize) -> Result<(), PutError> {
         let (op, value) = {
             let calls = self.calls.lock();
@@ -142,18 +141,18 @@ impl<D: Driver> Held<D> {
         }
     }
 
-    fn stop(&self, op: Op, value: &Value) -> Option<oneshot::Receiver<Result<(), PutError>>> {
+    fn hold_if_matching(&self, op: Op, value: &Value) -> Option<oneshot::Receiver<Result<(), PutError>>> {
         if !(self.filter.lock())(&op) {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
-        self.calls.lock().push(Call { op, value: value.clone(), waiter: Some(sender) });
+        self.calls.lock().push(HeldCall { op, value: value.clone(), waiter: Some(sender) });
         Some(receiver)
     }
 
-    async fn pause(&self, op: Op) -> Result<(), DriverError> {
-        match self.stop(op, &Vec::new()) {
-            Some(stopped) => match stopped.await {
+    async fn wait_if_held(&self, op: Op) -> Result<(), DriverError> {
+        match self.hold_if_matching(op, &Vec::new()) {
+            Some(released) => match released.await {
                 Ok(Err(error)) => Err(DriverError(error.to_string())),
                 _ => Ok(()),
             },
@@ -165,24 +164,24 @@ impl<D: Driver> Held<D> {
 #[async_trait]
 impl<D: Driver> Driver for Held<D> {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
-        match self.stop(Op::Put(name), &value) {
-            Some(stopped) => stopped.await.expect("the test keeps the driver"),
+        match self.hold_if_matching(Op::Put(name), &value) {
+            Some(released) => released.await.expect("the test keeps the driver"),
             None => self.driver.put(name, value, written).await,
         }
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
-        self.pause(Op::Get(name)).await?;
+        self.wait_if_held(Op::Get(name)).await?;
         self.driver.get(name).await
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        self.pause(Op::List(listing)).await?;
+        self.wait_if_held(Op::List(listing)).await?;
         self.driver.list(listing).await
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        self.pause(Op::Delete).await?;
+        self.wait_if_held(Op::Delete).await?;
         self.driver.delete(names).await
     }
 
@@ -195,16 +194,16 @@ impl<D: Driver> Driver for Held<D> {
     }
 }
 
-/// What becomes of a put.
+/// The scripted outcome of a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// As it should be.
+    /// The put is passed to the driver normally.
     Done,
-    /// It does not take effect, and no answer comes.
+    /// The put does not take effect, and its response is lost.
     LostBefore,
-    /// It takes effect, and no answer comes.
+    /// The put takes effect, but its response is lost.
     LostAfter,
-    /// The store refuses.
+    /// The store rejects the put.
     Refused,
 }
 
@@ -215,29 +214,29 @@ struct Script {
     delete_only: Option<usize>,
 }
 
-/// Answers as it was told, then as the driver does.
+/// A driver that returns scripted failures, and behaves like the wrapped driver once the script is exhausted.
 pub struct Lossy<D> {
     driver: Arc<D>,
     script: Mutex<Script>,
 }
 
 impl<D: Driver> Lossy<D> {
-    /// Loses nothing yet.
+    /// Wraps a driver, with an empty script.
     pub fn new(driver: Arc<D>) -> Arc<Self> {
         Arc::new(Self { driver, script: Mutex::default() })
     }
 
-    /// What becomes of the next puts.
+    /// Sets the outcomes of the next puts.
     pub fn next_puts(&self, fates: impl IntoIterator<Item = Fate>) {
         self.script.lock().fates = fates.into_iter().collect();
     }
 
-    /// The next gets fail.
+    /// Makes the next `count` gets fail.
     pub fn next_gets_fail(&self, count: usize) {
         self.script.lock().failing_gets = count;
     }
 
-    /// The next delete removes this many names, in order, and fails.
+    /// Makes the next delete remove only its first `count` names, and then fail.
     pub fn next_delete_only(&self, count: usize) {
         self.script.lock().delete_only = Some(count);
     }
@@ -252,7 +251,7 @@ impl<D: Driver> Driver for Lossy<D> {
             Fate::Done => self.driver.put(name, value, written).await,
             Fate::LostBefore => lost,
             Fate::LostAfter => self.driver.put(name, value, written).await.and(lost),
-            Fate::Refused => Err(PutError::Refused("as told".to_owned())),
+            Fate::Refused => Err(PutError::Refused("scripted rejection".to_owned())),
         }
     }
 
@@ -283,7 +282,7 @@ impl<D: Driver> Driver for Lossy<D> {
             None => self.driver.delete(names).await,
             Some(count) => {
                 self.driver.delete(&names[..count.min(names.len())]).await?;
-                Err(DriverError("ended in the middle".to_owned()))
+                Err(DriverError("scripted partial delete".to_owned()))
             }
         }
     }

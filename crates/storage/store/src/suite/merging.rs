@@ -1,4 +1,4 @@
-//! Merging: what is needed is read back equal, what is not is gone, and nobody ever gets other bytes.
+//! Scenarios for segment merges: retained batches read back unchanged, dropped batches are gone, and no reader ever gets wrong bytes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ use crate::{
     SegmentError, SegmentId, SegmentInfo, Segments, Written, entry::crc32c, flatten,
 };
 
-/// Slots in a file; each has a batch of two offsets of every partition.
+/// The number of slots in each file. Each slot has one batch of two offsets for every partition.
 const FILE_SLOTS: u64 = 10;
 const PARTITIONS: [u8; 4] = [3, 1, 4, 2];
 
@@ -24,31 +24,31 @@ fn partition(number: u8) -> PartitionId {
     PartitionId { topic: TopicId([number; 16]), index: 1 }
 }
 
-/// The bytes of a batch, unlike any other's. A few are larger than what is read at once.
+/// Returns unique contents for a batch. One batch is larger than a merge reads at a time.
 fn bytes_of(number: u8, base_offset: Offset) -> Bytes {
     let times = if number == 4 && base_offset == 8 { 30_000 } else { 1 + base_offset as usize % 7 };
     Bytes::from(format!("<{number}:{base_offset}>").repeat(times))
 }
 
-fn is_whole(batch: &BatchAt, bytes: &Bytes) -> bool {
+fn is_intact(batch: &BatchAt, bytes: &Bytes) -> bool {
     PARTITIONS.iter().any(|number| bytes_of(*number, batch.base_offset) == bytes)
 }
 
 fn refuses_offset_24(batch: &BatchAt, bytes: &Bytes) -> bool {
-    is_whole(batch, bytes) && batch.base_offset != 24
+    is_intact(batch, bytes) && batch.base_offset != 24
 }
 
-/// A store with sealed files, and those of them that the journal lets go of.
-struct Files<H: Harness> {
+/// The fixture of a merge scenario: a store and its sealed segments.
+struct Fixture<H: Harness> {
     harness: H,
     store: Arc<H::Driver>,
     infos: Vec<SegmentInfo>,
-    /// Where the journal begins, and what the checkpoint there remembers.
+    /// The journal's first slot, and the manifest of the checkpoint at that slot.
     head: Mutex<(Slot, Vec<(Bytes, Bytes)>)>,
 }
 
-impl<H: Harness<Driver: Segments>> Files<H> {
-    /// `count` files and an active one; the head is in the active one.
+impl<H: Harness<Driver: Segments>> Fixture<H> {
+    /// Writes and seals `count` files, and starts an active one.
     async fn fill(harness: H, count: u64) -> Self {
         let store = harness.handle().await;
         let mut infos = Vec::new();
@@ -66,14 +66,14 @@ impl<H: Harness<Driver: Segments>> Files<H> {
         Self { harness, store, infos, head: Mutex::default() }
     }
 
-    /// A checkpoint up to `end` becomes the head.
+    /// Simulates a checkpoint up to `end` that becomes the head.
     fn checkpoint(&self, end: Slot) {
         *self.head.lock() = (end, self.store.manifest(end));
         self.store.head_moved(end);
     }
 
-    /// Merges, and saves a checkpoint afterwards.
-    async fn merges(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+    /// Runs a merge, and then saves a checkpoint.
+    async fn run_merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
         let merged = self.store.merge(merge).await;
         let end = self.head.lock().0;
         self.checkpoint(end);
@@ -88,16 +88,16 @@ impl<H: Harness<Driver: Segments>> Files<H> {
         self.checkpoint(Slot(head));
     }
 
-    /// A store that is trimmed up to its active file.
+    /// Creates a store with `count` sealed files, and trims its journal up to the active file.
     async fn trimmed(harness: H, count: u64) -> Self {
         let files = Self::fill(harness, count).await;
         files.trim(count * FILE_SLOTS).await;
         files
     }
 
-    fn merge(&self, inputs: &[SegmentId], keep: &[(u8, Offset)]) -> Merge {
-        let keep = keep.iter().map(|(number, from)| (partition(*number), since(*from))).collect();
-        Merge { inputs: inputs.to_vec(), keep, rewrite: BTreeMap::new(), check: is_whole }
+    fn plan(&self, inputs: &[SegmentId], keep: &[(u8, Offset)]) -> Merge {
+        let keep = keep.iter().map(|(number, from)| (partition(*number), offsets_from(*from))).collect();
+        Merge { inputs: inputs.to_vec(), keep, rewrite: BTreeMap::new(), check: is_intact }
     }
 
     fn ids(&self, files: Range<usize>) -> Vec<SegmentId> {
@@ -111,7 +111,7 @@ impl<H: Harness<Driver: Segments>> Files<H> {
         assert_eq!(self.store.replaced(), []);
     }
 
-    /// All processes end, and the store comes up again.
+    /// Simulates a crash of all processes, and reopens the store from the last checkpoint.
     async fn restart(self) -> Self {
         let Self { harness, store, infos, head } = self;
         drop(store);
@@ -126,30 +126,30 @@ impl<H: Harness<Driver: Segments>> Files<H> {
         Segments::list(&*self.store).await.unwrap()
     }
 
-    /// A partition's batches in these segments.
+    /// Returns a partition's batches in these segments, and checks them against their extents.
     async fn batches(&self, infos: &[SegmentInfo], number: u8) -> Vec<BatchAt> {
         let mut batches = Vec::new();
         for info in infos {
             for extent in info.extents.iter().filter(|extent| extent.partition == partition(number)) {
-                let some = self.store.index(info.id, extent).await.unwrap();
-                assert_eq!(some.len(), extent.batches as usize);
-                assert_eq!(some.iter().map(|batch| u64::from(batch.bytes)).sum::<u64>(), extent.bytes);
+                let indexed = self.store.index(info.id, extent).await.unwrap();
+                assert_eq!(indexed.len(), extent.batches as usize);
+                assert_eq!(indexed.iter().map(|batch| u64::from(batch.bytes)).sum::<u64>(), extent.bytes);
                 assert_eq!(
-                    (some[0].base_offset, some[some.len() - 1].last_offset),
+                    (indexed[0].base_offset, indexed[indexed.len() - 1].last_offset),
                     (extent.base_offset, extent.last_offset)
                 );
-                let latest = some.iter().map(|batch| batch.time.max_timestamp()).max();
+                let latest = indexed.iter().map(|batch| batch.time.max_timestamp()).max();
                 assert_eq!(latest, Some(extent.max_timestamp));
-                let youngest = some.iter().map(|batch| batch.time.age_from_ms()).max();
+                let youngest = indexed.iter().map(|batch| batch.time.age_from_ms()).max();
                 assert_eq!(youngest, Some(extent.age_from_ms));
-                assert!(some.iter().all(|batch| batch.segment() == Some(info.id)));
-                batches.extend(some);
+                assert!(indexed.iter().all(|batch| batch.segment() == Some(info.id)));
+                batches.extend(indexed);
             }
         }
         batches
     }
 
-    /// The segments have exactly these offsets of a partition, with their bytes.
+    /// Asserts that the segments hold exactly these offsets of a partition, with the expected bytes.
     async fn check(&self, infos: &[SegmentInfo], number: u8, offsets: Range<Offset>) {
         self.check_parts(infos, number, &[offsets]).await;
     }
@@ -167,17 +167,17 @@ impl<H: Harness<Driver: Segments>> Files<H> {
     }
 }
 
-/// All offsets from one on.
-fn since(from: Offset) -> Vec<Range<Offset>> {
+/// Returns the range of all offsets starting at `from`.
+fn offsets_from(from: Offset) -> Vec<Range<Offset>> {
     std::iter::once(from..Offset::MAX).collect()
 }
 
-/// Every other batch has no timestamp.
+/// Returns the expected time of a batch. Every second batch has no timestamp.
 fn time_of(base_offset: Offset) -> BatchTime {
     BatchTime::of(if base_offset % 4 == 0 { 1000 - base_offset } else { -1 }, 500 + base_offset)
 }
 
-/// Puts the entry of a slot; gives its batches.
+/// Writes the journal entry for a slot, and returns its batches.
 async fn put(store: &impl Driver, slot: u64) -> Vec<(PartitionId, BatchAt)> {
     let (mut payload, mut batches) = (Vec::new(), Vec::new());
     let key = Key { epoch: Epoch(1), slot: Slot(slot) };
@@ -215,15 +215,16 @@ async fn put(store: &impl Driver, slot: u64) -> Vec<(PartitionId, BatchAt)> {
 }
 
 pub(super) async fn needed_is_kept_and_the_rest_goes<H: Harness<Driver: Segments>>(harness: H) {
-    let mut files = Files::trimmed(harness, 4).await;
+    let mut files = Fixture::trimmed(harness, 4).await;
     let mut old = Vec::new();
     for number in PARTITIONS {
         old.extend(files.batches(&files.infos, number).await);
     }
     let before = files.store.read(&old).await.unwrap();
-    // 1 is whole; the log of 2 begins in the second file, within a batch; 3 begins after all; the topic of 4 is gone.
-    let merge = files.merge(&files.ids(0..3), &[(1, 0), (2, 25), (3, 1000)]);
-    let info = files.merges(&merge).await.unwrap().expect("something is left");
+    // Partition 1 is fully retained. Partition 2 starts within a batch of the second file, and 3 after the last file. The topic of 4 was
+    // deleted.
+    let merge = files.plan(&files.ids(0..3), &[(1, 0), (2, 25), (3, 1000)]);
+    let info = files.run_merge(&merge).await.unwrap().expect("something is left");
     assert_eq!(info.id, SegmentId { first: Slot(0), generation: 1 });
     assert_eq!(info.slots, Slot(0)..Slot(30));
     let names: Vec<_> = info.extents.iter().map(|extent| extent.partition).collect();
@@ -258,10 +259,11 @@ pub(super) async fn needed_is_kept_and_the_rest_goes<H: Harness<Driver: Segments
     put(&*files.store, 41).await;
 }
 
+/// A merged segment stores its batches sorted by partition and offset.
 pub(super) async fn runs_are_sorted<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Files::trimmed(harness, 5).await;
+    let files = Fixture::trimmed(harness, 5).await;
     let keep = PARTITIONS.map(|number| (number, 0));
-    let info = files.merges(&files.merge(&files.ids(0..5), &keep)).await.unwrap().unwrap();
+    let info = files.run_merge(&files.plan(&files.ids(0..5), &keep)).await.unwrap().unwrap();
     let mut last = None;
     for number in [1, 2, 3, 4] {
         files.check(std::slice::from_ref(&info), number, 0..100).await;
@@ -273,52 +275,54 @@ pub(super) async fn runs_are_sorted<H: Harness<Driver: Segments>>(harness: H) {
     }
 }
 
+/// A merge that retains no batches writes no segment.
 pub(super) async fn nothing_left_is_nothing_written<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Files::trimmed(harness, 2).await;
-    let merge = files.merge(&files.ids(0..2), &[(1, 40), (2, 1000)]);
-    assert_eq!(files.merges(&merge).await, Ok(None));
+    let files = Fixture::trimmed(harness, 2).await;
+    let merge = files.plan(&files.ids(0..2), &[(1, 40), (2, 1000)]);
+    assert_eq!(files.run_merge(&merge).await, Ok(None));
     assert_eq!((files.list().await, files.store.replaced()), (files.infos.clone(), vec![]));
 }
 
+/// A merge is rejected while an input has slots at or above the journal's head.
 pub(super) async fn what_the_journal_needs_is_refused<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Files::fill(harness, 3).await;
-    let merge = files.merge(&files.ids(1..3), &[(1, 0)]);
+    let files = Fixture::fill(harness, 3).await;
+    let merge = files.plan(&files.ids(1..3), &[(1, 0)]);
     for head in [None, Some(10), Some(29)] {
         if let Some(head) = head {
             files.trim(head).await;
         }
-        let refused = files.merges(&merge).await;
+        let refused = files.run_merge(&merge).await;
         assert!(matches!(refused, Err(SegmentError::Io(_))), "{refused:?}");
         assert_eq!((files.list().await, files.store.replaced()), (files.infos.clone(), vec![]));
     }
     files.trim(30).await;
-    files.merges(&merge).await.unwrap().unwrap();
+    files.run_merge(&merge).await.unwrap().unwrap();
 }
 
 pub(super) async fn damage_is_not_copied<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Files::trimmed(harness, 3).await;
-    let mut merge = files.merge(&files.ids(0..3), &[(1, 0), (2, 0)]);
+    let files = Fixture::trimmed(harness, 3).await;
+    let mut merge = files.plan(&files.ids(0..3), &[(1, 0), (2, 0)]);
     merge.check = refuses_offset_24;
-    let refused = files.merges(&merge).await;
+    let refused = files.run_merge(&merge).await;
     let Err(SegmentError::Damaged { id, what }) = refused else { panic!("{refused:?}") };
     assert_eq!(id, files.infos[1].id);
     assert!(what.contains("offset 24"), "{what}");
     assert_eq!((files.list().await, files.store.replaced()), (files.infos.clone(), vec![]));
     files.check(&files.infos, 1, 0..60).await;
-    // What is not needed is not looked at, nor are others.
-    merge.keep = BTreeMap::from([(partition(1), since(26))]);
-    let info = files.merges(&merge).await.unwrap().unwrap();
+    // The merge succeeds if it drops the damaged batches, because dropped batches and other partitions are not read.
+    merge.keep = BTreeMap::from([(partition(1), offsets_from(26))]);
+    let info = files.run_merge(&merge).await.unwrap().unwrap();
     files.check(&[info], 1, 26..60).await;
 }
 
-/// A log and its fork need different parts of what is stored as one.
+/// A log and its fork need different offset ranges of the same stored partition.
 pub(super) async fn a_merged_segment_may_have_gaps<H: Harness<Driver: Segments>>(harness: H) {
-    let mut files = Files::trimmed(harness, 4).await;
-    let mut merge = files.merge(&files.ids(0..3), &[]);
+    let mut files = Fixture::trimmed(harness, 4).await;
+    let mut merge = files.plan(&files.ids(0..3), &[]);
     merge.keep.insert(partition(1), vec![50..Offset::MAX, 4..10, 6..12]);
     merge.keep.insert(partition(2), vec![0..2, 30..32]);
-    let info = files.merges(&merge).await.unwrap().unwrap();
-    let check = async |files: &Files<H>, info: &SegmentInfo| {
+    let info = files.run_merge(&merge).await.unwrap().unwrap();
+    let check = async |files: &Fixture<H>, info: &SegmentInfo| {
         files.check_parts(std::slice::from_ref(info), 1, &[4..12, 50..60]).await;
         files.check_parts(std::slice::from_ref(info), 2, &[0..2, 30..32]).await;
     };
@@ -326,19 +330,19 @@ pub(super) async fn a_merged_segment_may_have_gaps<H: Harness<Driver: Segments>>
     files = files.restart().await;
     assert_eq!(files.list().await[0], info);
     check(&files, &info).await;
-    let again = files.merge(&[info.id, files.infos[3].id], &[(1, 8), (2, 0)]);
-    let info = files.merges(&again).await.unwrap().unwrap();
+    let second_merge = files.plan(&[info.id, files.infos[3].id], &[(1, 8), (2, 0)]);
+    let info = files.run_merge(&second_merge).await.unwrap().unwrap();
     files.check_parts(&[info], 1, &[8..12, 50..80]).await;
 }
 
 pub(super) async fn merged_segments_merge_again<H: Harness<Driver: Segments>>(harness: H) {
-    let mut files = Files::trimmed(harness, 5).await;
-    let first = files.merges(&files.merge(&files.ids(0..2), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
-    let second = files.merges(&files.merge(&files.ids(3..5), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
+    let mut files = Fixture::trimmed(harness, 5).await;
+    let first = files.run_merge(&files.plan(&files.ids(0..2), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
+    let second = files.run_merge(&files.plan(&files.ids(3..5), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
     assert_eq!(files.list().await, [first.clone(), files.infos[2].clone(), second.clone()]);
-    // With what the first two replaced still there.
+    // Merge again while the inputs of the first two merges still exist.
     let inputs = [first.id, files.infos[2].id, second.id];
-    let third = files.merges(&files.merge(&inputs, &[(1, 33), (2, 30)])).await.unwrap().unwrap();
+    let third = files.run_merge(&files.plan(&inputs, &[(1, 33), (2, 30)])).await.unwrap().unwrap();
     assert_eq!((third.id.generation, third.slots.clone()), (2, Slot(0)..Slot(50)));
     assert_eq!(files.store.replaced().len(), 7);
     for _ in 0..2 {
@@ -348,8 +352,8 @@ pub(super) async fn merged_segments_merge_again<H: Harness<Driver: Segments>>(ha
         files = files.restart().await;
         files.delete_replaced().await;
     }
-    // Alone, too; and what is dead is deleted as any other.
-    let last = files.merges(&files.merge(&[third.id], &[(2, 90)])).await.unwrap().unwrap();
+    // A single segment can be merged on its own, and a merged segment can be deleted like any other.
+    let last = files.run_merge(&files.plan(&[third.id], &[(2, 90)])).await.unwrap().unwrap();
     files.delete_replaced().await;
     files.check(std::slice::from_ref(&last), 2, 90..100).await;
     Segments::delete(&*files.store, last.id).await.unwrap();
@@ -359,32 +363,33 @@ pub(super) async fn merged_segments_merge_again<H: Harness<Driver: Segments>>(ha
     assert_eq!(files.list().await, []);
 }
 
+/// A merge may span the slots of segments that were deleted.
 pub(super) async fn over_a_gap<H: Harness<Driver: Segments>>(harness: H) {
-    let mut files = Files::trimmed(harness, 4).await;
+    let mut files = Fixture::trimmed(harness, 4).await;
     for dead in [1, 2] {
         Segments::delete(&*files.store, files.infos[dead].id).await.unwrap();
     }
     let inputs = [files.infos[0].id, files.infos[3].id];
-    let info = files.merges(&files.merge(&inputs, &[(1, 0)])).await.unwrap().unwrap();
+    let info = files.run_merge(&files.plan(&inputs, &[(1, 0)])).await.unwrap().unwrap();
     assert_eq!(info.slots, Slot(0)..Slot(40));
     files.delete_replaced().await;
     files = files.restart().await;
     assert_eq!(files.list().await, std::slice::from_ref(&info));
     let bases: Vec<_> = files.batches(&[info], 1).await.iter().map(|batch| batch.base_offset).collect();
     assert_eq!(bases, (0..20).chain(60..80).step_by(2).collect::<Vec<_>>());
-    let lost = files.merge(&[SegmentId::sealed(Slot(10))], &[(1, 0)]);
-    assert_eq!(files.merges(&lost).await, Err(SegmentError::Gone(SegmentId::sealed(Slot(10)))));
+    let lost = files.plan(&[SegmentId::sealed(Slot(10))], &[(1, 0)]);
+    assert_eq!(files.run_merge(&lost).await, Err(SegmentError::Gone(SegmentId::sealed(Slot(10)))));
 }
 
 pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Files::trimmed(harness, 8).await;
+    let files = Fixture::trimmed(harness, 8).await;
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let readers: Vec<_> = (0..2)
         .map(|_| {
             let (store, stopped) = (Arc::clone(&files.store), stopped.clone());
             tokio::spawn(async move {
-                let (mut whole, mut gone) = (0, 0);
-                while !*stopped.borrow() || whole == 0 {
+                let (mut successes, mut gone) = (0, 0);
+                while !*stopped.borrow() || successes == 0 {
                     for info in Segments::list(&*store).await.unwrap() {
                         for extent in &info.extents {
                             let Ok(batches) = store.index(info.id, extent).await else { continue };
@@ -395,7 +400,7 @@ pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harne
                                         let number = extent.partition.topic.0[0];
                                         assert!(flatten(value) == bytes_of(number, batch.base_offset));
                                     }
-                                    whole += 1;
+                                    successes += 1;
                                 }
                                 Err(SegmentError::Gone(_)) => gone += 1,
                                 Err(error) => panic!("{error}"),
@@ -404,7 +409,7 @@ pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harne
                     }
                     tokio::task::yield_now().await;
                 }
-                (whole, gone)
+                (successes, gone)
             })
         })
         .collect();
@@ -412,7 +417,7 @@ pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harne
     for round in 0..6 {
         let list = files.list().await;
         let inputs: Vec<_> = list.iter().take(2).map(|info| info.id).collect();
-        let merged = files.merges(&files.merge(&inputs, &keep)).await.unwrap();
+        let merged = files.run_merge(&files.plan(&inputs, &keep)).await.unwrap();
         assert!(merged.is_some(), "round {round}");
         files.delete_replaced().await;
     }

@@ -12,50 +12,51 @@ use crate::{
     Ownership, ReadError, Tail, Written, acquire, entry::crc32c,
 };
 
-/// An owner in one epoch. Appends one entry after the other unless it is told otherwise.
+/// A simulated shard owner in one epoch. Its methods append one entry at a time; for pipelining, a test builds entries and appends them
+/// itself.
 pub(super) struct Owner {
-    pub(super) owned: Ownership,
+    pub(super) ownership: Ownership,
     pub(super) writer: BrokerId,
     pub(super) next: Key,
     pub(super) previous: EntryHash,
     pub(super) durable: Slot,
 }
 
-/// A claim of a process; `life` tells its acquisitions apart.
-pub(super) fn claim(writer: BrokerId, life: u8) -> Claim {
+/// Returns a claim for a broker. `incarnation` distinguishes the broker's takeovers by giving each a different nonce.
+pub(super) fn claim(writer: BrokerId, incarnation: u8) -> Claim {
     let mut nonce = Nonce([0; 16]);
     nonce.0[1] = u8::try_from(writer).expect("small ids");
-    nonce.0[2] = life;
+    nonce.0[2] = incarnation;
     Claim { shard: SHARD, writer, nonce, time_ms: 0, epoch_above: Epoch(0), only_at: None }
 }
 
 impl Owner {
     /// Takes the shard over.
-    pub(super) async fn takes(journal: &dyn Journal, writer: BrokerId, life: u8) -> Self {
-        Self::tries(journal, claim(writer, life)).await.expect("the shard can be taken over")
+    pub(super) async fn take_over(journal: &dyn Journal, writer: BrokerId, incarnation: u8) -> Self {
+        Self::try_take_over(journal, claim(writer, incarnation)).await.expect("the shard can be taken over")
     }
 
     /// Tries to take the shard over.
-    pub(super) async fn tries(journal: &dyn Journal, claim: Claim) -> Result<Self, AcquireError> {
-        let owned = acquire(journal, claim).await?;
+    pub(super) async fn try_take_over(journal: &dyn Journal, claim: Claim) -> Result<Self, AcquireError> {
+        let ownership = acquire(journal, claim).await?;
         Ok(Self {
             writer: claim.writer,
-            next: owned.next,
-            previous: owned.hash,
-            durable: owned.next.slot,
-            owned,
+            next: ownership.next,
+            previous: ownership.hash,
+            durable: ownership.next.slot,
+            ownership,
         })
     }
 
-    /// The next entry; the one after it will follow it.
+    /// Builds the next entry and advances the chain, without appending the entry.
     pub(super) fn entry(&mut self, kind: EntryKind, payload: Vec<Bytes>) -> Entry {
         let header = Header {
             kind,
             shard: SHARD,
             key: self.next,
-            epoch: self.owned.epoch,
+            epoch: self.ownership.epoch,
             writer: self.writer,
-            nonce: self.owned.nonce,
+            nonce: self.ownership.nonce,
             previous: self.previous,
             durable: self.durable,
             time_ms: 0,
@@ -67,13 +68,13 @@ impl Owner {
         Entry { header, payload }
     }
 
-    /// The next entry, of records.
+    /// Builds the next Records entry, with `text` as its payload.
     pub(super) fn records(&mut self, text: &str) -> Entry {
         self.entry(EntryKind::Records, vec![Bytes::copy_from_slice(text.as_bytes())])
     }
 
-    /// Appends a text and waits until it is durable.
-    pub(super) async fn tries_append(
+    /// Appends an entry with `text` as its payload, and waits until it is durable.
+    pub(super) async fn try_append(
         &mut self,
         journal: &dyn Journal,
         text: &str,
@@ -82,11 +83,11 @@ impl Owner {
         self.put(journal, entry).await
     }
 
-    /// Appends texts, separated by spaces, one after the other; returns the last header.
+    /// Appends one entry for each space-separated word, sequentially, and returns the last header.
     pub(super) async fn append(&mut self, journal: &dyn Journal, texts: &str) -> Header {
         let mut last = None;
         for text in texts.split(' ') {
-            last = Some(self.tries_append(journal, text).await.expect("the owner appends"));
+            last = Some(self.try_append(journal, text).await.expect("the owner appends"));
         }
         last.expect("at least one text")
     }
@@ -97,8 +98,8 @@ impl Owner {
         self.put(journal, entry).await.expect("the owner checkpoints")
     }
 
-    /// Checkpoints and makes the checkpoint the head, unless it is fenced.
-    pub(super) async fn tries_trims(
+    /// Appends a checkpoint and trims the journal up to it. Returns an error if the append fails, as it does for a fenced owner.
+    pub(super) async fn try_checkpoint_and_trim(
         &mut self,
         journal: &dyn Journal,
         text: &str,
@@ -109,9 +110,9 @@ impl Owner {
         Ok(header)
     }
 
-    /// Checkpoints and makes the checkpoint the head.
-    pub(super) async fn trims(&mut self, journal: &dyn Journal, text: &str) -> Header {
-        self.tries_trims(journal, text).await.expect("the owner checkpoints")
+    /// Appends a checkpoint and trims the journal up to it.
+    pub(super) async fn checkpoint_and_trim(&mut self, journal: &dyn Journal, text: &str) -> Header {
+        self.try_checkpoint_and_trim(journal, text).await.expect("the owner checkpoints")
     }
 
     async fn put(&mut self, journal: &dyn Journal, entry: Entry) -> Result<Header, AppendError> {
@@ -122,7 +123,7 @@ impl Owner {
     }
 }
 
-/// A head marker that names an entry.
+/// Returns a head marker that points to the entry with this header.
 pub(super) fn head(header: &Header, checkpoint: &str) -> Head {
     Head {
         slot: header.key.slot,
@@ -132,13 +133,12 @@ pub(super) fn head(header: &Header, checkpoint: &str) -> Head {
     }
 }
 
-/// A key.
 pub(super) fn key(epoch: u32, slot: u64) -> Key {
     Key { epoch: Epoch(epoch), slot: Slot(slot) }
 }
 
-/// Scans, then reads everything from the head to the tail in pieces of about `bytes_max`.
-pub(super) async fn chain(journal: &dyn Journal, bytes_max: usize) -> Result<(Tail, Vec<Entry>), ReadError> {
+/// Scans the journal, then reads and verifies all entries from the head to the tail, about `bytes_max` at a time.
+pub(super) async fn read_chain(journal: &dyn Journal, bytes_max: usize) -> Result<(Tail, Vec<Entry>), ReadError> {
     let tail = journal.tail().await?;
     let mut next = tail.head.as_ref().map_or(Slot(0), |head| head.slot);
     let mut entries: Vec<Entry> = Vec::new();
@@ -164,9 +164,9 @@ pub(super) async fn chain(journal: &dyn Journal, bytes_max: usize) -> Result<(Ta
     Ok((tail, entries))
 }
 
-/// The journal's story, or why it has none.
-pub(super) async fn tells(journal: &dyn Journal) -> Result<String, ReadError> {
-    let (tail, entries) = chain(journal, 1 << 20).await?;
+/// Describes the journal in the module's text notation, such as `T1 a b`, or returns the read error.
+pub(super) async fn try_describe(journal: &dyn Journal) -> Result<String, ReadError> {
+    let (tail, entries) = read_chain(journal, 1 << 20).await?;
     let mut words: Vec<String> = tail.head.iter().map(|head| format!("@{}", head.slot)).collect();
     words.extend(entries.iter().map(|entry| {
         let text = String::from_utf8_lossy(&entry.payload.concat()).into_owned();
@@ -179,7 +179,7 @@ pub(super) async fn tells(journal: &dyn Journal) -> Result<String, ReadError> {
     Ok(words.join(" "))
 }
 
-/// The journal's story.
-pub(super) async fn story(journal: &dyn Journal) -> String {
-    tells(journal).await.expect("the journal is whole")
+/// Describes the journal in the module's text notation, such as `T1 a b`. Panics if it can't be read.
+pub(super) async fn describe(journal: &dyn Journal) -> String {
+    try_describe(journal).await.expect("the journal is whole")
 }

@@ -1,24 +1,24 @@
-//! Rules 6, 7 and 9 when they are needed: late puts, scans, takeovers and other trims while a trim is under way.
+//! Races that need rules 6, 7 and 9: late puts, scans, takeovers and other trims that overlap a trim.
 
 use std::sync::Arc;
 
 use klamm_model::Slot;
 
 use super::{
-    Harness, Held, Op, Turns, journal_over, open,
-    owner::{Owner, claim, head, key, story},
+    Harness, Held, Op, Yielder, journal_over, open,
+    owner::{Owner, claim, head, key, describe},
     trim::entries,
 };
 use crate::{AppendError, Carrier, Driver, Header, Journal, Name, PutError, Tail, Written};
 
-/// More calls than any scan or takeover of these small journals makes.
+/// An upper bound on the driver calls of any scan or takeover of these small journals.
 const CALLS_MAX: usize = 200;
 
 pub(super) async fn zombie_lands_after_a_trim<H: Harness>(harness: H) {
-    // All of the old owner's puts, those that landed before too, come once more after the trim.
+    // All puts of the old owner are applied after the trim, including those that had already been applied before it.
     let held = Held::new(harness.handle().await);
     let old = journal_over(&held);
-    let mut zombie = Owner::takes(&*old, 1, 0).await;
+    let mut zombie = Owner::take_over(&*old, 1, 0).await;
     held.hold_puts();
     let appends: Vec<_> = ["a", "b", "x", "y"]
         .map(|text| {
@@ -30,9 +30,9 @@ pub(super) async fn zombie_lands_after_a_trim<H: Harness>(harness: H) {
     held.go(puts[0]).await;
     held.go(puts[1]).await;
     let journal = open(&harness).await;
-    let mut owner = Owner::takes(&*journal, 2, 0).await;
+    let mut owner = Owner::take_over(&*journal, 2, 0).await;
     owner.append(&*journal, "c").await;
-    owner.trims(&*journal, "k").await;
+    owner.checkpoint_and_trim(&*journal, "k").await;
     assert_eq!(entries(&harness).await, [(0, 0), (1, 3), (2, 5)]);
     for _ in 0..2 {
         for put in &puts {
@@ -41,13 +41,13 @@ pub(super) async fn zombie_lands_after_a_trim<H: Harness>(harness: H) {
         owner.append(&*journal, "d").await;
         assert_eq!(journal.tail().await.unwrap().hash, owner.previous);
     }
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for append in appends {
-        answers.push(append.await.unwrap());
+        responses.push(append.await.unwrap());
     }
-    assert_eq!(answers[2], Err(AppendError::Occupied(Slot(3))), "fenced after the trim as before it");
-    assert_eq!(story(&*open(&harness).await).await, "@5 [k] d d");
-    owner.trims(&*journal, "l").await;
+    assert_eq!(responses[2], Err(AppendError::Occupied(Slot(3))), "fenced after the trim as before it");
+    assert_eq!(describe(&*open(&harness).await).await, "@5 [k] d d");
+    owner.checkpoint_and_trim(&*journal, "l").await;
     assert_eq!(
         entries(&harness).await,
         [(0, 0), (1, 3), (2, 8)],
@@ -58,17 +58,17 @@ pub(super) async fn zombie_lands_after_a_trim<H: Harness>(harness: H) {
 pub(super) async fn late_takeover_into_a_trimmed_slot<H: Harness>(harness: H) {
     let held = Held::new(harness.handle().await);
     let (one, other) = (open(&harness).await, journal_over(&held));
-    let mut old = Owner::takes(&*one, 1, 0).await;
+    let mut old = Owner::take_over(&*one, 1, 0).await;
     old.append(&*one, "a").await;
     held.hold_puts();
     let candidate = tokio::spawn({
         let other = Arc::clone(&other);
-        async move { Owner::tries(&*other, claim(2, 0)).await }
+        async move { Owner::try_take_over(&*other, claim(2, 0)).await }
     });
     held.until(1).await;
     assert_eq!(held.waiting()[0].1, Op::Put(Name::Entry(key(1, 2))), "it saw the tail at slot 2");
     old.append(&*one, "b c").await;
-    old.trims(&*one, "k").await;
+    old.checkpoint_and_trim(&*one, "k").await;
     held.go(0).await;
     let landed = entries(&harness).await.contains(&(1, 2));
     assert_eq!(
@@ -76,63 +76,64 @@ pub(super) async fn late_takeover_into_a_trimmed_slot<H: Harness>(harness: H) {
         !H::FREED_SLOTS_STAY_TAKEN,
         "whether the takeover landed in the freed slot, answered Ok"
     );
-    let again = held.until(1).await[0];
+    let retry = held.until(1).await[0];
     assert!(!candidate.is_finished(), "and yet its writer does not own the shard [9]");
     old.append(&*one, "d").await;
-    held.go(again).await;
+    held.go(retry).await;
     held.go(held.until(1).await[0]).await;
     held.pass();
     let mut new = candidate.await.unwrap().unwrap();
-    assert_eq!(new.owned.takeover, Slot(6));
+    assert_eq!(new.ownership.takeover, Slot(6));
     new.append(&*other, "e").await;
-    assert_eq!(old.tries_append(&*one, "zombie").await, Err(AppendError::Occupied(Slot(6))));
-    assert_eq!(story(&*open(&harness).await).await, format!("@4 [k] d T{} e", new.owned.epoch));
-    new.trims(&*other, "l").await;
-    assert_eq!(story(&*open(&harness).await).await, "@8 [l]");
+    assert_eq!(old.try_append(&*one, "zombie").await, Err(AppendError::Occupied(Slot(6))));
+    assert_eq!(describe(&*open(&harness).await).await, format!("@4 [k] d T{} e", new.ownership.epoch));
+    new.checkpoint_and_trim(&*other, "l").await;
+    assert_eq!(describe(&*open(&harness).await).await, "@8 [l]");
 }
 
-/// A journal that the owner goes on with, and what it held at every moment.
-struct Busy<D> {
+/// An owner that keeps writing to its journal, with the headers of all entries that it has appended.
+struct ActiveOwner<D> {
     journal: Arc<Carrier<D>>,
     owner: Owner,
     headers: Vec<Header>,
 }
 
-impl<D: Driver> Busy<D> {
-    /// Appends, checkpoints, trims all that is older, appends.
-    async fn goes_on(&mut self) -> Result<(), AppendError> {
+impl<D: Driver> ActiveOwner<D> {
+    /// Appends entries and a checkpoint, trims the journal up to that checkpoint, and appends one more entry.
+    async fn append_and_trim(&mut self) -> Result<(), AppendError> {
         for text in ["a", "b"] {
-            self.headers.push(self.owner.tries_append(&*self.journal, text).await?);
+            self.headers.push(self.owner.try_append(&*self.journal, text).await?);
         }
-        self.headers.push(self.owner.tries_trims(&*self.journal, "k").await?);
-        self.headers.push(self.owner.tries_append(&*self.journal, "c").await?);
+        self.headers.push(self.owner.try_checkpoint_and_trim(&*self.journal, "k").await?);
+        self.headers.push(self.owner.try_append(&*self.journal, "c").await?);
         Ok(())
     }
 }
 
-/// A journal with one owner, which trimmed before or not.
-async fn busy<H: Harness>(harness: &H, trimmed: bool) -> Busy<H::Driver> {
+/// Creates a journal with one owner and a few entries. If `trimmed` is true, the journal has already been trimmed once.
+async fn active_owner<H: Harness>(harness: &H, trimmed: bool) -> ActiveOwner<H::Driver> {
     let journal = open(harness).await;
-    let mut busy = Busy { owner: Owner::takes(&*journal, 1, 0).await, journal, headers: Vec::new() };
+    let mut active = ActiveOwner { owner: Owner::take_over(&*journal, 1, 0).await, journal, headers: Vec::new() };
     if trimmed {
-        busy.goes_on().await.unwrap();
+        active.append_and_trim().await.unwrap();
     }
-    busy.headers.push(busy.owner.append(&*busy.journal, "d e").await);
-    busy
+    active.headers.push(active.owner.append(&*active.journal, "d e").await);
+    active
 }
 
-/// How many gets a scan makes at a time.
+/// The read-ahead windows that the scenarios try.
 const GETS_AHEAD: [usize; 2] = [1, 4];
 
-/// Of what a run is one.
+/// The parameters of one run of a race.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Case {
     trimmed: bool,
     gets_ahead: usize,
 }
 
-/// The pairs of calls between which the owner works: the first one, and how many later the second.
-fn moments() -> impl Iterator<Item = (Case, usize, usize)> {
+/// Enumerates the pairs of driver calls at which the owner interferes: the index of the first call, and the number of calls between it and
+/// the second.
+fn interruption_points() -> impl Iterator<Item = (Case, usize, usize)> {
     let cases = [false, true].map(|trimmed| GETS_AHEAD.map(|gets_ahead| Case { trimmed, gets_ahead }));
     cases.into_iter().flatten().flat_map(|case| {
         (0..CALLS_MAX).flat_map(move |first| [0, 1, 2, 5, 9].map(|second| (case, first, second)))
@@ -140,93 +141,93 @@ fn moments() -> impl Iterator<Item = (Case, usize, usize)> {
 }
 
 pub(super) async fn scan_during_trims<H: Harness>(_: H) {
-    let mut past_the_end = None;
-    for (case, first, second) in moments().step_by(H::MOMENTS_EVERY) {
-        if past_the_end == Some(case) {
+    let mut exhausted_case = None;
+    for (case, first, second) in interruption_points().step_by(H::MOMENTS_EVERY) {
+        if exhausted_case == Some(case) {
             continue;
         }
         let harness = H::fresh().await;
-        let mut busy = busy(&harness, case.trimmed).await;
+        let mut active = active_owner(&harness, case.trimmed).await;
         let held = Held::ahead(harness.handle().await, case.gets_ahead);
         let reader = journal_over(&held);
         held.hold_after(first);
         let scan = tokio::spawn(async move { reader.tail().await });
-        let (earliest, mut stops) = (busy.owner.next.slot, 0);
-        let mut turns = Turns::default();
+        let (earliest, mut stops) = (active.owner.next.slot, 0);
+        let mut yielder = Yielder::default();
         while !scan.is_finished() {
             if let Some((call, _)) = held.waiting().pop() {
                 stops += 1;
-                busy.goes_on().await.unwrap();
+                active.append_and_trim().await.unwrap();
                 if stops == 1 {
                     held.hold_after(second);
                 }
                 held.go(call).await;
             }
-            turns.pass().await;
+            yielder.yield_now().await;
         }
-        past_the_end = (stops == 0).then_some(case);
+        exhausted_case = (stops == 0).then_some(case);
         let tail: Tail = scan.await.unwrap().unwrap_or_else(|error| {
             panic!("a scan stopped at call {first}, then {second} later ({case:?}): {error}")
         });
-        let last = busy.headers.iter().find(|header| header.key.slot.next() == tail.next.slot);
+        let last = active.headers.iter().find(|header| header.key.slot.next() == tail.next.slot);
         assert!(tail.next.slot >= earliest, "the scan sees what was durable before it, not {:?}", tail.next);
         assert_eq!(last.map(Header::hash).unwrap_or_default(), tail.hash, "at {:?}", tail.next);
     }
 }
 
 pub(super) async fn acquire_during_trims<H: Harness>(_: H) {
-    let mut past_the_end = None;
-    for (case, first, second) in moments().step_by(H::MOMENTS_EVERY) {
-        if past_the_end == Some(case) {
+    let mut exhausted_case = None;
+    for (case, first, second) in interruption_points().step_by(H::MOMENTS_EVERY) {
+        if exhausted_case == Some(case) {
             continue;
         }
         let harness = H::fresh().await;
-        let mut busy = busy(&harness, case.trimmed).await;
+        let mut active = active_owner(&harness, case.trimmed).await;
         let held = Held::ahead(harness.handle().await, case.gets_ahead);
         let other = journal_over(&held);
         held.hold_after(first);
         let candidate = tokio::spawn({
             let other = Arc::clone(&other);
-            async move { Owner::tries(&*other, claim(2, 0)).await }
+            async move { Owner::try_take_over(&*other, claim(2, 0)).await }
         });
         let (mut stops, mut fenced) = (0, false);
-        let mut turns = Turns::default();
+        let mut yielder = Yielder::default();
         while !candidate.is_finished() {
             if let Some((call, _)) = held.waiting().pop() {
                 stops += 1;
-                fenced = fenced || busy.goes_on().await.is_err();
+                fenced = fenced || active.append_and_trim().await.is_err();
                 if stops == 1 {
                     held.hold_after(second);
                 }
                 held.go(call).await;
             }
-            turns.pass().await;
+            yielder.yield_now().await;
         }
         held.pass();
-        past_the_end = (stops == 0).then_some(case);
+        exhausted_case = (stops == 0).then_some(case);
         let at = format!("stopped at call {first}, then {second} later ({case:?})");
         let mut new = candidate.await.unwrap().unwrap_or_else(|error| panic!("{at}: {error}"));
-        let zombie = fenced || busy.owner.tries_append(&*busy.journal, "zombie").await.is_err();
+        let zombie = fenced || active.owner.try_append(&*active.journal, "zombie").await.is_err();
         assert!(zombie, "two owners: {at}");
         new.append(&*other, "new").await;
-        let told = story(&*open(&harness).await).await;
+        let description = describe(&*open(&harness).await).await;
         assert!(
-            told.ends_with(&format!("T{} new", new.owned.epoch)) && !told.contains("zombie"),
-            "{at}: {told}"
+            description.ends_with(&format!("T{} new", new.ownership.epoch)) && !description.contains("zombie"),
+            "{at}: {description}"
         );
-        let before = told.find(" T2").map_or(&told[..], |end| &told[..end]);
-        let acknowledged = busy.headers.iter().filter(|header| header.key.slot < new.owned.takeover).count();
-        assert_eq!(acknowledged, busy.headers.len(), "{at}: an acknowledged entry is off the chain {before}");
+        let before = description.find(" T2").map_or(&description[..], |end| &description[..end]);
+        let acknowledged = active.headers.iter().filter(|header| header.key.slot < new.ownership.takeover).count();
+        assert_eq!(acknowledged, active.headers.len(), "{at}: an acknowledged entry is off the chain {before}");
     }
 }
 
 pub(super) async fn trim_during_a_takeover<H: Harness>(_: H) {
-    // The old owner's trim stops at every call; meanwhile another takes over, and trims too.
+    // Hold the old owner's trim at each of its calls in turn. Meanwhile, another owner takes over and trims too.
     for first in 0..CALLS_MAX {
         let harness = H::fresh().await;
         let held = Held::new(harness.handle().await);
         let (one, other) = (journal_over(&held), open(&harness).await);
-        let mut old = Owner::takes(&*one, 1, 0).await;
+        let mut old = Owner::take_over(&*one, 1, 0).await;
         old.append(&*one, "a b").await;
         let checkpoint = old.checkpoint(&*one, "old").await;
         held.hold_after(first);
@@ -234,13 +235,13 @@ pub(super) async fn trim_during_a_takeover<H: Harness>(_: H) {
             let one = Arc::clone(&one);
             async move { one.trim(head(&checkpoint, "old")).await }
         });
-        let mut turns = Turns::default();
+        let mut yielder = Yielder::default();
         while !trim.is_finished() && held.waiting().is_empty() {
-            turns.pass().await;
+            yielder.yield_now().await;
         }
-        let mut new = Owner::takes(&*other, 2, 0).await;
+        let mut new = Owner::take_over(&*other, 2, 0).await;
         new.append(&*other, "c").await;
-        new.trims(&*other, "new").await;
+        new.checkpoint_and_trim(&*other, "new").await;
         new.append(&*other, "d").await;
         let stopped = held.waiting().pop();
         if let Some((call, _)) = stopped {
@@ -248,9 +249,9 @@ pub(super) async fn trim_during_a_takeover<H: Harness>(_: H) {
         }
         held.pass();
         trim.await.unwrap().unwrap();
-        assert_eq!(story(&*open(&harness).await).await, "@6 [new] d", "stopped at call {first}");
+        assert_eq!(describe(&*open(&harness).await).await, "@6 [new] d", "stopped at call {first}");
         assert!(entries(&harness).await.starts_with(&[(0, 0), (1, 4)]), "takeovers stay");
-        let zombie = Owner { durable: Slot(4), ..old }.tries_append(&*one, "zombie").await;
+        let zombie = Owner { durable: Slot(4), ..old }.try_append(&*one, "zombie").await;
         assert_eq!(zombie, Err(AppendError::Occupied(Slot(4))));
         let driver = harness.handle().await;
         let head_again = driver.put(Name::Head(Slot(6)), Vec::new(), Written::ignore()).await;

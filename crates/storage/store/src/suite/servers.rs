@@ -1,5 +1,5 @@
-//! What a server does to its clients: it restarts, its answers get lost, and it comes back as it was some time ago. For carriers
-//! whose store is a server that a test can kill.
+//! Scenarios for carriers whose store is a server that a test can kill. The server restarts, loses responses, or is restored to an earlier
+//! state.
 
 use std::{
     collections::HashSet,
@@ -14,25 +14,25 @@ use klamm_model::Slot;
 
 use super::{
     journal_over,
-    owner::{Owner, chain, claim},
+    owner::{Owner, read_chain, claim},
 };
 use crate::{Driver, EntryHash, Journal, ReadError, Written};
 
 const IN_FLIGHT: usize = 16;
 
-/// Appends while something happens to the store, and once more after it. An owner that gets no answer takes the shard over again.
-/// Returns how many entries were acknowledged.
+/// Appends continuously while the given fault runs against the store, and once more afterwards. An owner whose append fails takes the shard
+/// over again. Returns the number of acknowledged entries.
 ///
 /// # Panics
-/// When an acknowledged entry is not on the chain, or nobody can append in the end.
-pub async fn appends_during<D: Driver>(driver: &Arc<D>, happens: impl Future<Output = ()>) -> usize {
+/// If an acknowledged entry is not on the chain, or if appends never succeed again.
+pub async fn appends_during<D: Driver>(driver: &Arc<D>, fault: impl Future<Output = ()>) -> usize {
     let is_over = AtomicBool::new(false);
-    let happens = async {
-        happens.await;
+    let fault = async {
+        fault.await;
         is_over.store(true, Ordering::Relaxed);
     };
-    let ((), acknowledged) = join(happens, appends_until(driver, &is_over)).await;
-    let (_, entries) = chain(&*journal_over(driver), 1 << 20).await.expect("the journal is whole");
+    let ((), acknowledged) = join(fault, appends_until(driver, &is_over)).await;
+    let (_, entries) = read_chain(&*journal_over(driver), 1 << 20).await.expect("the journal is whole");
     let found: HashSet<EntryHash> = entries.iter().map(|entry| entry.header.hash()).collect();
     let lost = acknowledged.iter().filter(|hash| !found.contains(hash)).count();
     assert_eq!(lost, 0, "of {} acknowledged entries", acknowledged.len());
@@ -41,8 +41,8 @@ pub async fn appends_during<D: Driver>(driver: &Arc<D>, happens: impl Future<Out
 
 async fn appends_until<D: Driver>(driver: &Arc<D>, is_over: &AtomicBool) -> Vec<EntryHash> {
     let (journal, mut acknowledged) = (journal_over(driver), Vec::new());
-    for life in 0..=u8::MAX {
-        let Ok(mut owner) = Owner::tries(&*journal, claim(1, life)).await else { continue };
+    for incarnation in 0..=u8::MAX {
+        let Ok(mut owner) = Owner::try_take_over(&*journal, claim(1, incarnation)).await else { continue };
         'owned: loop {
             let is_last = is_over.load(Ordering::Relaxed);
             let appends: Vec<_> = (0..IN_FLIGHT)
@@ -53,7 +53,7 @@ async fn appends_until<D: Driver>(driver: &Arc<D>, is_over: &AtomicBool) -> Vec<
                 })
                 .collect();
             for (hash, append) in appends {
-                // What follows a failed one is not acknowledged.
+                // Entries after a failed append are not acknowledged.
                 if append.await.expect("no panic").is_err() {
                     break 'owned;
                 }
@@ -68,17 +68,17 @@ async fn appends_until<D: Driver>(driver: &Arc<D>, is_over: &AtomicBool) -> Vec<
     panic!("nobody could append for {} lives; {} entries were acknowledged", u8::MAX, acknowledged.len());
 }
 
-/// A store that was set back is noticed when its owner appended once more.
+/// Checks that a store that was restored from a backup is detected as damaged, once its owner has appended another entry.
 ///
 /// # Panics
-/// When it is not.
+/// If the scan does not report the damage.
 pub async fn old_state_is_noticed<D: Driver>(
     driver: &Arc<D>,
     back_up: impl Future<Output = ()>,
     restore: impl Future<Output = ()>,
 ) {
     let journal = journal_over(driver);
-    let mut owner = Owner::takes(&*journal, 1, 0).await;
+    let mut owner = Owner::take_over(&*journal, 1, 0).await;
     owner.append(&*journal, "a b").await;
     back_up.await;
     owner.append(&*journal, "c d").await;

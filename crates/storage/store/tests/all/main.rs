@@ -1,4 +1,4 @@
-//! The suite of carriers, over memory and over carriers with bugs.
+//! Runs the carrier suite against the in-memory store, and against drivers with planted bugs.
 
 mod memory;
 mod mutants;

@@ -45,40 +45,40 @@ async fn contract() {
     klamm_store::suite::journal::<Memory>().await;
 }
 
-/// The same store, far away: others go on during each call, and puts take longest.
-struct Far(Arc<MemoryStore>, AtomicU32);
+/// An in-memory store with simulated latency: each call yields to other tasks, and puts yield the longest.
+struct SlowStore(Arc<MemoryStore>, AtomicU32);
 
-impl Far {
-    async fn travel(&self, turns_max: u32) {
+impl SlowStore {
+    async fn delay(&self, yields_max: u32) {
         let call = self.1.fetch_add(1, Ordering::Relaxed);
-        for _ in 0..(call.wrapping_mul(0x9e37_79b9) >> 8) % turns_max {
+        for _ in 0..(call.wrapping_mul(0x9e37_79b9) >> 8) % yields_max {
             tokio::task::yield_now().await;
         }
     }
 }
 
 #[async_trait]
-impl Driver for Far {
+impl Driver for SlowStore {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
-        self.travel(200).await;
+        self.delay(200).await;
         Driver::put(&*self.0, name, value, written).await
     }
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
-        self.travel(4).await;
+        self.delay(4).await;
         Driver::get(&*self.0, name).await
     }
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        self.travel(4).await;
+        self.delay(4).await;
         Driver::list(&*self.0, listing).await
     }
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        self.travel(4).await;
+        self.delay(4).await;
         Driver::delete(&*self.0, names).await
     }
 }
 
 #[async_trait]
-impl Harness for Far {
+impl Harness for SlowStore {
     type Driver = Self;
 
     async fn fresh() -> Self {
@@ -91,11 +91,11 @@ impl Harness for Far {
     }
 }
 
-/// A rival is faster than the owner, and takes the shard over while the owner appends.
+/// With slow puts, a rival can outrun the owner and take the shard over in the middle of the owner's appends.
 #[tokio::test]
-async fn races_from_far_away() {
+async fn race_scenarios_pass_with_latency() {
     for _ in 0..4 {
-        for outcome in outcomes::<Far>(|name| name.starts_with("races::")).await {
+        for outcome in outcomes::<SlowStore>(|name| name.starts_with("races::")).await {
             assert_eq!(outcome.result, Ok(()), "{}", outcome.scenario);
         }
     }
@@ -113,11 +113,11 @@ async fn blobs() {
 }
 
 #[tokio::test]
-async fn visible_is_not_durable() {
+async fn failover_scenarios_pass() {
     all_passed(&failover_outcomes(|store| store).await);
 }
 
-/// A driver that takes all that it can read for durable.
+/// A faulty driver that does not forward `confirm`, and so treats every readable value as durable.
 struct Unconfirming(Arc<dyn Driver>);
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! The suite can fail: drivers with one bug each, and the scenarios that must notice.
+//! Mutation tests of the suite: drivers with one bug each, and the scenarios that must detect that bug.
 
 use std::{marker::PhantomData, sync::Arc};
 
@@ -10,7 +10,7 @@ use klamm_store::{
     suite::{self, Harness, Outcome},
 };
 
-/// One bug. What is not overridden works.
+/// A planted driver bug. Methods that are not overridden behave correctly.
 #[async_trait]
 trait Bug: Send + Sync + 'static {
     async fn put(store: &MemoryStore, name: Name, value: Value) -> Result<(), PutError> {
@@ -59,18 +59,18 @@ impl<B: Bug> Harness for Mutant<B> {
     }
 }
 
-/// Whether a scenario found something wrong. One that was too slow, or did not try all that it should, found nothing.
-fn finds(outcome: &Outcome) -> bool {
-    let nothing = |why: &String| why.starts_with("hangs for") || why.starts_with("not tried");
-    outcome.result.as_ref().is_err_and(|why| !nothing(why))
+/// Returns true if a scenario detected a violation. A timeout, or a failure for incomplete coverage, does not count.
+fn detected_bug(outcome: &Outcome) -> bool {
+    let is_inconclusive = |message: &String| message.starts_with("hangs for") || message.starts_with("not tried");
+    outcome.result.as_ref().is_err_and(|message| !is_inconclusive(message))
 }
 
-/// These scenarios of the suite fail, and find why. Others might only wait in vain for what the bug prevents.
-async fn noticed<B: Bug>(by: &[&str]) {
+/// Asserts that each of these scenarios detects the bug. The other scenarios are not run, because the bug might just make them hang.
+async fn assert_detected<B: Bug>(by: &[&str]) {
     let outcomes = suite::outcomes::<Mutant<B>>(|scenario| by.contains(&scenario)).await;
     assert_eq!(outcomes.len(), by.len(), "each of {by:?} is a scenario");
     for outcome in &outcomes {
-        assert!(finds(outcome), "{} did not notice: {:?}", outcome.scenario, outcome.result);
+        assert!(detected_bug(outcome), "{} did not notice: {:?}", outcome.scenario, outcome.result);
     }
 }
 
@@ -81,12 +81,12 @@ macro_rules! mutants {
         #[async_trait]
         impl Bug for $bug { $($body)* }
         #[tokio::test]
-        async fn $test() { noticed::<$bug>(&[$($by),*]).await; }
+        async fn $test() { assert_detected::<$bug>(&[$($by),*]).await; }
     )*};
 }
 
 mutants! {
-    /// The last put wins.
+    /// A put overwrites an existing value.
     overwrites, Overwrites by [
         "basics::put_if_absent_has_one_winner", "takeover::late_puts_of_the_old_owner", "takeover::occupied_fences",
         "random::owners_crash_and_trim"
@@ -96,8 +96,8 @@ mutants! {
             Driver::put(store, name, value, Written::ignore()).await
         }
     }
-    /// A taken name is answered as if the put had taken effect.
-    says_ok_to_all, SaysOkToAll by [
+    /// A put to an existing name reports success.
+    ignores_conflicts, IgnoresConflicts by [
         "basics::put_if_absent_has_one_winner", "takeover::occupied_fences", "takeover::two_processes_with_one_id"
     ] {
         async fn put(store: &MemoryStore, name: Name, value: Value) -> Result<(), PutError> {
@@ -105,8 +105,8 @@ mutants! {
             Ok(())
         }
     }
-    /// Puts take effect only every other time.
-    answers_early, AnswersEarly by ["basics::append_read_tail", "basics::many_in_flight"] {
+    /// Puts to odd slots report success without taking effect.
+    drops_puts, DropsPuts by ["basics::append_read_tail", "basics::many_in_flight"] {
         async fn put(store: &MemoryStore, name: Name, value: Value) -> Result<(), PutError> {
             match name {
                 Name::Entry(key) if key.slot.0 % 2 == 1 => Ok(()),
@@ -114,7 +114,7 @@ mutants! {
             }
         }
     }
-    /// Large values lose their end.
+    /// Large values are truncated.
     cuts_large_values, CutsLargeValues by ["basics::large_entries"] {
         async fn put(store: &MemoryStore, name: Name, value: Value) -> Result<(), PutError> {
             let whole = flatten(value);
@@ -122,7 +122,7 @@ mutants! {
             Driver::put(store, name, vec![kept], Written::ignore()).await
         }
     }
-    /// Listings come in no order.
+    /// Listings are in reverse order.
     lists_backwards, ListsBackwards by ["basics::listings_are_sorted_and_exact", "trim::highest_marker_counts"] {
         async fn list(store: &MemoryStore, listing: Listing) -> Result<Vec<Name>, DriverError> {
             let mut names = Driver::list(store, listing).await?;
@@ -130,7 +130,7 @@ mutants! {
             Ok(names)
         }
     }
-    /// Listings know nothing of the older epochs.
+    /// Listings omit the entries of all but the newest key-epoch.
     lists_the_last_epoch, ListsTheLastEpoch by [
         "basics::listings_are_sorted_and_exact", "trim::leftovers_of_fenced_owners_go"
     ] {
@@ -142,12 +142,12 @@ mutants! {
         }
     }
     /// Nothing is deleted.
-    keeps_all, KeepsAll by ["basics::deleted_reads_as_absent", "trim::keeps_takeovers_only", "trim::cut_in_the_middle"] {
+    ignores_deletes, IgnoresDeletes by ["basics::deleted_reads_as_absent", "trim::keeps_takeovers_only", "trim::cut_in_the_middle"] {
         async fn delete(_: &MemoryStore, _: &[Name]) -> Result<(), DriverError> {
             Ok(())
         }
     }
-    /// A deletion takes the takeovers along.
+    /// A deletion also removes the earlier Takeover entries.
     deletes_takeovers, DeletesTakeovers by [
         "trim::keeps_takeovers_only", "trim::leftovers_of_fenced_owners_go", "races::zombie_lands_after_a_trim",
         "random::owners_crash_and_trim"
@@ -165,7 +165,7 @@ mutants! {
             Driver::delete(store, &names).await
         }
     }
-    /// Whole files go: what shares one with a deleted entry.
+    /// A deletion also removes the next entry, as a store would that deletes whole files.
     deletes_too_much, DeletesTooMuch by ["basics::deleted_reads_as_absent"] {
         async fn delete(store: &MemoryStore, names: &[Name]) -> Result<(), DriverError> {
             let mut names = names.to_vec();
@@ -177,8 +177,8 @@ mutants! {
             Driver::delete(store, &names).await
         }
     }
-    /// A read of a damaged or busy store says that nothing is there.
-    forgets_reads, ForgetsReads by ["basics::append_read_tail", "takeover::takeover_follows_the_last_entry"] {
+    /// A get reports an existing entry as absent, as a damaged or overloaded store might.
+    hides_an_entry, HidesAnEntry by ["basics::append_read_tail", "takeover::takeover_follows_the_last_entry"] {
         async fn get(store: &MemoryStore, name: Name) -> Result<Option<Value>, DriverError> {
             match name {
                 Name::Entry(key) if key.slot.0 == 3 => Ok(None),

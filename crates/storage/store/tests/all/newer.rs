@@ -1,4 +1,4 @@
-//! A journal reports whether unreadable bytes are damage or a later release's.
+//! A journal reports whether unreadable bytes are damaged, or were written by a later release.
 
 use std::sync::Arc;
 
