@@ -14,7 +14,7 @@ use crate::{
     RemoteShard,
     parts::{Part, Written},
     segments::{MergeBuffer, io},
-    table::Stored,
+    table::StoredSegment,
 };
 
 /// The number of input indexes that are read concurrently.
@@ -94,7 +94,7 @@ impl RemoteShard {
     /// Returns a segment's batches, grouped by part: all of them, or only those that `merge` retains. Reads the index with one request.
     pub(crate) async fn batches_by_part(
         &self,
-        stored: &Stored,
+        stored: &StoredSegment,
         merge: Option<&Merge>,
     ) -> Result<Vec<PartBatches>, SegmentError> {
         let (id, name) = (stored.info.id, self.index_name(&stored.written));
@@ -135,9 +135,9 @@ impl RemoteShard {
     pub(crate) async fn merge_by_parts(
         &self,
         merge: &Merge,
-        inputs: &[Arc<Stored>],
+        inputs: &[Arc<StoredSegment>],
     ) -> Result<Option<SegmentInfo>, SegmentError> {
-        let summary = |stored: &Arc<Stored>| {
+        let summary = |stored: &Arc<StoredSegment>| {
             let (id, slots, bytes) = (stored.info.id, stored.info.slots.clone(), stored.info.bytes);
             SegmentInfo { id, slots, bytes, extents: Vec::new() }
         };
@@ -159,7 +159,7 @@ impl RemoteShard {
         &self,
         output: &mut SegmentBuilder,
         merge: &Merge,
-        inputs: &[Arc<Stored>],
+        inputs: &[Arc<StoredSegment>],
     ) -> Result<(), SegmentError> {
         let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(|part| part.bytes);
         let part_bytes_max = sizes.max().unwrap_or(0);
@@ -200,7 +200,7 @@ impl RemoteShard {
         Ok(())
     }
 
-    async fn kept_batches(&self, stored: &Stored, merge: &Merge) -> Result<Vec<PartBatches>, SegmentError> {
+    async fn kept_batches(&self, stored: &StoredSegment, merge: &Merge) -> Result<Vec<PartBatches>, SegmentError> {
         match self.batches_by_part(stored, Some(merge)).await {
             Err(error) if error.is_damage(self) && self.heal_part(stored, None).await? => {
                 self.batches_by_part(stored, Some(merge)).await
@@ -214,7 +214,7 @@ impl RemoteShard {
     async fn changed_batches(
         &self,
         merge: &Merge,
-        stored: &Stored,
+        stored: &StoredSegment,
         part: &Part,
         kept: &[(PartitionId, BatchAt)],
         ends: &BTreeMap<PartitionId, [Offset; 2]>,
@@ -279,7 +279,7 @@ impl RemoteShard {
         self.index.put(&self.index_name(&written), vec![index.into()]).await.map_err(io)?;
         let parts = std::mem::take(&mut output.parts);
         let info = SegmentInfo { id, slots, bytes: parts.last().map_or(0, Part::end) + index_bytes, extents };
-        self.table.lock().insert(Stored::with_parts(&info, written, parts, index_bytes), replaces);
+        self.table.lock().insert(StoredSegment::with_parts(&info, written, parts, index_bytes), replaces);
         Ok(Some(info))
     }
 }

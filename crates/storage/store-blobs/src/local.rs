@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use klamm_store::{BatchAt, Place, Value};
 
-use crate::{RemoteShard, parts::Written, table::Stored};
+use crate::{RemoteShard, parts::Written, table::StoredSegment};
 
 /// The byte ranges to read from one part of a segment.
 #[derive(Default)]
@@ -20,7 +20,7 @@ impl RemoteShard {
     /// reads through the block cache, and that path repairs or reports the problem.
     pub(crate) async fn read_local(&self, batches: &[BatchAt]) -> Option<Vec<Value>> {
         let mut requests = BTreeMap::<Written, PartRead>::new();
-        let mut last: Option<Arc<Stored>> = None;
+        let mut last: Option<Arc<StoredSegment>> = None;
         for (index, batch) in batches.iter().enumerate() {
             if let Place::Segment { id, position } = batch.place {
                 let known = last.take().filter(|stored| stored.info.id == id);

@@ -24,7 +24,7 @@ use crate::{
     RemoteShard,
     blocks::{BlockError, ReadRequest},
     parts::{Part, Written},
-    table::{EntryError, Stored, Table},
+    table::{EntryError, StoredSegment, SegmentTable},
 };
 
 /// The largest number of entries in flight that any `Pace` allows.
@@ -64,13 +64,13 @@ impl RemoteShard {
         SegmentError::Damaged { id, what: error.to_string() }
     }
 
-    fn begin_with(&self, epoch: Epoch, head: Slot, table: Table) {
+    fn begin_with(&self, epoch: Epoch, head: Slot, table: SegmentTable) {
         *self.table.lock() = table;
         self.begin_at(epoch, head);
     }
 
     fn begin_at(&self, epoch: Epoch, head: Slot) {
-        self.tiers.iter().for_each(|tiers| tiers.forget());
+        self.tiers.iter().for_each(|tiers| tiers.invalidate());
         self.entries.evict_below(head);
         self.epoch.store(epoch.0, Ordering::Relaxed);
         self.head.store(head.0, Ordering::Relaxed);
@@ -104,7 +104,7 @@ impl RemoteShard {
         })
     }
 
-    fn inputs_of(&self, merge: &Merge) -> Result<Vec<Arc<Stored>>, SegmentError> {
+    fn inputs_of(&self, merge: &Merge) -> Result<Vec<Arc<StoredSegment>>, SegmentError> {
         let table = self.table.lock();
         merge.inputs.iter().map(|id| table.get(*id)).collect()
     }
@@ -168,7 +168,7 @@ impl RemoteShard {
             }
         }
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
-        let stored = Stored::new(&info, written, data_bytes, index_bytes);
+        let stored = StoredSegment::new(&info, written, data_bytes, index_bytes);
         self.table.lock().insert(stored, replaces);
         Ok(info)
     }
@@ -202,7 +202,7 @@ impl RemoteShard {
     }
 
     /// Replaces a segment's index, and optionally one of its parts, with other replicas. Returns true if either was replaced.
-    pub(crate) async fn heal_part(&self, stored: &Stored, part: Option<&Part>) -> Result<bool, SegmentError> {
+    pub(crate) async fn heal_part(&self, stored: &StoredSegment, part: Option<&Part>) -> Result<bool, SegmentError> {
         let mut is_healed = false;
         if let Some(part) = part {
             let name = self.segment_name(&part.written);
@@ -271,7 +271,7 @@ impl RemoteShard {
 impl Segments for RemoteShard {
     async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentError> {
         match &self.tiers {
-            Some(tiers) => self.bring_away(tiers, tiering).await,
+            Some(tiers) => self.copy_and_evict(tiers, tiering).await,
             None => Ok(()),
         }
     }
@@ -313,7 +313,7 @@ impl Segments for RemoteShard {
         head: Slot,
         manifest: Vec<(Bytes, Bytes)>,
     ) -> Result<(), SegmentError> {
-        let mut table = Table::default();
+        let mut table = SegmentTable::default();
         table.restore(manifest).map_err(|error| self.unreadable_manifest(&error))?;
         self.begin_with(epoch, head, table);
         Ok(())
@@ -325,7 +325,7 @@ impl Segments for RemoteShard {
         head: Slot,
         mut manifest: ManifestStream<'_>,
     ) -> Result<(), SegmentError> {
-        let mut table = Table::default();
+        let mut table = SegmentTable::default();
         while let Some(pairs) = manifest.try_next().await? {
             table.restore(pairs).map_err(|error| self.unreadable_manifest(&error))?;
         }
@@ -339,7 +339,7 @@ impl Segments for RemoteShard {
         removed: &[RangeInclusive<Bytes>],
         added: Vec<(Bytes, Bytes)>,
     ) -> Result<bool, SegmentError> {
-        let mut table = Table::default();
+        let mut table = SegmentTable::default();
         table.restore(added).map_err(|error| self.unreadable_manifest(&error))?;
         self.table.lock().update(removed, table);
         self.begin_at(self.epoch(), head);
@@ -488,7 +488,7 @@ impl Segments for RemoteShard {
         }
         let unshared: Vec<String> = {
             let table = self.table.lock();
-            let is_unshared = |part: &&Part| table.users_of(&part.written) == 1;
+            let is_unshared = |part: &&Part| table.reference_count(&part.written) == 1;
             stored
                 .parts
                 .iter()

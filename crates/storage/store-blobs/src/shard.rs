@@ -16,7 +16,7 @@ use klamm_store::{
 };
 use parking_lot::Mutex;
 
-use crate::{BlockCache, entries::EntryCache, table::Table, tiers::Tiers};
+use crate::{BlockCache, entries::EntryCache, table::SegmentTable, tiers::Tiers};
 
 /// The journal driver and segments of a shard on remote stores. The crate's documentation describes the layout.
 pub struct RemoteShard {
@@ -26,7 +26,7 @@ pub struct RemoteShard {
     pub(crate) cache: Arc<BlockCache>,
     pub(crate) folder: String,
     pub(crate) entries: EntryCache,
-    pub(crate) table: Mutex<Table>,
+    pub(crate) table: Mutex<SegmentTable>,
     /// Bytes appended since the last roll.
     pub(crate) active_bytes: AtomicU64,
     /// The journal's first slot, as far as this process knows.

@@ -1,7 +1,8 @@
-//! The segments of a shard, and what checkpoints remember of them. Pure.
+//! The table of a shard's remote segments, and its encoding in checkpoint manifests. Does no I/O.
 //!
-//! Invariant: what the checkpoint at the head names is there, unless nobody needs it any more; so is what a later checkpoint
-//! names. So a segment that a merge replaced stays until the head names its successor. A part stays while any segment here has it.
+//! Invariant: every segment that the head checkpoint or a later checkpoint references exists, unless its records are no longer needed. A
+//! segment that a merge replaced is therefore retained until the head checkpoint references its successor. A part is retained while any
+//! segment in the table references it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -18,8 +19,8 @@ use klamm_store::{
 
 use crate::parts::{self, Part, Written};
 
-/// A pair of a checkpoint: what identifies a segment, and the rest.
-type Pair = (Bytes, Bytes);
+/// A key-value pair of a checkpoint's manifest: the segment's id, and the rest of its metadata.
+type ManifestPair = (Bytes, Bytes);
 
 /// Why a checkpoint's entry for a segment can't be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -35,27 +36,27 @@ pub(crate) enum EntryError {
 const KEY_BYTES: usize = 12;
 const FIXED_BYTES: usize = 32;
 
-/// A segment in the stores.
+/// The metadata of a segment that is stored as blobs.
 #[derive(Debug)]
-pub(crate) struct Stored {
+pub(crate) struct StoredSegment {
     pub(crate) info: CompressedSegment,
-    /// The name of its index.
+    /// The name of the segment's index blob.
     pub(crate) written: Written,
-    /// The values that have its batches. Unless it is multipart, that is one with the name of the index, or none.
+    /// The blobs that hold the segment's batches. Unless the segment is multipart, there is at most one, with the same name as the index.
     pub(crate) parts: Vec<Part>,
     pub(crate) data_bytes: u64,
     pub(crate) index_bytes: u64,
-    /// Its key in the manifest.
+    /// The segment's key in the manifest.
     key: [u8; KEY_BYTES],
     extent_count: usize,
 }
 
-impl ManifestEntry for Stored {
+impl ManifestEntry for StoredSegment {
     fn key(&self) -> &[u8] {
         &self.key
     }
 
-    /// Each try to write a segment has its own.
+    /// Returns the epoch and serial number, which are unique to each attempt to write a segment.
     fn version(&self) -> Option<u64> {
         Some((u64::from(self.written.epoch.0) << 32) | u64::from(self.written.serial))
     }
@@ -80,8 +81,8 @@ impl ManifestEntry for Stored {
     }
 }
 
-impl Stored {
-    /// A segment whose batches are one value.
+impl StoredSegment {
+    /// Creates a segment whose batches are in a single blob.
     pub(crate) fn new(info: &SegmentInfo, written: Written, data_bytes: u64, index_bytes: u64) -> Self {
         let part = Part { written: written.clone(), start: 0, bytes: data_bytes, boundaries: 0 };
         Self::with_parts(info, written, Vec::from_iter((data_bytes > 0).then_some(part)), index_bytes)
@@ -112,7 +113,7 @@ impl Stored {
         self.parts.first().is_some_and(|part| part.written != self.written)
     }
 
-    /// The number of the part that has this position.
+    /// Returns the index in `parts` of the part that contains this position of the segment.
     pub(crate) fn part_at(&self, position: u64) -> Result<usize, SegmentError> {
         let number = self.parts.partition_point(|part| part.end() <= position);
         if number == self.parts.len() {
@@ -122,7 +123,7 @@ impl Stored {
         Ok(number)
     }
 
-    /// What a reader of these bytes of a part will want of it: the batches of the same partition.
+    /// Returns the range of `part` that a reader of `range` is likely to need: the batches of the same partition.
     pub(crate) fn partition_around(&self, part: &Part, range: &Range<u64>) -> Range<u64> {
         if self.is_multipart() {
             return part.extend_to_partition_end(range);
@@ -131,7 +132,7 @@ impl Stored {
         self.info.extents.span_at(range.start).unwrap_or(end..self.data_bytes.max(end))
     }
 
-    fn decode((mut key, mut value): Pair) -> Result<Self, EntryError> {
+    fn decode((mut key, mut value): ManifestPair) -> Result<Self, EntryError> {
         if key.len() != KEY_BYTES || value.len() < FIXED_BYTES {
             return Err(EntryError::Truncated);
         }
@@ -151,32 +152,33 @@ impl Stored {
     }
 }
 
-/// The segments as this owner knows them.
+/// The shard's segments, as known to this owner.
 #[derive(Debug, Default)]
-pub(crate) struct Table {
-    segments: BTreeMap<SegmentId, Arc<Stored>>,
-    /// How many of them have each part.
-    users: BTreeMap<Written, u32>,
-    /// Those that a merge replaced, and that are not deleted yet.
+pub(crate) struct SegmentTable {
+    segments: BTreeMap<SegmentId, Arc<StoredSegment>>,
+    /// The number of segments that reference each part.
+    part_references: BTreeMap<Written, u32>,
+    /// The segments that a merge replaced, and that are not deleted yet.
     replaced: BTreeSet<SegmentId>,
-    /// What the checkpoint at the head names.
+    /// The segments that the head checkpoint references.
     head: BTreeSet<SegmentId>,
-    /// What checkpoints name that are not at the head yet, by the slot where they end.
-    saved: BTreeMap<Slot, BTreeSet<SegmentId>>,
+    /// The segments referenced by each checkpoint that is not the head yet, keyed by the checkpoint's end slot.
+    pending_checkpoints: BTreeMap<Slot, BTreeSet<SegmentId>>,
 }
 
-impl Table {
-    /// Takes in pairs of the checkpoint at the head, with which an owner begins.
-    pub(crate) fn restore(&mut self, pairs: Vec<Pair>) -> Result<(), EntryError> {
+impl SegmentTable {
+    /// Loads manifest pairs of the head checkpoint, from which a new owner starts.
+    pub(crate) fn restore(&mut self, pairs: Vec<ManifestPair>) -> Result<(), EntryError> {
         for pair in pairs {
-            let stored = Stored::decode(pair)?;
+            let stored = StoredSegment::decode(pair)?;
             self.head.insert(stored.info.id);
             self.insert(stored, &[]);
         }
         Ok(())
     }
 
-    /// For a reader: forgets the segments whose keys are in these sorted, disjoint ranges, and takes in those of a restored table.
+    /// Updates a reader's table: removes the segments whose keys are in the sorted, disjoint ranges `removed`, and adds the segments of the
+    /// restored table `added`.
     pub(crate) fn update(&mut self, removed: &[RangeInclusive<Bytes>], added: Self) {
         let is_removed = |key: &[u8]| {
             let at = removed.partition_point(|keys| keys.end()[..] < *key);
@@ -191,56 +193,56 @@ impl Table {
         added.segments.into_values().for_each(|stored| self.hold(stored));
     }
 
-    /// The segments that a checkpoint up to `end` has to remember.
-    pub(crate) fn checkpoint(&mut self, end: Slot) -> Vec<Arc<Stored>> {
+    /// Registers a pending checkpoint that ends at `end`, and returns the segments that its manifest must list.
+    pub(crate) fn checkpoint(&mut self, end: Slot) -> Vec<Arc<StoredSegment>> {
         let below: Vec<_> = self.current().filter(|stored| stored.info.slots.end <= end).cloned().collect();
-        self.saved.insert(end, below.iter().map(|stored| stored.info.id).collect());
+        self.pending_checkpoints.insert(end, below.iter().map(|stored| stored.info.id).collect());
         below
     }
 
-    /// [`Table::checkpoint`], encoded.
-    pub(crate) fn manifest(&mut self, end: Slot) -> Vec<Pair> {
+    /// Calls [`SegmentTable::checkpoint`], and encodes the segments as manifest pairs.
+    pub(crate) fn manifest(&mut self, end: Slot) -> Vec<ManifestPair> {
         let below = self.checkpoint(end);
         below.iter().map(|stored| (Bytes::copy_from_slice(&stored.key), stored.value())).collect()
     }
 
-    /// The checkpoint up to `end` is the head.
+    /// Records that the checkpoint that ends at `end` has become the head.
     pub(crate) fn head_moved(&mut self, end: Slot) {
-        if let Some(names) = self.saved.remove(&end) {
-            self.head = names;
-            self.saved = self.saved.split_off(&end);
+        if let Some(ids) = self.pending_checkpoints.remove(&end) {
+            self.head = ids;
+            self.pending_checkpoints = self.pending_checkpoints.split_off(&end);
         }
     }
 
-    pub(crate) fn get(&self, id: SegmentId) -> Result<Arc<Stored>, SegmentError> {
+    pub(crate) fn get(&self, id: SegmentId) -> Result<Arc<StoredSegment>, SegmentError> {
         self.segments.get(&id).cloned().ok_or(SegmentError::Gone(id))
     }
 
-    /// Takes a segment in, in place of those that it replaces.
-    pub(crate) fn insert(&mut self, stored: Stored, replaces: &[SegmentId]) {
+    /// Adds a segment, and marks the segments in `replaces` as replaced by it.
+    pub(crate) fn insert(&mut self, stored: StoredSegment, replaces: &[SegmentId]) {
         self.replaced.extend(replaces);
         self.hold(Arc::new(stored));
     }
 
-    fn hold(&mut self, stored: Arc<Stored>) {
+    fn hold(&mut self, stored: Arc<StoredSegment>) {
         for part in &stored.parts {
-            *self.users.entry(part.written.clone()).or_default() += 1;
+            *self.part_references.entry(part.written.clone()).or_default() += 1;
         }
         if let Some(old) = self.segments.insert(stored.info.id, stored) {
-            self.release(&old);
+            self.release_parts(&old);
         }
     }
 
     pub(crate) fn remove(&mut self, id: SegmentId) {
         self.replaced.remove(&id);
         if let Some(old) = self.segments.remove(&id) {
-            self.release(&old);
+            self.release_parts(&old);
         }
     }
 
-    fn release(&mut self, stored: &Stored) {
+    fn release_parts(&mut self, stored: &StoredSegment) {
         for part in &stored.parts {
-            if let Entry::Occupied(mut users) = self.users.entry(part.written.clone()) {
+            if let Entry::Occupied(mut users) = self.part_references.entry(part.written.clone()) {
                 *users.get_mut() -= 1;
                 if *users.get() == 0 {
                     users.remove();
@@ -249,34 +251,34 @@ impl Table {
         }
     }
 
-    /// How many segments have this part, the replaced ones too.
-    pub(crate) fn users_of(&self, part: &Written) -> u32 {
-        self.users.get(part).copied().unwrap_or(0)
+    /// Returns the number of segments that reference this part, including replaced segments.
+    pub(crate) fn reference_count(&self, part: &Written) -> u32 {
+        self.part_references.get(part).copied().unwrap_or(0)
     }
 
-    /// All but those that a merge replaced.
-    pub(crate) fn current(&self) -> impl Iterator<Item = &Arc<Stored>> {
+    /// Returns all segments except those that a merge replaced.
+    pub(crate) fn current(&self) -> impl Iterator<Item = &Arc<StoredSegment>> {
         self.segments.values().filter(|stored| !self.replaced.contains(&stored.info.id))
     }
 
-    /// Those that a merge replaced, and that no start will need.
+    /// Returns the replaced segments that can be deleted, because no checkpoint that an owner could start from references them.
     pub(crate) fn replaced(&self) -> Vec<SegmentId> {
-        // An owner begins with the newest checkpoint in the journal, which may not be the head yet.
-        let checkpoints = self.saved.values().chain([&self.head]);
-        let is_named = |id: &SegmentId| {
-            checkpoints.clone().any(|names| names.contains(id)) && !planted(Bug::DeleteMergedEarly)
+        // A new owner starts from the newest checkpoint in the journal, which may not be the head yet.
+        let checkpoints = self.pending_checkpoints.values().chain([&self.head]);
+        let is_referenced = |id: &SegmentId| {
+            checkpoints.clone().any(|ids| ids.contains(id)) && !planted(Bug::DeleteMergedEarly)
         };
-        self.replaced.iter().filter(|id| !is_named(id)).copied().collect()
+        self.replaced.iter().filter(|id| !is_referenced(id)).copied().collect()
     }
 
-    /// The names of all indexes that are in use.
+    /// Returns the names of all index blobs that are in use.
     pub(crate) fn indexes(&self) -> BTreeSet<Written> {
         self.segments.values().map(|stored| stored.written.clone()).collect()
     }
 
-    /// The names of all parts that are in use.
+    /// Returns the names of all parts that are in use.
     pub(crate) fn parts(&self) -> BTreeSet<Written> {
-        self.users.keys().cloned().collect()
+        self.part_references.keys().cloned().collect()
     }
 }
 
@@ -284,10 +286,10 @@ impl Table {
 mod tests {
     use super::*;
 
-    fn stored(first: u64, end: u64, generation: u32) -> Stored {
+    fn stored(first: u64, end: u64, generation: u32) -> StoredSegment {
         let id = SegmentId { first: Slot(first), generation };
         let info = SegmentInfo { id, slots: Slot(first)..Slot(end), bytes: 7, extents: Vec::new() };
-        Stored::new(&info, Written { first, end, epoch: Epoch(3), serial: generation }, 5, 2)
+        StoredSegment::new(&info, Written { first, end, epoch: Epoch(3), serial: generation }, 5, 2)
     }
 
     fn ids(ids: impl IntoIterator<Item = SegmentId>) -> Vec<(u64, u32)> {
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_back() {
+    fn blob_names_round_trip() {
         let written = stored(5, 0x2a, 9).written;
         assert_eq!(written.to_string(), "0000000000000005-000000000000002a-00000003-00000009");
         assert_eq!(Written::parse(&written.to_string()), Some(written));
@@ -305,20 +307,20 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_in_use_until_its_last_segment_goes() {
+    fn part_is_in_use_until_its_last_segment_is_removed() {
         let (one, two) = (stored(0, 10, 0), stored(10, 20, 0));
         let parts = vec![one.parts[0].clone(), Part { start: 5, boundaries: 9, ..two.parts[0].clone() }];
         let (inputs, whole) = ([one.info.id, two.info.id], stored(0, 20, 1));
         let info = SegmentInfo { bytes: 12, ..whole.info.decompress() };
-        let mut table = Table::default();
+        let mut table = SegmentTable::default();
         table.insert(one, &[]);
         table.insert(two, &[]);
-        table.insert(Stored::with_parts(&info, whole.written, parts.clone(), 2), &inputs);
+        table.insert(StoredSegment::with_parts(&info, whole.written, parts.clone(), 2), &inputs);
         table.remove(inputs[0]);
-        assert_eq!([0, 1].map(|at| table.users_of(&parts[at].written)), [1, 2]);
+        assert_eq!([0, 1].map(|at| table.reference_count(&parts[at].written)), [1, 2]);
         assert!(!table.indexes().contains(&parts[0].written));
 
-        let (manifest, mut next) = (table.manifest(Slot(20)), Table::default());
+        let (manifest, mut next) = (table.manifest(Slot(20)), SegmentTable::default());
         assert_eq!(manifest[0].1.len(), table.get(info.id).unwrap().value_bytes());
         next.restore(manifest).unwrap();
         assert_eq!(next.get(info.id).unwrap().parts, parts);
@@ -329,7 +331,7 @@ mod tests {
     #[test]
     fn a_reader_replaces_ranges_of_keys() {
         let table_of = |segments: &[(u64, u64, u32)]| {
-            let mut table = Table::default();
+            let mut table = SegmentTable::default();
             for (first, end, generation) in segments.iter().copied() {
                 table.insert(stored(first, end, generation), &[]);
             }
@@ -343,8 +345,8 @@ mod tests {
     }
 
     #[test]
-    fn replaced_segments_stay_until_the_head_names_their_successor() {
-        let mut table = Table::default();
+    fn replaced_segments_are_retained_until_the_head_references_their_successor() {
+        let mut table = SegmentTable::default();
         let inputs = [0, 10].map(|first| SegmentId::sealed(Slot(first)));
         table.insert(stored(0, 10, 0), &[]);
         table.insert(stored(10, 20, 0), &[]);
@@ -359,14 +361,14 @@ mod tests {
         table.head_moved(Slot(30));
         assert_eq!(ids(table.replaced()), [(0, 0), (10, 0)]);
         assert_eq!(manifest[0].1.len(), stored(0, 20, 1).value_bytes());
-        let mut next = Table::default();
+        let mut next = SegmentTable::default();
         next.restore(manifest).unwrap();
         assert_eq!(ids(next.current().map(|stored| stored.info.id)), [(0, 1), (20, 0)]);
     }
 
     #[test]
-    fn replaced_segments_stay_while_a_checkpoint_on_its_way_names_them() {
-        let mut table = Table::default();
+    fn replaced_segments_are_retained_while_a_pending_checkpoint_references_them() {
+        let mut table = SegmentTable::default();
         let inputs = [0, 10].map(|first| SegmentId::sealed(Slot(first)));
         table.insert(stored(0, 10, 0), &[]);
         table.insert(stored(10, 20, 0), &[]);
@@ -381,8 +383,8 @@ mod tests {
     }
 
     #[test]
-    fn replaced_segments_stay_replaced_when_their_successor_goes() {
-        let mut table = Table::default();
+    fn replaced_segments_stay_replaced_after_their_successor_is_removed() {
+        let mut table = SegmentTable::default();
         let inputs = [0, 10].map(|first| SegmentId::sealed(Slot(first)));
         table.insert(stored(0, 10, 0), &[]);
         table.insert(stored(10, 20, 0), &[]);
@@ -390,7 +392,7 @@ mod tests {
         table.head_moved(Slot(20));
         table.insert(stored(0, 20, 1), &inputs);
         table.insert(stored(20, 30, 0), &[]);
-        // Nobody needs what is left of it.
+        // The merged segment is deleted, because none of its records are needed any more.
         table.remove(SegmentId { first: Slot(0), generation: 1 });
         assert_eq!(ids(table.current().map(|stored| stored.info.id)), [(20, 0)]);
         table.manifest(Slot(30));

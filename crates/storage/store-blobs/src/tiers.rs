@@ -1,7 +1,7 @@
-//! Two stores for segments (KIP-405): a near one takes new segments at once. A far one gets a copy of each soon after, and has
-//! room for all. Old segments leave the near one.
+//! Tiered storage (KIP-405) over two blob stores. New segments are written to the *near* store. Soon afterwards, each is copied to the
+//! *far* store, which has the capacity for all of them. Old segments are evicted from the near store.
 //!
-//! Invariant: a segment leaves the near store only after the far one has all of it.
+//! Invariant: a segment is evicted from the near store only after the far store has a complete copy of it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,67 +17,70 @@ use klamm_store::{
 };
 use parking_lot::Mutex;
 
-use crate::{RemoteShard, combining::PartBatches, segments::io, table::Stored};
+use crate::{RemoteShard, combining::PartBatches, segments::io, table::StoredSegment};
 
-/// The far store has the cluster's id under this name. The near one has the name once it is there.
-const MARK: &str = "far-store";
+/// The name of the marker blob. In the far store, it holds the cluster's id. The near store gets a blob of the same name once the far
+/// store's marker exists.
+const MARKER_NAME: &str = "far-store";
 
-/// A near store and a far one.
+/// A blob store with two tiers: a near store for recent segments, and a far store for all segments.
 pub(crate) struct Tiers {
     near: Arc<dyn Blobs>,
     far: Arc<dyn Blobs>,
-    known: Mutex<Known>,
+    contents: Mutex<TierContents>,
 }
 
-/// What this process knows of both stores.
+/// This process's cached knowledge of the blobs in both stores.
 #[derive(Debug, Default)]
-struct Known {
-    /// Whether it has asked them. Before that, they may have more.
-    has_looked: bool,
-    /// The names of complete values.
+struct TierContents {
+    /// True once both stores have been listed. Until then, they may hold blobs that are missing from the sets below.
+    is_listed: bool,
+    /// The names of the complete blobs in the near store and, in `far`, in the far store.
     near: BTreeSet<String>,
     far: BTreeSet<String>,
-    /// What is to be deleted from the far store, which need not answer when the near one needs space.
-    owed: BTreeSet<String>,
+    /// The blobs still to be deleted from the far store. These deletes are deferred, because the far store may be unavailable when the near
+    /// store needs space.
+    pending_deletes: BTreeSet<String>,
 }
 
 impl Tiers {
     pub(crate) fn new(near: Arc<dyn Blobs>, far: Arc<dyn Blobs>) -> Self {
-        Self { near, far, known: Mutex::default() }
+        Self { near, far, contents: Mutex::default() }
     }
 
-    /// Another owner may have changed what there is.
-    pub(crate) fn forget(&self) {
-        let mut known = self.known.lock();
-        *known = Known { owed: std::mem::take(&mut known.owed), ..Known::default() };
+    /// Drops the cached listings, because another owner may have changed the stores. Pending deletes are retained.
+    pub(crate) fn invalidate(&self) {
+        let mut known = self.contents.lock();
+        *known = TierContents { pending_deletes: std::mem::take(&mut known.pending_deletes), ..TierContents::default() };
     }
 
-    /// Asks both stores once what they have. `bytes` are the values' sizes: a copy that lacks something does not count.
-    async fn look(
+    /// Lists both stores, unless that was already done. `bytes` has the expected size of each blob; a copy of another size is ignored.
+    async fn list_once(
         &self,
         cluster: [u8; 16],
         folder: &str,
         bytes: &BTreeMap<&str, u64>,
     ) -> Result<(), BlobError> {
-        if self.known.lock().has_looked {
+        if self.contents.lock().is_listed {
             return Ok(());
         }
-        self.mark(cluster).await?;
+        self.check_marker(cluster).await?;
         let (near, far) = (self.near.list(folder).await?, self.far.list(folder).await?);
         let names = |infos: Vec<BlobInfo>| {
-            let whole = infos.into_iter().filter(|info| bytes.get(info.name.as_str()) == Some(&info.bytes));
-            whole.map(|info| info.name)
+            let complete = infos.into_iter().filter(|info| bytes.get(info.name.as_str()) == Some(&info.bytes));
+            complete.map(|info| info.name)
         };
-        let mut known = self.known.lock();
+        let mut known = self.contents.lock();
         known.near.extend(names(near));
         known.far.extend(names(far));
-        known.has_looked = true;
+        known.is_listed = true;
         Ok(())
     }
 
-    /// Makes sure that the far store is this cluster's, and the one that its other brokers have.
-    async fn mark(&self, cluster: [u8; 16]) -> Result<(), BlobError> {
-        let (found, is_marked) = (self.far.get(MARK).await?, self.near.get(MARK).await?.is_some());
+    /// Checks that the far store belongs to this cluster, and that it is the one that the other brokers use. Writes the markers on first
+    /// use.
+    async fn check_marker(&self, cluster: [u8; 16]) -> Result<(), BlobError> {
+        let (found, is_marked) = (self.far.get(MARKER_NAME).await?, self.near.get(MARKER_NAME).await?.is_some());
         match found {
             Some(found) if found[..] != cluster => {
                 return Err(BlobError(
@@ -87,30 +90,30 @@ impl Tiers {
             Some(_) if is_marked => return Ok(()),
             Some(_) => {}
             None if is_marked => {
-                let why =
+                let reason =
                     "it is not the object store that this cluster has used; give all brokers the same one";
-                return Err(BlobError(why.to_owned()));
+                return Err(BlobError(reason.to_owned()));
             }
-            None => self.far.put(MARK, vec![Bytes::copy_from_slice(&cluster)]).await?,
+            None => self.far.put(MARKER_NAME, vec![Bytes::copy_from_slice(&cluster)]).await?,
         }
-        self.near.put(MARK, vec![Bytes::from_static(b"marked")]).await
+        self.near.put(MARKER_NAME, vec![Bytes::from_static(b"marked")]).await
     }
 
     fn has_far(&self, name: &str) -> bool {
-        self.known.lock().far.contains(name)
+        self.contents.lock().far.contains(name)
     }
 
     fn has_near(&self, name: &str) -> bool {
-        self.known.lock().near.contains(name)
+        self.contents.lock().near.contains(name)
     }
 
-    /// Deletes from the far store what nobody needs any more.
-    async fn delete_owed(&self) -> Result<(), BlobError> {
-        let owed: Vec<_> = self.known.lock().owed.iter().cloned().collect();
+    /// Performs the deferred deletes in the far store.
+    async fn flush_pending_deletes(&self) -> Result<(), BlobError> {
+        let owed: Vec<_> = self.contents.lock().pending_deletes.iter().cloned().collect();
         if !owed.is_empty() {
             self.far.delete(&owed).await?;
         }
-        self.known.lock().owed.retain(|name| !owed.contains(name));
+        self.contents.lock().pending_deletes.retain(|name| !owed.contains(name));
         Ok(())
     }
 
@@ -119,13 +122,13 @@ impl Tiers {
             bytes.truncate(bytes.len() / 2);
         }
         self.far.put(name, vec![bytes]).await?;
-        self.known.lock().far.insert(name.to_owned());
+        self.contents.lock().far.insert(name.to_owned());
         Ok(())
     }
 
-    /// Removes a value from the near store. The far one has it.
-    async fn leave(&self, name: &str) -> Result<(), BlobError> {
-        self.known.lock().near.remove(name);
+    /// Deletes a blob from the near store. The far store must already have a copy.
+    async fn evict_from_near(&self, name: &str) -> Result<(), BlobError> {
+        self.contents.lock().near.remove(name);
         self.near.delete(&[name.to_owned()]).await
     }
 }
@@ -134,7 +137,7 @@ impl Tiers {
 impl Blobs for Tiers {
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
         self.near.put(name, value).await?;
-        self.known.lock().near.insert(name.to_owned());
+        self.contents.lock().near.insert(name.to_owned());
         Ok(())
     }
 
@@ -166,7 +169,7 @@ impl Blobs for Tiers {
             return self.near.heal(name).await;
         }
         if self.has_near(name) {
-            self.leave(name).await?;
+            self.evict_from_near(name).await?;
         }
         Ok(true)
     }
@@ -179,97 +182,98 @@ impl Blobs for Tiers {
         Ok(all)
     }
 
-    /// Space in the near store is free at once. The far one gets its part with the next copies.
+    /// Deletes the blobs from the near store immediately. The deletes in the far store are deferred until the next round of copying.
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
         self.near.delete(names).await?;
-        let known = &mut *self.known.lock();
+        let known = &mut *self.contents.lock();
         for name in names {
             known.near.remove(name);
-            // What an earlier owner left there is not known. Deleting what is not there does no harm.
+            // Always queue the delete: an earlier owner may have left a copy in the far store, and deleting a missing blob is harmless.
             known.far.remove(name);
-            known.owed.insert(name.clone());
+            known.pending_deletes.insert(name.clone());
         }
         Ok(())
     }
 }
 
 impl RemoteShard {
-    /// Copies each segment to the far store, and removes from the near one what is not wanted there.
-    pub(crate) async fn bring_away(&self, tiers: &Tiers, tiering: Tiering<'_>) -> Result<(), SegmentError> {
+    /// Copies each segment to the far store, and evicts the segments that are past their local retention from the near store.
+    pub(crate) async fn copy_and_evict(&self, tiers: &Tiers, tiering: Tiering<'_>) -> Result<(), SegmentError> {
         let segments: Vec<_> =
             self.table.lock().current().filter(|stored| stored.data_bytes > 0).cloned().collect();
-        let names_of = |stored: &Arc<Stored>| -> Vec<Arc<str>> {
+        let names_of = |stored: &Arc<StoredSegment>| -> Vec<Arc<str>> {
             stored.parts.iter().map(|part| self.segment_name(&part.written)).collect()
         };
         let names: Vec<_> = segments.iter().map(names_of).collect();
         let parts = segments.iter().flat_map(|stored| &stored.parts);
         let bytes = names.iter().flatten().zip(parts).map(|(name, part)| (&**name, part.bytes)).collect();
-        tiers.look(tiering.cluster, &format!("{}/segments", self.folder), &bytes).await.map_err(io)?;
-        tiers.delete_owed().await.map_err(io)?;
+        tiers.list_once(tiering.cluster, &format!("{}/segments", self.folder), &bytes).await.map_err(io)?;
+        tiers.flush_pending_deletes().await.map_err(io)?;
         let mut result = Ok(());
         for (names, stored) in names.iter().zip(&segments) {
             let mut batches = None;
             for (number, name) in names.iter().enumerate().filter(|(_, name)| !tiers.has_far(name)) {
-                match self.whole(tiers, stored, number, &mut batches, tiering.check).await {
+                match self.read_verified_part(tiers, stored, number, &mut batches, tiering.check).await {
                     Ok(None) => continue,
                     Ok(Some(bytes)) => tiers.put_far(name, bytes).await.map_err(io)?,
-                    // Its parts that are still needed come with the segment that replaced it.
+                    // The segment was replaced. Any of its parts that are still needed are copied with its successor.
                     Err(SegmentError::Gone(_)) => break,
-                    // The others need not wait for it.
+                    // One failed part must not block the copying of the others.
                     Err(error) => {
                         result = Err(error);
                         continue;
                     }
                 }
-                // It may have been deleted on its way. After a reload, it may also be unknown for a moment: its near copy stays.
-                if self.table.lock().users_of(&stored.parts[number].written) == 0 {
-                    let mut known = tiers.known.lock();
+                // The part may have been deleted during the copy. It may also be missing from the table briefly after a reload, so only its
+                // far copy is dropped.
+                if self.table.lock().reference_count(&stored.parts[number].written) == 0 {
+                    let mut known = tiers.contents.lock();
                     known.far.remove(&**name);
-                    known.owed.insert(name.to_string());
+                    known.pending_deletes.insert(name.to_string());
                 }
             }
         }
-        // Older ones have left already.
+        // Skip the oldest segments, which were already evicted from the near store.
         let is_near = |names: &Vec<Arc<str>>| names.iter().any(|name| tiers.has_near(name));
         let first = names.iter().position(is_near).unwrap_or(names.len());
-        for (names, goes) in names[first..].iter().zip(leave(&segments[first..], tiering.keep)) {
+        for (names, can_evict) in names[first..].iter().zip(evictable(&segments[first..], tiering.keep)) {
             for name in names {
-                if goes && tiers.has_near(name) && tiers.has_far(name) {
-                    tiers.leave(name).await.map_err(io)?;
+                if can_evict && tiers.has_near(name) && tiers.has_far(name) {
+                    tiers.evict_from_near(name).await.map_err(io)?;
                 }
             }
         }
         result
     }
 
-    /// A part in the near store with all its batches as they were written; None if it is gone. The far store gets no damage.
-    /// `batches` keeps the segment's index for its other parts.
-    async fn whole(
+    /// Reads a part from the near store and verifies all its batches, so that no damage is copied to the far store. Returns None if the
+    /// part no longer exists. `batches` caches the segment's index for its other parts.
+    async fn read_verified_part(
         &self,
         tiers: &Tiers,
-        stored: &Stored,
+        stored: &StoredSegment,
         number: usize,
         batches: &mut Option<Vec<PartBatches>>,
         check: BatchCheck,
     ) -> Result<Option<Bytes>, SegmentError> {
         let (id, part) = (stored.info.id, &stored.parts[number]);
         let name = self.segment_name(&part.written);
-        for is_healed in [false, true] {
+        for is_repaired in [false, true] {
             let Some(bytes) = tiers.near.get(&name).await.map_err(io)? else { return Ok(None) };
             let by_part = match batches {
                 Some(by_part) => by_part,
                 None => batches.insert(self.batches_by_part(stored, None).await?),
             };
-            let is_whole = by_part[number].iter().all(|(_, batch)| {
+            let is_intact = by_part[number].iter().all(|(_, batch)| {
                 let Place::Segment { position, .. } = batch.place else { return false };
                 let start = (position - part.start) as usize;
                 let end = start + batch.bytes as usize;
                 end <= bytes.len() && check(batch, &bytes.slice(start..end))
             });
-            if is_whole {
+            if is_intact {
                 return Ok(Some(bytes));
             }
-            if is_healed || !self.heal_part(stored, Some(part)).await? {
+            if is_repaired || !self.heal_part(stored, Some(part)).await? {
                 break;
             }
         }
@@ -277,28 +281,28 @@ impl RemoteShard {
     }
 }
 
-/// Whether the near store need not have each of these segments. They are in the order of their slots.
-fn leave(segments: &[Arc<Stored>], keep: &KeepOf<'_>) -> Vec<bool> {
-    // What each partition keeps, and what it has behind the segment.
+/// Returns for each segment whether it may be evicted from the near store. `segments` must be in slot order.
+fn evictable(segments: &[Arc<StoredSegment>], keep: &KeepOf<'_>) -> Vec<bool> {
+    // For each partition: its local retention, and its bytes in the segments that are newer than the current one.
     let mut partitions = BTreeMap::<PartitionId, (Option<Keep>, u64)>::new();
-    let mut goes = |stored: &Arc<Stored>| {
-        let mut is_wanted = false;
+    let mut can_evict = |stored: &Arc<StoredSegment>| {
+        let mut is_needed = false;
         for (_, extent) in stored.info.extents.iter() {
             let id = extent.partition;
-            let (keep, behind) = partitions.entry(id).or_insert_with(|| (keep(id), 0));
-            is_wanted |= keep.is_some_and(|keep| is_kept(&keep, &extent, *behind));
-            *behind += extent.bytes;
+            let (keep, newer_bytes) = partitions.entry(id).or_insert_with(|| (keep(id), 0));
+            is_needed |= keep.is_some_and(|keep| is_within_retention(&keep, &extent, *newer_bytes));
+            *newer_bytes += extent.bytes;
         }
-        !is_wanted
+        !is_needed
     };
-    let mut all: Vec<_> = segments.iter().rev().map(&mut goes).collect();
+    let mut all: Vec<_> = segments.iter().rev().map(&mut can_evict).collect();
     all.reverse();
     all
 }
 
-fn is_kept(keep: &Keep, extent: &Extent, behind: u64) -> bool {
+fn is_within_retention(keep: &Keep, extent: &Extent, newer_bytes: u64) -> bool {
     let is_old = keep.since_ms.zip(extent.age_from_ms).is_some_and(|(since, time)| time < since);
-    !is_old && keep.bytes.is_none_or(|bytes| behind < bytes)
+    !is_old && keep.bytes.is_none_or(|bytes| newer_bytes < bytes)
 }
 
 #[cfg(test)]
@@ -312,7 +316,7 @@ mod tests {
     const ONE: PartitionId = PartitionId { topic: TopicId([1; 16]), index: 0 };
     const TWO: PartitionId = PartitionId { topic: TopicId([2; 16]), index: 0 };
 
-    fn segment(first: u64, of: &[(PartitionId, i64)]) -> Arc<Stored> {
+    fn segment(first: u64, of: &[(PartitionId, i64)]) -> Arc<StoredSegment> {
         let extent = |(partition, time): &(PartitionId, i64)| Extent {
             partition: *partition,
             base_offset: 0,
@@ -326,19 +330,19 @@ mod tests {
         let (id, slots) = (SegmentId::sealed(Slot(first)), Slot(first)..Slot(first + 1));
         let info = SegmentInfo { id, slots, bytes: 10, extents: of.iter().map(extent).collect() };
         let written = Written { first, end: first + 1, epoch: Epoch(1), serial: 1 };
-        Arc::new(Stored::new(&info, written, 10, 0))
+        Arc::new(StoredSegment::new(&info, written, 10, 0))
     }
 
     #[test]
-    fn a_segment_stays_near_while_a_partition_wants_something_of_it() {
+    fn segment_stays_in_the_near_store_while_any_partition_retains_it() {
         let all = [segment(0, &[(ONE, 5)]), segment(1, &[(ONE, 9), (TWO, 5)]), segment(2, &[(ONE, 20)])];
-        let goes = |one, two| leave(&all, &move |id| if id == ONE { one } else { two });
+        let can_evict = |one, two| evictable(&all, &move |id| if id == ONE { one } else { two });
         let keep = |since_ms, bytes| Some(Keep { since_ms, bytes });
-        assert_eq!(goes(keep(Some(10), None), None), [true, true, false]);
-        assert_eq!(goes(keep(Some(10), None), keep(None, None)), [true, false, false]);
-        assert_eq!(goes(keep(None, Some(11)), None), [true, false, false]);
-        assert_eq!(goes(keep(Some(10), Some(1)), None), [true, true, false]);
-        assert_eq!(goes(keep(None, None), None), [false, false, false]);
-        assert_eq!(goes(None, None), [true, true, true]);
+        assert_eq!(can_evict(keep(Some(10), None), None), [true, true, false]);
+        assert_eq!(can_evict(keep(Some(10), None), keep(None, None)), [true, false, false]);
+        assert_eq!(can_evict(keep(None, Some(11)), None), [true, false, false]);
+        assert_eq!(can_evict(keep(Some(10), Some(1)), None), [true, true, false]);
+        assert_eq!(can_evict(keep(None, None), None), [false, false, false]);
+        assert_eq!(can_evict(None, None), [true, true, true]);
     }
 }

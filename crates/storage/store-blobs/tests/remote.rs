@@ -1,4 +1,4 @@
-//! Entries, segments and snapshots over remote stores pass the suites; here over stores in memory.
+//! Runs the storage test suites against `RemoteShard`, with in-memory stores in place of remote ones.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use klamm_store::{
 use klamm_store_blobs::{BlockCache, RemoteShard};
 
 #[derive(Default)]
-struct Remote {
+struct RemoteHarness {
     journal: Arc<MemoryStore>,
     log: Arc<MemoryBlobs>,
     index: Arc<MemoryBlobs>,
 }
 
 #[async_trait]
-impl Harness for Remote {
+impl Harness for RemoteHarness {
     type Driver = RemoteShard;
     const KEEPS_WHAT_IT_READ: bool = true;
 
@@ -27,7 +27,7 @@ impl Harness for Remote {
         Self::default()
     }
 
-    /// One more process.
+    /// Creates a new handle on the same stores, as another process would.
     async fn handle(&self) -> Arc<RemoteShard> {
         let (driver, log) = (Arc::clone(&self.journal) as _, Arc::clone(&self.log) as Arc<dyn Blobs>);
         Arc::new(RemoteShard::new(
@@ -55,7 +55,7 @@ impl Harness for Remote {
 
 #[tokio::test]
 async fn journal() {
-    suite::journal::<Remote>().await;
+    suite::journal::<RemoteHarness>().await;
 }
 
 #[tokio::test]
@@ -69,15 +69,15 @@ async fn cached_entries_do_not_survive_a_failover() {
 
 #[tokio::test]
 async fn segments() {
-    suite::segments::<Remote>().await;
+    suite::segments::<RemoteHarness>().await;
 }
 
-/// What a process left unfinished is removed by the next one, and nothing else.
+/// A sweep removes the unfinished blobs of earlier epochs, and nothing else.
 #[tokio::test]
 async fn a_sweep_removes_what_earlier_owners_left() {
     use klamm_model::{Epoch, Slot};
     use klamm_store::Segments as _;
-    let remote = Remote::default();
+    let remote = RemoteHarness::default();
     let folder = format!("shard-{:04}", ShardId(7).0);
     let name = |epoch: u32| format!("{folder}/segments/{:016x}-{:016x}-{epoch:08x}-{:08x}", 0, 9, 1);
     for epoch in [3, 5, 6] {
@@ -91,15 +91,15 @@ async fn a_sweep_removes_what_earlier_owners_left() {
     assert_eq!(left, [name(5), name(6), format!("{folder}/segments/another")]);
 }
 
-/// A replaced owner that misses a segment is not told that the store lost it.
+/// A replaced owner that can't find a segment gets `Gone`. Only the current owner reports a missing segment as damage.
 #[tokio::test]
-async fn what_a_successor_removed_is_gone_and_what_nobody_removed_is_damage() {
+async fn missing_segment_is_damage_unless_a_successor_took_over() {
     use klamm_model::{Epoch, PartitionId, Slot, TopicId};
     use klamm_store::{
         BatchAt, BatchTime, Carrier, Claim, Key, Nonce, Place, SegmentError, Segments as _, acquire,
         entry::HEADER_BYTES,
     };
-    let remote = Remote::default();
+    let remote = RemoteHarness::default();
     let claim = |writer| Claim {
         shard: suite::SHARD,
         writer,

@@ -1,17 +1,17 @@
-//! Decides how much space a journal file keeps allocated ahead of its entries. The amount begins small, doubles each
-//! time it is nearly used up, and falls back when little is written. So an idle shard takes little of the disk, and a
-//! busy shard does not wait for space. Pure.
+//! Decides how much space is preallocated beyond a journal file's last entry. This window starts small, doubles each time it is nearly used
+//! up, and shrinks when little is written. An idle shard therefore uses little disk space, and a busy shard does not wait for allocations.
+//! Does no I/O.
 
 use klamm_env::BLOCK_BYTES;
 
 use crate::Options;
 
-/// Beyond its full length a file has this part of it.
-const BEYOND_PARTS: u64 = 4;
-/// A file grows when less than this part of its full length is left, or half of what is kept ahead.
-const LOW_PARTS: u64 = 8;
+/// A file is preallocated beyond its target length, `file_bytes`, by that length divided by this number, plus the reserve.
+const OVERSHOOT_DIVISOR: u64 = 4;
+/// A file grows when its unused space falls below `file_bytes` divided by this number, or below half the window if that is less.
+const LOW_SPACE_DIVISOR: u64 = 8;
 
-/// The space to keep ahead of the writer.
+/// The adaptive amount of space to preallocate ahead of the writer.
 #[derive(Debug, Clone)]
 pub(crate) struct Ahead {
     bytes: u64,
@@ -21,57 +21,57 @@ pub(crate) struct Ahead {
 }
 
 impl Ahead {
-    /// Little, as for an idle shard.
+    /// Creates a window of the minimum size, which suits an idle shard.
     pub(crate) fn new(options: &Options) -> Self {
         let reserve_bytes = options.reserve();
         let first_bytes = options.first_bytes.max(2 * reserve_bytes).min(options.file_bytes);
         Self { bytes: first_bytes, first_bytes, file_bytes: options.file_bytes, reserve_bytes }
     }
 
-    /// The length for a file whose entries end at `end`.
+    /// Returns the length to allocate for a file whose entries end at `end`.
     pub(crate) fn length(&self, end: u64) -> u64 {
-        // The next file comes when the full length is reached: little is needed then.
-        let enough = self.bytes.max(self.file_bytes).max(end + self.bytes.min(self.beyond_bytes()));
-        (end + self.bytes).min(enough).next_multiple_of(BLOCK_BYTES as u64)
+        // The journal rolls to the next file at the target length, so little space is needed beyond it.
+        let length_max = self.bytes.max(self.file_bytes).max(end + self.bytes.min(self.overshoot_bytes()));
+        (end + self.bytes).min(length_max).next_multiple_of(BLOCK_BYTES as u64)
     }
 
-    /// What the last entries of a file may take beyond its full length.
-    fn beyond_bytes(&self) -> u64 {
-        self.file_bytes / BEYOND_PARTS + self.reserve_bytes
+    /// Returns the space that a file's last entries may use beyond its target length.
+    fn overshoot_bytes(&self) -> u64 {
+        self.file_bytes / OVERSHOOT_DIVISOR + self.reserve_bytes
     }
 
-    /// Whether a file with so much space left must grow.
+    /// Returns true if a file with `left` unused bytes must grow.
     pub(crate) fn is_short(&self, left: u64) -> bool {
-        left < (self.bytes / 2).min(self.file_bytes / LOW_PARTS).max(self.reserve_bytes)
+        left < (self.bytes / 2).min(self.file_bytes / LOW_SPACE_DIVISOR).max(self.reserve_bytes)
     }
 
-    /// Whether a file whose entries end at `end` may be complete soon.
+    /// Returns true if a file whose entries end at `end` may reach its target length soon, so that the next file should be created.
     pub(crate) fn wants_next_file(&self, end: u64) -> bool {
         end + self.bytes >= self.file_bytes
     }
 
-    /// Whether a file is so much too long that it pays to cut it to [`Ahead::length`].
+    /// Returns true if a file has so much unused space that it is worth truncating it to [`Ahead::length`].
     pub(crate) fn is_surplus(&self, end: u64, allocated: u64) -> bool {
         allocated > self.length(end) + self.bytes
     }
 
-    /// Whether more is kept than for an idle shard.
+    /// Returns true if the window is larger than its minimum size.
     pub(crate) fn is_raised(&self) -> bool {
         self.bytes > self.first_bytes
     }
 
-    /// Twice as much, or as much as was asked for at once; no more than a whole file.
-    pub(crate) fn raised(&self, asked: u64) -> Self {
-        let whole = self.file_bytes + self.beyond_bytes();
-        Self { bytes: (2 * self.bytes).max(asked).min(whole), ..self.clone() }
+    /// Returns a window of twice the size, or of `requested` bytes if that is more. The result is capped at one file with its overshoot.
+    pub(crate) fn raised(&self, requested: u64) -> Self {
+        let bytes_max = self.file_bytes + self.overshoot_bytes();
+        Self { bytes: (2 * self.bytes).max(requested).min(bytes_max), ..self.clone() }
     }
 
-    /// No more than the disk can spare, but as much as for an idle shard.
+    /// Returns a window capped at the space that the disk can spare, but not below the minimum size.
     pub(crate) fn within(&self, headroom_bytes: u64) -> Self {
         Self { bytes: self.bytes.min(headroom_bytes).max(self.first_bytes), ..self.clone() }
     }
 
-    /// No more than what was written lately.
+    /// Shrinks the window to the number of bytes that were `written` recently, but not below the minimum size.
     pub(crate) fn fall_back(&mut self, written: u64) {
         self.bytes = self.bytes.min(written).max(self.first_bytes);
     }
@@ -86,7 +86,7 @@ mod tests {
         Ahead::new(&Options { file_bytes, ..Options::default() })
     }
 
-    /// The lengths that a file has while it is filled up to `end`, with so much at a time.
+    /// Returns the successive lengths of a file that is filled up to `end` in appends of `step` bytes.
     fn lengths(ahead: &mut Ahead, end: u64, step: u64) -> Vec<u64> {
         let mut lengths = vec![ahead.length(0)];
         for end in (0..=end).step_by(step as usize) {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_grows_faster_and_faster() {
+    fn file_grows_in_increasing_steps() {
         let mut ahead = ahead(64 << 20);
         let lengths: Vec<_> =
             lengths(&mut ahead, 64 << 20, 4096).into_iter().map(|bytes| bytes >> 10).collect();
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_grown_is_long_enough() {
+    fn grown_file_needs_no_further_growth() {
         for file_bytes in [4 << 10, 100_000, 1 << 20, 64 << 20, 1 << 30] {
             let mut ahead = ahead(file_bytes);
             for _ in 0..20 {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn it_falls_back_to_what_was_written_lately() {
+    fn window_shrinks_to_the_recently_written_bytes() {
         let mut ahead = ahead(64 << 20).raised(100 << 20);
         assert!(ahead.wants_next_file(0) && ahead.is_raised() && !ahead.is_surplus(0, 64 << 20));
         ahead.fall_back(5 << 20);

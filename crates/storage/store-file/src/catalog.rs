@@ -1,8 +1,7 @@
-//! The files of a journal: which slots each file has, where its entries end, and where each entry is. Pure.
+//! The in-memory catalog of a journal's files: each file's slots, the end of its entries, and the position of each entry. Does no I/O.
 //!
-//! Invariants: Only the last file may be active. All others are complete, and some of these are sealed. The slot
-//! ranges of two merged segments are either nested or disjoint; a segment that is nested in another one was replaced
-//! by it.
+//! Invariants: Only the last file may be active. All others are complete, and some of these are sealed. The slot ranges of two merged
+//! segments are either nested or disjoint; a segment that is nested in another one was replaced by it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,31 +20,31 @@ use crate::{
 
 /// One journal file.
 pub(crate) struct JournalFile {
-    /// Where its slots end; None while it is active.
+    /// The exclusive end of the file's slot range; None while the file is active.
     pub(crate) slots_end: Option<Slot>,
-    /// Where its entries end.
+    /// The byte position after the file's last written entry.
     pub(crate) end: u64,
-    /// Open for writing until it is sealed.
+    /// A writable handle, which is held until the file is sealed.
     pub(crate) handle: Option<Arc<dyn File>>,
-    /// Its trailer once it is sealed.
+    /// The file's trailer; None until the file is sealed.
     pub(crate) sealed: Option<Trailer>,
-    /// Its entries, as far as the journal may need them.
+    /// The locations of the file's entries that the journal may still need.
     pub(crate) keys: Keys,
 }
 
-/// All files, by their first slots, and all merged segments.
+/// All journal files, keyed by their first slots, and all merged segments.
 #[derive(Default)]
 pub(crate) struct Catalog {
     files: BTreeMap<Slot, JournalFile>,
-    /// The files that may have entries. Those of older files were forgotten, so a look-up need not visit them.
-    keyed: BTreeSet<Slot>,
+    /// The files whose key index may be non-empty. Lookups skip all other files, whose keys were removed by a trim.
+    indexed_files: BTreeSet<Slot>,
     merged: BTreeMap<SegmentId, Trailer>,
 }
 
 impl Catalog {
     pub(crate) fn insert(&mut self, first: Slot, file: JournalFile) {
         if !file.keys.is_empty() {
-            self.keyed.insert(first);
+            self.indexed_files.insert(first);
         }
         assert!(self.files.insert(first, file).is_none(), "a file has its first slot for itself");
     }
@@ -57,12 +56,12 @@ impl Catalog {
     pub(crate) fn get_mut(&mut self, first: Slot) -> Option<&mut JournalFile> {
         let file = self.files.get_mut(&first)?;
         // The caller may add entries.
-        self.keyed.insert(first);
+        self.indexed_files.insert(first);
         Some(file)
     }
 
     pub(crate) fn remove(&mut self, first: Slot) -> Option<JournalFile> {
-        self.keyed.remove(&first);
+        self.indexed_files.remove(&first);
         self.files.remove(&first)
     }
 
@@ -70,32 +69,32 @@ impl Catalog {
         self.files.iter().map(|(first, file)| (*first, file))
     }
 
-    /// The entries of each file that may have some, with the file's first slot.
+    /// Returns the first slot and the key index of each file that may have indexed entries.
     pub(crate) fn keys(&self) -> impl DoubleEndedIterator<Item = (Slot, &Keys)> {
-        self.keyed.iter().map(|first| (*first, &self.files[first].keys))
+        self.indexed_files.iter().map(|first| (*first, &self.files[first].keys))
     }
 
-    /// Forgets these entries, which are sorted.
-    pub(crate) fn forget(&mut self, sorted: &[Key]) {
-        self.keyed.retain(|first| {
+    /// Removes these keys, which must be sorted, from the indexes of all files.
+    pub(crate) fn remove_keys(&mut self, sorted: &[Key]) {
+        self.indexed_files.retain(|first| {
             let keys = &mut self.files.get_mut(first).expect("`keyed` names files").keys;
-            keys.forget(sorted);
+            keys.remove(sorted);
             !keys.is_empty()
         });
     }
 
-    /// The entry, and the first slot of its file.
+    /// Returns the first slot of the file that holds the entry, and the entry's location in that file.
     pub(crate) fn find(&self, key: Key) -> Option<(Slot, Found)> {
         self.keys().rev().find_map(|(first, keys)| Some((first, keys.get(key)?)))
     }
 
-    /// Complete files that are not sealed.
+    /// Returns the slot ranges of the files that are complete but not sealed.
     pub(crate) fn unsealed(&self) -> Vec<Range<Slot>> {
         let files = self.iter().filter(|(_, file)| file.sealed.is_none());
         files.filter_map(|(first, file)| Some(first..file.slots_end?)).collect()
     }
 
-    /// The trailer of a segment.
+    /// Returns the trailer of a sealed or merged segment.
     pub(crate) fn segment(&self, id: SegmentId) -> Option<&Trailer> {
         match id.generation {
             0 => self.files.get(&id.first)?.sealed.as_ref(),
@@ -103,27 +102,27 @@ impl Catalog {
         }
     }
 
-    /// Whether there is a file of this name, sealed or not.
-    pub(crate) fn has(&self, id: SegmentId) -> bool {
+    /// Returns true if a file with this id exists, whether or not it is sealed.
+    pub(crate) fn contains(&self, id: SegmentId) -> bool {
         if id.generation == 0 { self.files.contains_key(&id.first) } else { self.merged.contains_key(&id) }
     }
 
-    /// Takes a merged segment in; the segments whose slots it has are replaced by it.
-    pub(crate) fn merged(&mut self, id: SegmentId, trailer: Trailer) {
+    /// Adds a merged segment, which replaces all segments within its slot range.
+    pub(crate) fn insert_merged(&mut self, id: SegmentId, trailer: Trailer) {
         self.merged.insert(id, trailer);
     }
 
-    /// Forgets a merged segment.
+    /// Removes a merged segment from the catalog, and returns its trailer.
     pub(crate) fn remove_merged(&mut self, id: SegmentId) -> Option<Trailer> {
         self.merged.remove(&id)
     }
 
-    /// All segments, sorted, each with whether it is replaced.
-    fn all(&self) -> Vec<(SegmentId, &Trailer, bool)> {
+    /// Returns all segments in slot order, each with a flag that is true if a merge replaced it.
+    fn all_segments(&self) -> Vec<(SegmentId, &Trailer, bool)> {
         let sealed =
             self.iter().filter_map(|(first, file)| Some((SegmentId::sealed(first), file.sealed.as_ref()?)));
         let mut all: Vec<_> = sealed.chain(self.merged.iter().map(|(id, trailer)| (*id, trailer))).collect();
-        // The outermost of those that nest comes first.
+        // Among nested segments, the outermost one sorts first.
         all.sort_by_key(|(id, _)| (id.first, std::cmp::Reverse(id.generation)));
         let mut covered = Slot(0);
         all.into_iter()
@@ -135,18 +134,18 @@ impl Catalog {
             .collect()
     }
 
-    /// Segments that no merged one replaced.
+    /// Returns the segments that no merge has replaced.
     pub(crate) fn segments(&self) -> Vec<(SegmentId, Trailer)> {
-        let current = self.all().into_iter().filter(|(.., replaced)| !replaced);
+        let current = self.all_segments().into_iter().filter(|(.., replaced)| !replaced);
         current.map(|(id, trailer, _)| (id, trailer.clone())).collect()
     }
 
-    /// Segments that a merged one replaced.
+    /// Returns the segments that a merge has replaced.
     pub(crate) fn replaced(&self) -> Vec<SegmentId> {
         if self.merged.is_empty() {
             return Vec::new();
         }
-        self.all().into_iter().filter(|(.., replaced)| *replaced).map(|(id, ..)| id).collect()
+        self.all_segments().into_iter().filter(|(.., replaced)| *replaced).map(|(id, ..)| id).collect()
     }
 }
 
@@ -157,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn look_ups_skip_files_whose_entries_were_forgotten() {
+    fn lookups_skip_files_whose_keys_were_removed() {
         let key = |slot: u64| Key { epoch: Epoch(1), slot: Slot(slot) };
         let mut catalog = Catalog::default();
         for first in 0..100 {
@@ -166,7 +165,7 @@ mod tests {
             catalog.insert(Slot(first), file);
             assert!(catalog.get_mut(Slot(first)).unwrap().keys.insert(key(first), 0, 96));
         }
-        catalog.forget(&(0..98).map(key).collect::<Vec<_>>());
+        catalog.remove_keys(&(0..98).map(key).collect::<Vec<_>>());
         assert_eq!(catalog.keys().count(), 2);
         let files = [97, 98, 99, 100].map(|slot| catalog.find(key(slot)).map(|(first, _)| first.0));
         assert_eq!(files, [None, Some(98), Some(99), None]);

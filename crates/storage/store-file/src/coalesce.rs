@@ -1,66 +1,66 @@
-//! Plans the reads for a set of batches: one call for each file, in which neighbouring batches are one range. Pure.
+//! Plans the reads for a set of batches: one call per file, with neighboring batches coalesced into one range. Does no I/O.
 //!
-//! Invariant: a gap is read only if it is no larger than the batch behind it, or than [`GAP_BYTES_MIN`]. So a reader of one
-//! partition among many reads, and keeps in memory, little more than it needs.
+//! Invariant: a gap is read only if it is no larger than the batch after it, or than [`GAP_BYTES_MIN`]. A consumer of one partition among
+//! many therefore reads, and holds in memory, little more than it needs.
 
 use std::ops::Range;
 
 use klamm_store::SegmentId;
 
-/// A gap of this size is always read: the headers of entries and records lie between neighbours.
+/// A gap of up to this size is always read, because entry and record headers lie between neighboring batches.
 const GAP_BYTES_MIN: u64 = 512;
 /// Copying a larger gap costs more than another system call.
 const GAP_BYTES_MAX: u64 = 4 << 10;
-/// No more than this is read with one call, unless one batch is larger. It leaves room for the gaps in a full fetch response.
+/// The most bytes that one call reads, unless a single batch is larger. It allows for a full fetch response plus the gaps.
 const READ_BYTES_MAX: u64 = 5 << 20;
 
-/// A batch to read.
+/// The location of a batch to read.
 pub(crate) struct Want {
     pub(crate) id: SegmentId,
     pub(crate) position: u64,
     pub(crate) bytes: u64,
-    /// Its place in the caller's order.
+    /// The batch's index in the caller's list.
     pub(crate) number: usize,
 }
 
 /// One call of [`klamm_env::File::read_ranges`].
 pub(crate) struct FileRead {
     pub(crate) id: SegmentId,
-    /// Sorted, and never empty.
+    /// The byte ranges to read. They are sorted, and there is at least one.
     pub(crate) ranges: Vec<Range<u64>>,
     /// The batches, each with the index of its range.
-    pub(crate) wants: Vec<(usize, Want)>,
-    /// The sum of the ranges.
+    pub(crate) locations: Vec<(usize, Want)>,
+    /// The total length of the ranges.
     bytes: u64,
 }
 
 impl FileRead {
-    /// Adds a batch that begins at or after all earlier ones. It may repeat one: a fork shares batches with its source.
-    fn push(&mut self, want: Want) {
-        let (end, gap) = (want.position + want.bytes, want.bytes.clamp(GAP_BYTES_MIN, GAP_BYTES_MAX));
+    /// Adds a batch that starts at or after all earlier ones. It may be a duplicate, because a forked topic shares batches with its source.
+    fn push(&mut self, location: Want) {
+        let (end, gap) = (location.position + location.bytes, location.bytes.clamp(GAP_BYTES_MIN, GAP_BYTES_MAX));
         match self.ranges.last_mut() {
-            Some(last) if want.position <= last.end + gap => {
+            Some(last) if location.position <= last.end + gap => {
                 self.bytes += end.saturating_sub(last.end);
                 last.end = last.end.max(end);
             }
             _ => {
-                self.bytes += want.bytes;
-                self.ranges.push(want.position..end);
+                self.bytes += location.bytes;
+                self.ranges.push(location.position..end);
             }
         }
-        self.wants.push((self.ranges.len() - 1, want));
+        self.locations.push((self.ranges.len() - 1, location));
     }
 }
 
-/// The calls that read these batches.
-pub(crate) fn coalesce(mut wants: Vec<Want>) -> Vec<FileRead> {
-    wants.sort_unstable_by_key(|want| (want.id, want.position));
+/// Groups these batches into read calls.
+pub(crate) fn coalesce(mut locations: Vec<Want>) -> Vec<FileRead> {
+    locations.sort_unstable_by_key(|location| (location.id, location.position));
     let mut reads: Vec<FileRead> = Vec::new();
-    for want in wants {
-        if reads.last().is_none_or(|read| read.id != want.id || read.bytes + want.bytes > READ_BYTES_MAX) {
-            reads.push(FileRead { id: want.id, ranges: Vec::new(), wants: Vec::new(), bytes: 0 });
+    for location in locations {
+        if reads.last().is_none_or(|read| read.id != location.id || read.bytes + location.bytes > READ_BYTES_MAX) {
+            reads.push(FileRead { id: location.id, ranges: Vec::new(), locations: Vec::new(), bytes: 0 });
         }
-        reads.last_mut().expect("there is one now").push(want);
+        reads.last_mut().expect("there is one now").push(location);
     }
     reads
 }
@@ -71,23 +71,23 @@ mod tests {
 
     use super::*;
 
-    /// For batches as (file, position, bytes): the ranges and the bytes of each call.
+    /// Coalesces batches given as (file, position, bytes), and returns the number of ranges and the bytes of each call.
     fn calls(batches: impl IntoIterator<Item = (u64, u64, u64)>) -> Vec<(usize, u64)> {
-        let wants = batches.into_iter().enumerate().map(|(number, (file, position, bytes))| Want {
+        let locations = batches.into_iter().enumerate().map(|(number, (file, position, bytes))| Want {
             id: SegmentId::sealed(Slot(file)),
             position,
             bytes,
             number,
         });
-        let reads = coalesce(wants.collect());
+        let reads = coalesce(locations.collect());
         for read in &reads {
             assert_eq!(read.bytes, read.ranges.iter().map(|range| range.end - range.start).sum::<u64>());
-            for (at, want) in &read.wants {
+            for (at, location) in &read.locations {
                 let range = &read.ranges[*at];
                 assert!(
-                    want.id == read.id
-                        && range.start <= want.position
-                        && want.position + want.bytes <= range.end
+                    location.id == read.id
+                        && range.start <= location.position
+                        && location.position + location.bytes <= range.end
                 );
             }
         }
@@ -95,13 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_one_range() {
+    fn neighboring_batches_are_read_as_one_range() {
         assert_eq!(calls((0..200).rev().map(|n| (0, n * 16_100, 16_000))), [(1, 200 * 16_100 - 100)]);
         assert_eq!(calls([(0, 50, 100), (0, 50, 100), (0, 150, 10)]), [(1, 110)], "a fork and its source");
     }
 
     #[test]
-    fn one_partition_among_many_is_one_call_without_the_others() {
+    fn interleaved_partition_is_read_in_one_call_without_the_gaps() {
         assert_eq!(calls((0..64).map(|n| (0, n * 48 * 16_100, 16_000))), [(64, 64 * 16_000)]);
         assert_eq!(calls((0..64).map(|n| (0, n * 10 * 200, 200))), [(64, 64 * 200)]);
     }

@@ -1,6 +1,5 @@
-//! The journal's driver. A key below the head marker counts as taken forever, so a late Takeover never lands in a
-//! trimmed slot. The driver can guarantee this because only one process has the folder, and that process knows
-//! everything in it.
+//! The journal's `Driver` over local files. A key below the head marker counts as taken forever, so a late Takeover never lands in a
+//! trimmed slot. The driver can guarantee this because one process has exclusive use of the directory, and knows all its contents.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -36,24 +35,24 @@ impl Driver for FileStore {
                 return Ok(self.shared.heads.lock().get(&slot).map(|value| vec![value.clone()]));
             }
         };
-        let place = || {
+        let locate = || {
             let catalog = self.shared.catalog.lock();
             catalog.find(key).map(|(first, found)| {
                 let end = catalog.get(first).expect("it was found there").end;
                 (first, found, end)
             })
         };
-        let mut at = place();
-        if at.is_some_and(|(_, found, end)| found.position + u64::from(found.bytes) > end) {
-            // It is staged only.
+        let mut location = locate();
+        if location.is_some_and(|(_, found, end)| found.position + u64::from(found.bytes) > end) {
+            // The entry is staged but not written yet, so wait for the flush.
             self.shared.durable().await.map_err(|error| DriverError(error.to_string()))?;
-            at = place();
+            location = locate();
         }
-        let Some((first, found, end)) = at else { return Ok(None) };
-        match self.entry(first, found.position, u64::from(found.bytes), end).await {
+        let Some((first, found, end)) = location else { return Ok(None) };
+        match self.read_entry(first, found.position, u64::from(found.bytes), end).await {
             Ok(bytes) => Ok(Some(vec![bytes])),
             Err(Missing::Gone) => Ok(None),
-            Err(Missing::Scarce(what) | Missing::Io(what)) => Err(DriverError(what)),
+            Err(Missing::Scarce(message) | Missing::Io(message)) => Err(DriverError(message)),
         }
     }
 
@@ -62,11 +61,11 @@ impl Driver for FileStore {
             return Ok(self.shared.heads.lock().keys().map(|slot| Name::Head(*slot)).collect());
         }
         let mut keys: Vec<Key> = Vec::new();
-        for (_, of_file) in self.shared.catalog.lock().keys() {
+        for (_, file_keys) in self.shared.catalog.lock().keys() {
             match listing {
-                Listing::EntriesBelow(slot) => keys.extend(of_file.below(slot)),
-                Listing::EntriesFrom(key) => keys.extend(of_file.from(key)),
-                Listing::Heads => unreachable!("answered above"),
+                Listing::EntriesBelow(slot) => keys.extend(file_keys.below(slot)),
+                Listing::EntriesFrom(key) => keys.extend(file_keys.from(key)),
+                Listing::Heads => unreachable!("handled above"),
             }
         }
         keys.sort_unstable();
@@ -81,14 +80,14 @@ impl Driver for FileStore {
                 Name::Entry(key) => keys.push(key),
                 Name::Head(slot) => {
                     assert!(slot < head, "the highest head marker is never deleted (rule 6)");
-                    // The file may keep it until it is written next: it does not count.
+                    // The marker stays in the `head` file until the next rewrite. That is harmless, because only the highest marker counts.
                     self.shared.heads.lock().remove(&slot);
                 }
             }
         }
         keys.sort_unstable();
         if !keys.is_empty() {
-            self.shared.catalog.lock().forget(&keys);
+            self.shared.catalog.lock().remove_keys(&keys);
         }
         Ok(())
     }
@@ -96,24 +95,24 @@ impl Driver for FileStore {
 
 impl FileStore {
     async fn put_entry(&self, key: Key, value: Value, written: Written) -> Result<(), PutError> {
-        if let Err(error) = check(self.shared.shard, key, &value) {
+        if let Err(error) = validate_entry(self.shared.shard, key, &value) {
             if self.shared.taken(key) {
                 self.shared.durable().await.map_err(|error| PutError::Refused(error.to_string()))?;
                 return Err(PutError::Exists);
             }
             return Err(PutError::Refused(format!("these are not the bytes of {key:?}: {error}")));
         }
-        let (done, answer) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         let bytes = u32::try_from(value_bytes(&value)).expect("payloads are bounded");
         self.shared.submit(Put { key, value, bytes, written, done });
-        answer.await.unwrap_or_else(|_| Err(PutError::Refused("the store is closed".to_owned())))
+        receiver.await.unwrap_or_else(|_| Err(PutError::Refused("the store is closed".to_owned())))
     }
 
     async fn put_head(&self, slot: Slot, value: Value, written: Written) -> Result<(), PutError> {
-        let _turn = self.head_turn.lock().await;
-        let dead = self.shared.writer.lock().dead.clone();
-        if let Some(why) = dead {
-            return Err(PutError::Refused(why));
+        let _guard = self.head_turn.lock().await;
+        let stop_reason = self.shared.writer.lock().dead.clone();
+        if let Some(reason) = stop_reason {
+            return Err(PutError::Refused(reason));
         }
         let mut heads: Heads = self.shared.heads.lock().clone();
         if heads.contains_key(&slot) {
@@ -123,11 +122,11 @@ impl FileStore {
         heads.insert(slot, value.clone());
         let path = self.shared.folder.join("head");
         if let Err(error) = self.shared.disk.replace(&path, &head::encode(&heads)).await {
-            let what = format!("cannot write {}: {error}", path.display());
+            let message = format!("cannot write {}: {error}", path.display());
             if !is_scarce(&error) {
-                self.shared.die(what.clone());
+                self.shared.die(message.clone());
             }
-            return Err(PutError::Refused(what));
+            return Err(PutError::Refused(message));
         }
         self.shared.heads.lock().insert(slot, value);
         written.tell();
@@ -135,8 +134,8 @@ impl FileStore {
     }
 }
 
-/// Checks that the value is the entry of its key.
-fn check(shard: klamm_model::ShardId, key: Key, value: &Value) -> Result<(), EntryError> {
+/// Checks that `value` is an entry whose header has this shard and key, and the right length.
+fn validate_entry(shard: klamm_model::ShardId, key: Key, value: &Value) -> Result<(), EntryError> {
     let header = match value.first() {
         Some(piece) if piece.len() >= HEADER_BYTES => Header::decode(piece)?,
         _ => Header::decode(&flatten(value.clone()))?,

@@ -1,4 +1,4 @@
-//! Why a folder or a shard could not be opened. Each message names the file and says what to do.
+//! Errors from opening a data directory or a shard, and the classification of I/O errors. Each message names the file and says what to do.
 
 use std::{io, path::PathBuf};
 
@@ -6,53 +6,53 @@ use klamm_model::NEWER;
 
 use crate::format::FormatError;
 
-/// Why a data folder could not be opened.
+/// An error from opening a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     #[error("the data folder {} is in use by another process; stop it, or choose another folder", path.display())]
     InUse {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
     },
-    /// Written by a later release.
+    /// The directory was written by a newer release.
     #[error(
         "the data folder {} was {newer}: it has format {found}; this release reads formats up to {known}: use a newer release",
         path.display(),
         newer = NEWER
     )]
     Newer {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
-        /// Its format.
+        /// The directory's format version.
         found: u32,
-        /// The newest format that this release knows.
+        /// The newest format version that this release can read.
         known: u32,
     },
-    /// Not a data folder, or a broken one.
+    /// The format file is missing or invalid: the directory is not a data directory, or is damaged.
     #[error("{} is not a format file of Klamm: {what}", path.display())]
     Format {
-        /// The file.
+        /// The format file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the problem.
         what: String,
     },
-    /// The disk refuses.
+    /// A file system operation failed.
     #[error("cannot {what} {}: {error}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb phrase.
         what: &'static str,
-        /// On what.
+        /// The path that the operation was applied to.
         path: PathBuf,
-        /// The answer.
+        /// The operating system's error.
         error: io::Error,
     },
 }
 
-/// Why a shard's folder could not be opened.
+/// An error from opening a shard's directory.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A file of a later release.
+    /// A file was written by a newer release.
     #[error(
         "{} was {newer}: {what} has version {found}; this release reads up to {known}: use a newer release",
         path.display(),
@@ -61,31 +61,31 @@ pub enum OpenError {
     Newer {
         /// The file.
         path: PathBuf,
-        /// Which part of it.
+        /// The part of the file that has the unknown version, such as "the trailer".
         what: &'static str,
-        /// Its version.
+        /// The version found in the file.
         found: u8,
-        /// The newest version that this release knows.
+        /// The newest version that this release can read.
         known: u8,
     },
-    /// Bytes that are not what was written.
+    /// A file is corrupt or unreadable.
     #[error("{} is damaged at byte {position}: {what}; see `klamm storage salvage`", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// The byte position of the damage.
         position: u64,
-        /// What was found.
+        /// A description of the damage.
         what: String,
     },
-    /// The disk refuses.
+    /// A file system operation failed.
     #[error("cannot {what} {}: {error}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb phrase.
         what: &'static str,
-        /// On what.
+        /// The path that the operation was applied to.
         path: PathBuf,
-        /// The answer.
+        /// The operating system's error.
         error: io::Error,
     },
 }
@@ -96,7 +96,8 @@ impl OpenError {
         move |error| Self::Io { what, path, error }
     }
 
-    /// `what` lies at `position` and can't be read; `known` is the newest version of it that this release knows.
+    /// Converts a decoding error. `what` names the structure at `position` that could not be decoded, and `known` is the newest version of
+    /// it that this release can read.
     pub(crate) fn format(
         path: PathBuf,
         position: u64,
@@ -106,32 +107,32 @@ impl OpenError {
     ) -> Self {
         match error {
             FormatError::Newer(found) => Self::Newer { path, what, found, known },
-            FormatError::Damaged(why) => Self::Damaged { path, position, what: format!("{what}: {why}") },
+            FormatError::Damaged(reason) => Self::Damaged { path, position, what: format!("{what}: {reason}") },
         }
     }
 }
 
-/// Linux's numbers for "too many open files", in the system and in the process.
-const FILES_EXHAUSTED: [i32; 2] = [23, 24];
+/// Linux's ENFILE and EMFILE: too many open files in the system, and in the process.
+const TOO_MANY_FILES_ERRNOS: [i32; 2] = [23, 24];
 
-/// Whether the disk is full: the one error of a write that is answered and not fatal.
+/// Returns true if the disk is full or a quota is exceeded. This is the only write error that is returned to the caller and is not fatal.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether the table of open files is full.
-fn is_without_files(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|number| FILES_EXHAUSTED.contains(&number))
+/// Returns true if the process or the system has run out of file descriptors.
+fn is_out_of_descriptors(error: &io::Error) -> bool {
+    error.raw_os_error().is_some_and(|errno| TOO_MANY_FILES_ERRNOS.contains(&errno))
 }
 
-/// Whether there was no space, or no open file, to begin with something; it is answered and tried again.
+/// Returns true if an operation failed for lack of disk space or file descriptors. Such an error is reported and retried, and is not fatal.
 pub(crate) fn is_scarce(error: &io::Error) -> bool {
-    is_full(error) || is_without_files(error)
+    is_full(error) || is_out_of_descriptors(error)
 }
 
-/// What the operator can do about [`is_scarce`].
+/// Returns advice for the operator on an error for which [`is_scarce`] is true.
 pub(crate) fn remedy(error: &io::Error) -> &'static str {
-    if is_without_files(error) {
+    if is_out_of_descriptors(error) {
         "raise the limit of open files (ulimit -n), or lower max.connections"
     } else {
         "delete records or make space"

@@ -1,5 +1,5 @@
-//! Makes entries durable. One task writes the staged entries past the page cache and syncs them, while more entries
-//! gather. A new file gets its name after its header is durable, and before any of its entries is acknowledged.
+//! Group commit. One task writes the staged entries, bypassing the page cache, and syncs them while more entries accumulate. A new file
+//! gets its final name after its header is durable, and before any of its entries is acknowledged.
 
 use std::{
     io,
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::{
     error::{is_full, is_scarce},
-    load::{Load, WINDOW},
+    load::{WriteLoad, WINDOW},
     shared::Shared,
     staged::{self, Staged},
 };
@@ -23,13 +23,13 @@ use crate::{
 /// The delay before a write that found no space is retried.
 const WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 
-/// Runs until an error or until it is aborted.
+/// Runs the flush task until a fatal error, or until the task is aborted.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let mut end = None;
-    let mut load = Load::default();
+    let mut tail = None;
+    let mut load = WriteLoad::default();
     let mut window = pin!(sleep(WINDOW));
     loop {
-        // A window does not end while entries wait, so a saturated disk counts as loaded however slow it is.
+        // A load window does not end while entries are waiting, so a saturated disk counts as heavily loaded however slow it is.
         tokio::select! {
             biased;
             () = window.as_mut(), if load.is_measuring() => {
@@ -47,7 +47,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
             load.record(staged.bytes);
             shared.options.consumed(staged.bytes);
-            if let Err(error) = flush_with_retries(&shared, &mut end, &mut staged, &load).await {
+            if let Err(error) = flush_with_retries(&shared, &mut tail, &mut staged, &load).await {
                 let path = shared.path(staged.first);
                 shared.die(format!("cannot make {} durable: {error}", path.display()));
                 return;
@@ -56,19 +56,19 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Makes staged entries durable, or refuses them if the disk is full. The first write of a file can't be refused, nor can the last
-/// writes of the file before it, so these wait for space. An error is fatal.
+/// Makes staged entries durable, or rejects them if the disk is full. The first write of a file and the last writes of the previous file
+/// can't be rejected, so they are retried until there is space. A returned error is fatal.
 async fn flush_with_retries(
     shared: &Shared,
-    end: &mut Option<(Slot, Blocks)>,
+    tail: &mut Option<(Slot, Blocks)>,
     staged: &mut Staged,
-    load: &Load,
+    load: &WriteLoad,
 ) -> io::Result<()> {
     let (mut monitor, mut has_warned) = (shared.options.space.as_ref(), false);
     loop {
-        let error = match flush(shared, end, staged, load).await {
+        let error = match flush(shared, tail, staged, load).await {
             Ok(()) => {
-                release(shared, staged.ticket);
+                notify_waiters(shared, staged.ticket);
                 return Ok(());
             }
             Err(error) if is_full(&error) || (is_scarce(&error) && staged.rename.is_some()) => error,
@@ -95,49 +95,49 @@ async fn flush_with_retries(
     }
 }
 
-/// Writes and syncs. `end`: the end of the file that was written last.
+/// Writes and syncs staged entries. `tail` carries the append state of the most recently written file from one call to the next.
 async fn flush(
     shared: &Shared,
-    end: &mut Option<(Slot, Blocks)>,
+    tail: &mut Option<(Slot, Blocks)>,
     staged: &mut Staged,
-    load: &Load,
+    load: &WriteLoad,
 ) -> io::Result<()> {
-    let mut blocks = match end.take() {
+    let mut blocks = match tail.take() {
         Some((first, blocks)) if first == staged.first => blocks,
         _ => staged::blocks(shared.gate.clone(), &shared.handle_of(staged.first)?, staged.position).await?,
     };
     assert_eq!(blocks.end(), staged.position, "entries lie back to back");
-    // Zeros are written ahead only into the space that is reported here.
+    // Zeros are written ahead only into the space reported here, so reporting none disables them under heavy load.
     blocks.reserved(if load.is_heavy() { staged.end() } else { staged.allocated });
     // A retry needs the pieces again.
     let pieces = staged.pieces.clone();
-    // Those who only wait for the write are told before the sync; where there are none, both are one call.
-    let at_once = !planted(Bug::SkipSync) && !staged.written.iter().any(Written::is_wanted);
-    let blocks = staged.file.append(blocks, pieces, at_once).await?;
+    // Callers that wait only for the write are notified before the sync. If there are none, the write and the sync are one call.
+    let sync_with_write = !planted(Bug::SkipSync) && !staged.written.iter().any(Written::is_wanted);
+    let blocks = staged.file.append(blocks, pieces, sync_with_write).await?;
     shared.wrote(staged.first, staged.end());
     staged.written.drain(..).for_each(Written::tell);
-    if !at_once && !planted(Bug::SkipSync) {
+    if !sync_with_write && !planted(Bug::SkipSync) {
         staged.file.sync_data().await?;
     }
     shared.syncs.fetch_add(1, Ordering::Relaxed);
     if let Some((from, to)) = &staged.rename {
         shared.disk.rename(from, to).await?;
     }
-    *end = Some((staged.first, blocks));
+    *tail = Some((staged.first, blocks));
     Ok(())
 }
 
-/// Answers all that waited for writes up to a ticket.
-fn release(shared: &Shared, ticket: u64) {
+/// Records that all writes up to `ticket` are durable, and notifies their waiters.
+fn notify_waiters(shared: &Shared, ticket: u64) {
     let ready: Vec<_> = {
         let mut writer = shared.writer.lock();
         if writer.dead.is_some() {
             return;
         }
-        assert!(writer.synced <= ticket && ticket <= writer.written, "what is synced never goes back");
+        assert!(writer.synced <= ticket && ticket <= writer.staged_ticket, "the synced ticket never decreases");
         writer.synced = ticket;
         let count = writer.waiters.partition_point(|waiter| waiter.ticket <= ticket);
         writer.waiters.drain(..count).collect()
     };
-    ready.into_iter().for_each(crate::writer::Waiter::tell);
+    ready.into_iter().for_each(crate::writer::Waiter::notify);
 }

@@ -1,5 +1,5 @@
-//! A broker's data folder: `DATA/format`, `DATA/lock`, `DATA/shard-NNNN/{head,journal/,snapshots/}`. Invariant: while
-//! a [`DataFolder`] exists, no other process can use the folder.
+//! A broker's data directory: `DATA/format`, `DATA/lock`, `DATA/shard-NNNN/{head,journal/,snapshots/}`. Invariant: while a [`DataFolder`]
+//! exists, no other process can use the directory.
 
 use std::{
     io,
@@ -15,14 +15,14 @@ use klamm_model::{FormatLevel, ShardId, use_format_level};
 
 use crate::FolderError;
 
-/// The format of a new data folder. 2: there may be merged segments, which a release of format 1 would not see. A folder
-/// of an older format is raised when it is opened. Later formats follow the cluster's format level.
+/// The format of a new data directory. Format 2 allows merged segments, which a release with format 1 would overlook. A directory with an
+/// older format is upgraded when it is opened. Later formats follow the cluster's format level.
 const FORMAT: u32 = format_of(FormatLevel::FIRST);
 /// The newest format that this release reads.
 const FORMAT_MAX: u32 = format_of(FormatLevel::NEWEST);
 const FORMAT_PREFIX: &str = "klamm data format ";
 
-/// A data folder that this process has for itself.
+/// A data directory that this process has locked for its exclusive use.
 pub struct DataFolder {
     path: PathBuf,
     format: AtomicU32,
@@ -30,7 +30,7 @@ pub struct DataFolder {
 }
 
 impl DataFolder {
-    /// Makes the folder if need be, takes its lock and checks its format.
+    /// Creates the directory if necessary, locks it and checks its format.
     pub async fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, FolderError> {
         let failed = |what: &'static str| {
             let path = path.to_owned();
@@ -62,7 +62,7 @@ impl DataFolder {
         Ok(Self { path: path.to_owned(), format: AtomicU32::new(current), _lock: lock })
     }
 
-    /// Refuses a folder of a later release, whose layout may be another one. All other problems are left to [`Self::open`].
+    /// Fails if the directory was written by a newer release, whose layout may differ. All other problems are left to [`Self::open`].
     pub async fn refuse_newer(disk: &dyn Disk, path: &Path) -> Result<(), FolderError> {
         match disk.read(&path.join("format")).await.map(|bytes| decode_format(&bytes)) {
             Ok(Ok(found)) if found > FORMAT_MAX => {
@@ -72,7 +72,7 @@ impl DataFolder {
         }
     }
 
-    /// Records that the cluster is at this level, so that earlier releases refuse the folder before they touch a file.
+    /// Raises the directory's format to match the cluster's format level, so that older releases reject it before they touch a file.
     pub async fn raise(&self, disk: &dyn Disk, level: FormatLevel) -> Result<(), FolderError> {
         let format = format_of(level);
         if format <= self.format.load(Ordering::Relaxed) {
@@ -89,17 +89,17 @@ impl DataFolder {
         Ok(())
     }
 
-    /// The folder.
+    /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The folder of a shard, for [`crate::FileStore::open`].
+    /// Returns a shard's directory, for [`crate::FileStore::open`].
     pub fn shard(&self, shard: ShardId) -> PathBuf {
         Self::shard_in(&self.path, shard)
     }
 
-    /// The folder of a shard in a data folder that need not be open.
+    /// Returns a shard's directory within the data directory `data`, which need not be open.
     pub fn shard_in(data: &Path, shard: ShardId) -> PathBuf {
         data.join(format!("shard-{:04}", shard.0))
     }
@@ -117,7 +117,7 @@ fn encode_format(version: u32) -> String {
     format!("{FORMAT_PREFIX}{version}\n")
 }
 
-/// The format file does not name a version.
+/// The error for a format file that does not contain a valid version.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it says {start:?}, not \"{prefix}N\"", prefix = FORMAT_PREFIX)]
 struct InvalidFormatFile {

@@ -10,20 +10,20 @@ pub(crate) mod trailer;
 use klamm_model::NEWER;
 pub(crate) use klamm_store::entry::crc32c;
 
-/// Why bytes are not what they should be.
+/// An error from decoding an on-disk structure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FormatError {
-    /// Not this, or broken.
+    /// The bytes are corrupt, or are not the expected structure.
     Damaged(&'static str),
-    /// Written by a later release.
+    /// The structure has this version, which only a newer release can read.
     Newer(u8),
 }
 
 impl FormatError {
-    /// For a person, about `what`.
+    /// Formats the error for users. `what` names the structure, and `known` is the newest version that this release can read.
     pub(crate) fn text(&self, what: &str, known: u8) -> String {
         match self {
-            Self::Damaged(why) => format!("{what}: {why}"),
+            Self::Damaged(reason) => format!("{what}: {reason}"),
             Self::Newer(found) => format!(
                 "{what} was {NEWER}: it has version {found}; this release reads up to {known}: use a newer release"
             ),
@@ -31,8 +31,8 @@ impl FormatError {
     }
 }
 
-/// Checks the magic number at the start, the CRC32C in the last four bytes and the version after the magic number,
-/// in this order; returns what lies between version and CRC.
+/// Validates a frame and returns its body, between the version and the checksum. Checks, in this order, the magic number at the start, the
+/// CRC32C in the last four bytes, and the version after the magic number.
 pub(crate) fn open_frame(bytes: &[u8], magic: u32, known: u8) -> Result<&[u8], FormatError> {
     let Some(body) = bytes.len().checked_sub(4).filter(|body| *body >= 5) else {
         return Err(FormatError::Damaged("it is cut short"));
@@ -50,13 +50,13 @@ pub(crate) fn open_frame(bytes: &[u8], magic: u32, known: u8) -> Result<&[u8], F
     }
 }
 
-/// Ends a frame that began with magic number and version.
+/// Finishes a frame by appending the CRC32C of all its bytes.
 pub(crate) fn close_frame(out: &mut Vec<u8>) {
     let crc = crc32c([&out[..]]);
     out.extend_from_slice(&crc.to_be_bytes());
 }
 
-/// Begins a frame.
+/// Starts a frame with the magic number and the version.
 pub(crate) fn begin_frame(magic: u32, version: u8, capacity: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(capacity);
     out.extend_from_slice(&magic.to_be_bytes());

@@ -1,22 +1,26 @@
-//! The file carrier: one shard's folder on a disk. When a journal file is complete, it gets a footer index and *is* a
-//! segment from then on, so data is written once. Only merging writes data again: it copies what is still needed of
+//! The file carrier, which stores one shard in a directory on a local disk. When a journal file is complete, an index is appended to it and
+//! the same file becomes a segment, so data is written once. Only merging rewrites data: it copies the batches that are still needed out of
 //! old segments.
 //!
-//! Code map: [`DataFolder`] is a broker's folder with its lock and its format; [`FileStore`] is a shard's folder.
-//! `format/` has the formats on disk, one file each. `open` and `scan` find what a folder holds. `placing` takes puts
-//! and stages them in the `writer`. `flush` writes what is `staged` and makes it durable, many entries with one `fdatasync`.
-//! `load` tells it when to write no zeros ahead.
-//! `preallocation` keeps as much space ahead of the writer as `ahead` says. `catalog` and `keys` are the index in
-//! memory, which can be rebuilt. `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
-//! `merge` writes what is needed of several segments into one. `read` fetches bytes, in the ranges that `coalesce` plans. [`offline`] reads and
-//! encodes single files for repairs. `space` watches the free space of the disk.
+//! Code map:
 //!
-//! Invariants: A file is named `<first slot>.log` only when its header is durable. A put is answered with Ok only
-//! after `sync_data` has returned for it. A failed write or sync ends the process, with one exception: a full disk,
-//! if the file already has its header and its name. When a put is refused, all puts that wait behind it are refused,
-//! too.
+//! - [`DataFolder`] is a broker's data directory, with its lock and format file. [`FileStore`] is one shard's directory.
+//! - `format/` has the on-disk formats, one file each. `open` and `scan` recover a directory's contents.
+//! - `placing` assigns file positions to puts, and stages them in the `writer`. `flush` writes the `staged` entries and makes many of them
+//!   durable with one `fdatasync`. `load` decides when `flush` stops writing zeros ahead.
+//! - `preallocation` allocates space ahead of the writer, and `ahead` decides how much.
+//! - `catalog` and `keys` are the in-memory index, which can be rebuilt.
+//! - `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
+//! - `merge` writes the needed batches of several segments into one.
+//! - `read` reads bytes, in the ranges that `coalesce` plans.
+//! - [`offline`] reads and encodes single files for repairs.
+//! - `space` monitors the disk's free space.
 //!
-//! `docs/adr/0003` and `0008` say why.
+//! Invariants: A file is named `<first slot>.log` only when its header is durable. A put returns Ok only after `sync_data` has returned for
+//! it. A failed write or sync stops the process, with one exception: a full disk, if the file already has its header and its name. When a
+//! put is rejected, all puts queued behind it are rejected too.
+//!
+//! `docs/adr/0003` and `0008` give the reasons.
 
 mod ahead;
 mod catalog;

@@ -1,47 +1,47 @@
-//! Decides whether a journal is under heavy load. Zeros ahead would then double most of its bytes, so it gets none
-//! (`docs/adr/0011-zeros-ahead.md`). Pure: the caller ends the windows.
+//! Decides whether a journal is under heavy write load. Writing zeros ahead of the entries would then nearly double the bytes written, so
+//! it is disabled (`docs/adr/0011-zeros-ahead.md`). Uses no clock: the caller ends each window.
 
 use std::time::Duration;
 
 use klamm_env::BLOCK_BYTES;
 
-/// The load is measured over this time.
+/// The length of one measurement window.
 pub(crate) const WINDOW: Duration = Duration::from_millis(250);
-/// A heavy window has at least so many bytes.
+/// The minimum number of bytes in a window that counts as heavy.
 const HEAVY_BYTES_MIN: u64 = 1 << 20;
 
-/// The appends of the current window, and the verdict on the window before it.
+/// The appends in the current window, and whether the previous window was heavy.
 #[derive(Debug, Default)]
-pub(crate) struct Load {
+pub(crate) struct WriteLoad {
     bytes: u64,
     appends: u64,
     was_heavy: bool,
 }
 
-impl Load {
+impl WriteLoad {
     /// Counts an append.
     pub(crate) fn record(&mut self, bytes: u64) {
         self.bytes += bytes;
         self.appends += 1;
     }
 
-    /// Begins the next window.
+    /// Ends the current window and starts the next.
     pub(crate) fn end_window(&mut self) {
         *self = Self { bytes: 0, appends: 0, was_heavy: self.is_window_heavy() };
     }
 
-    /// Whether the end of the window would change anything. An idle journal needs no timer.
+    /// Returns true if ending the window would change the state. An idle journal needs no timer.
     pub(crate) fn is_measuring(&self) -> bool {
         self.was_heavy || self.appends > 0
     }
 
-    /// Whether this window or the one before it is heavy.
+    /// Returns true if the current or the previous window is heavy.
     pub(crate) fn is_heavy(&self) -> bool {
         self.was_heavy || self.is_window_heavy()
     }
 
-    /// Appends that average less than a block are never heavy: zeros save the most for them, and they rewrite their last
-    /// block anyway.
+    /// Returns true if the current window is heavy. Appends that average less than a block never are: they gain the most from zeros written
+    /// ahead, and they rewrite their last block anyway.
     fn is_window_heavy(&self) -> bool {
         self.bytes >= HEAVY_BYTES_MIN.max(self.appends * BLOCK_BYTES as u64)
     }
@@ -51,7 +51,7 @@ impl Load {
 mod tests {
     use super::*;
 
-    fn record(load: &mut Load, appends: usize, bytes: u64) {
+    fn record(load: &mut WriteLoad, appends: usize, bytes: u64) {
         for _ in 0..appends {
             load.record(bytes);
         }
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn sustained_load_is_heavy_until_a_light_window_ends() {
-        let mut load = Load::default();
+        let mut load = WriteLoad::default();
         record(&mut load, 63, 16 << 10);
         assert!(!load.is_heavy());
         load.record(16 << 10);
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn slow_or_tiny_appends_are_light() {
         for (appends, bytes) in [(1, 100), (25, 16 << 10), (5000, 2000)] {
-            let mut load = Load::default();
+            let mut load = WriteLoad::default();
             for _ in 0..10 {
                 record(&mut load, appends, bytes);
                 assert!(!load.is_heavy() && load.is_measuring(), "{appends} of {bytes}");

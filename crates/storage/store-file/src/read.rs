@@ -114,7 +114,7 @@ impl FileStore {
     pub(crate) async fn handle(&self, id: SegmentId) -> Result<Arc<dyn File>, Missing> {
         {
             let catalog = self.shared.catalog.lock();
-            if !catalog.has(id) {
+            if !catalog.contains(id) {
                 return Err(Missing::Gone);
             }
             let file = catalog.get(id.first).filter(|_| id.generation == 0);
@@ -134,7 +134,7 @@ impl FileStore {
                 _ => Missing::Io(what(&error)),
             })?;
         self.reader.keep(id, Arc::clone(&file));
-        if !self.shared.catalog.lock().has(id) {
+        if !self.shared.catalog.lock().contains(id) {
             self.reader.forget(id); // deleted meanwhile
         }
         Ok(file)

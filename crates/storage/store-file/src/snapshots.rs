@@ -12,7 +12,7 @@ use crate::{
     error::is_scarce,
     format::{
         FormatError,
-        chunk::{self, CHUNK_AT, chunk_name, file_name},
+        chunk::{self, CHUNK_POSITION, chunk_name, file_name},
     },
 };
 
@@ -49,7 +49,7 @@ impl Snapshots for FileStore {
             }
             damaged(error.text(&path.display().to_string(), chunk::VERSION))
         })?;
-        Ok(file.slice(CHUNK_AT..CHUNK_AT + bytes))
+        Ok(file.slice(CHUNK_POSITION..CHUNK_POSITION + bytes))
     }
 
     fn is_newer(&self, name: &str) -> bool {

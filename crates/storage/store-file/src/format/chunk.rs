@@ -1,18 +1,17 @@
-//! The file of a snapshot chunk, version 1: magic, version, the bytes, CRC32C. This module also makes the file's
-//! name. It writes bytes outside `[A-Za-z0-9_-]` as `%XX`, so no name leaves the folder or looks like a temporary
-//! file.
+//! The file of a snapshot chunk, version 1: magic number, version, the chunk's bytes, CRC32C. This module also derives the file's name. It
+//! escapes bytes outside `[A-Za-z0-9_-]` as `%XX`, so no name can point outside the directory or look like a temporary file.
 
 use super::{FormatError, begin_frame, close_frame, open_frame};
 
 /// The version that this release writes.
 pub(crate) const VERSION: u8 = 1;
 const MAGIC: u32 = 0x4b4c_534e; // "KLSN"
-/// Where the chunk's bytes begin in its file.
-pub(crate) const CHUNK_AT: usize = 5;
-/// The longest file name.
+/// The position of the chunk's bytes in its file.
+pub(crate) const CHUNK_POSITION: usize = 5;
+/// The maximum length of a chunk's file name.
 const NAME_BYTES_MAX: usize = 200;
 
-/// The file's bytes.
+/// Returns the contents of the file that stores `chunk`.
 pub(crate) fn encode(chunk: &[u8]) -> Vec<u8> {
     let mut out = begin_frame(MAGIC, VERSION, chunk.len() + 9);
     out.extend_from_slice(chunk);
@@ -20,12 +19,12 @@ pub(crate) fn encode(chunk: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The length of the chunk in a file, which begins at [`CHUNK_AT`].
+/// Validates a file, and returns the length of the chunk in it. The chunk starts at [`CHUNK_POSITION`].
 pub(crate) fn decode(file: &[u8]) -> Result<usize, FormatError> {
     open_frame(file, MAGIC, VERSION).map(<[u8]>::len)
 }
 
-/// The name of a chunk's file; None if it would be too long, or empty.
+/// Returns the escaped file name for a chunk; None if it would be too long or empty.
 pub(crate) fn file_name(name: &str) -> Option<String> {
     let mut out = String::with_capacity(name.len());
     for byte in name.bytes() {
@@ -37,7 +36,7 @@ pub(crate) fn file_name(name: &str) -> Option<String> {
     (1..=NAME_BYTES_MAX).contains(&out.len()).then_some(out)
 }
 
-/// The chunk whose file has this name; None for other files.
+/// Returns the name of the chunk that is stored under this file name; None for other files.
 pub(crate) fn chunk_name(file: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(file.len());
     let mut rest = file.as_bytes();
@@ -63,7 +62,7 @@ mod tests {
     fn round_trip_and_flipped_bits() {
         let bytes = encode(b"chunk");
         assert_eq!(decode(&bytes), Ok(5));
-        assert_eq!(&bytes[CHUNK_AT..CHUNK_AT + 5], b"chunk");
+        assert_eq!(&bytes[CHUNK_POSITION..CHUNK_POSITION + 5], b"chunk");
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
@@ -73,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn names_stay_in_the_folder() {
+    fn file_names_cannot_escape_the_directory() {
         for name in ["a", "0f-_Z", "../x", "a.tmp", "ä%"] {
             let file = file_name(name).unwrap();
             assert!(!file.contains(['/', '.']), "{file}");

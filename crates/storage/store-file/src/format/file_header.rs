@@ -1,4 +1,4 @@
-//! The first bytes of a journal file, version 1. Entries follow back to back; zeros end them.
+//! The header at the start of a journal file, version 1. Entries follow it without gaps, and zeros follow the last entry.
 
 use bytes::{Buf as _, BufMut as _};
 use klamm_model::{ShardId, Slot};
@@ -11,12 +11,12 @@ pub(crate) const FILE_HEADER_BYTES: usize = 32;
 pub(crate) const VERSION: u8 = 1;
 const MAGIC: u32 = 0x4b4c_4a46; // "KLJF"
 
-/// Whose file it is and where it begins.
+/// Identifies the shard and the first slot of a journal file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileHeader {
     /// The journal's shard.
     pub(crate) shard: ShardId,
-    /// No entry of the chain in this file has a lower slot.
+    /// The file's first slot: no entry of the journal's chain in this file has a lower slot.
     pub(crate) first: Slot,
 }
 

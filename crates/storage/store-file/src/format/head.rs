@@ -12,7 +12,7 @@ use super::{FormatError, begin_frame, close_frame, open_frame};
 pub(crate) const VERSION: u8 = 1;
 const MAGIC: u32 = 0x4b4c_4844; // "KLHD"
 
-/// Head markers by the slots that they name.
+/// Encoded head markers, keyed by the slot that each makes the head of the journal.
 pub(crate) type Heads = BTreeMap<Slot, Bytes>;
 
 pub(crate) fn encode(heads: &Heads) -> Vec<u8> {

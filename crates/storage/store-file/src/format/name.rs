@@ -1,12 +1,12 @@
-//! The names of files in a journal's folder: `<first slot>.log` for what the journal writes (sealed or not), and
-//! `<first slot>-<generation>.seg` for merged segments.
+//! File names in a journal's directory: `<first slot>.log` for journal files (sealed or not), and `<first slot>-<generation>.seg` for
+//! merged segments.
 
 use klamm_model::Slot;
 use klamm_store::SegmentId;
 
 const SLOT_DIGITS: usize = 20;
 
-/// The file of a segment; also of the journal file that will be the segment.
+/// Returns the file name of a segment. A journal file has the same name before and after it is sealed.
 pub(crate) fn file_name(id: SegmentId) -> String {
     match id.generation {
         0 => format!("{:020}.log", id.first.0),
@@ -14,7 +14,7 @@ pub(crate) fn file_name(id: SegmentId) -> String {
     }
 }
 
-/// Whose file has this name; None for other files.
+/// Parses a file name into a segment id; None for other files.
 pub(crate) fn segment_id(name: &str) -> Option<SegmentId> {
     let (first, rest) = name.split_at_checked(SLOT_DIGITS)?;
     let generation = match rest {
@@ -22,7 +22,7 @@ pub(crate) fn segment_id(name: &str) -> Option<SegmentId> {
         _ => rest.strip_prefix('-')?.strip_suffix(".seg")?.parse().ok()?,
     };
     let id = SegmentId { first: Slot(first.parse().ok()?), generation };
-    // Only the spelling that we write is ours.
+    // Accept only the canonical spelling, which `file_name` produces.
     (file_name(id) == name).then_some(id)
 }
 
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn round_trip_and_others() {
+    fn names_round_trip_and_other_names_are_rejected() {
         for (first, generation) in [(0, 0), (7, 1), (u64::MAX, u32::MAX)] {
             let id = SegmentId { first: Slot(first), generation };
             assert_eq!(segment_id(&file_name(id)), Some(id));

@@ -18,30 +18,31 @@ pub(crate) const TRAILER_BYTES: usize = 64;
 pub(crate) const VERSION: u8 = 2;
 const MAGIC: u32 = 0x4b4c_5452; // "KLTR"
 
-/// Where the parts of a sealed file are: entries, index blocks, directory, trailer.
+/// The trailer of a segment file. It locates the file's sections, which are in this order: entries, index blocks, directory, trailer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Trailer {
     /// The journal's shard.
     pub(crate) shard: ShardId,
-    /// The slots of the file.
+    /// The slot range that the file covers.
     pub(crate) slots: Range<Slot>,
-    /// 0 for a journal file; of a merged segment its generation.
+    /// 0 for a sealed journal file, or the generation of a merged segment.
     pub(crate) generation: u32,
-    /// Where the entries end and the index blocks begin. A merged segment has its blocks between the batches.
+    /// The position where the entries end and the index blocks start. In a merged segment, the index blocks lie between the batches
+    /// instead.
     pub(crate) entries_end: u64,
-    /// Where the directory begins; it ends where the trailer begins.
+    /// The position of the segment's directory of extents, which ends where the trailer starts.
     pub(crate) directory_at: u64,
     /// The directory's size.
     pub(crate) directory_bytes: u64,
 }
 
-/// Whether the last bytes of a file were meant to be a trailer.
-pub(crate) fn looks_like(bytes: &[u8]) -> bool {
+/// Returns true if `bytes` start with the trailer's magic number, even if the rest is invalid.
+pub(crate) fn has_magic(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC.to_be_bytes())
 }
 
 impl Trailer {
-    /// The size of the whole file.
+    /// Returns the size of the file that ends with this trailer.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.directory_at + self.directory_bytes + TRAILER_BYTES as u64
     }
@@ -61,7 +62,7 @@ impl Trailer {
         out.try_into().expect("the fields add up to the trailer's size")
     }
 
-    /// Reads the last bytes of a file of `file_bytes`.
+    /// Decodes the last bytes of a file, and checks the positions in them against the file's size, `file_bytes`.
     pub(crate) fn decode(bytes: &[u8], file_bytes: u64) -> Result<Self, FormatError> {
         let mut body = open_frame(bytes, MAGIC, VERSION)?;
         body.advance(3);

@@ -86,7 +86,7 @@ async fn look(
                 let what = "it is the file of another shard or of other slots".to_owned();
                 return Err(OpenError::Damaged { path, position: at, what });
             }
-            Err(FormatError::Damaged(_)) => bad_trailer = trailer::looks_like(&bytes),
+            Err(FormatError::Damaged(_)) => bad_trailer = trailer::has_magic(&bytes),
             Err(newer) => return Err(OpenError::format(path, at, "the trailer", trailer::VERSION, newer)),
         }
     }
