@@ -80,7 +80,7 @@ async fn flush_with_retries(
             continue;
         }
         shared.options.measure_soon();
-        if shared.take_back(staged, &error) {
+        if shared.abort_staged(staged, &error) {
             return Ok(());
         }
         if !std::mem::replace(&mut has_warned, true) {
@@ -114,7 +114,7 @@ async fn flush(
     // Callers that wait only for the write are notified before the sync. If there are none, the write and the sync are one call.
     let sync_with_write = !planted(Bug::SkipSync) && !staged.written.iter().any(Written::is_wanted);
     let blocks = staged.file.append(blocks, pieces, sync_with_write).await?;
-    shared.wrote(staged.first, staged.end());
+    shared.mark_written(staged.first, staged.end());
     staged.written.drain(..).for_each(Written::tell);
     if !sync_with_write && !planted(Bug::SkipSync) {
         staged.file.sync_data().await?;

@@ -51,6 +51,6 @@ mod writer;
 
 pub use error::{FolderError, OpenError};
 pub use folder::DataFolder;
-pub use open::{Gap, Opened, Report};
+pub use open::{Gap, Opened, OpenReport};
 pub use space::{DiskSpace, SpaceMonitor};
 pub use store::{Fatal, FileStore, Options};

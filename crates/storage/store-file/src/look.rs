@@ -1,14 +1,14 @@
-//! Looks at many files when a shard is opened, several at the same time.
+//! Inspects a shard's files with bounded concurrency when the shard is opened.
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
 
 use crate::OpenError;
 
-const FILES_AT_ONCE: usize = 16;
+const CONCURRENT_FILES_MAX: usize = 16;
 
-/// The answers in the order of the looks, or the first error.
-pub(crate) async fn look_at_all<T>(
-    looks: Vec<impl Future<Output = Result<T, OpenError>>>,
+/// Runs the futures concurrently. Returns their results in order, or the first error.
+pub(crate) async fn inspect_all<T>(
+    inspections: Vec<impl Future<Output = Result<T, OpenError>>>,
 ) -> Result<Vec<T>, OpenError> {
-    futures_util::stream::iter(looks).buffered(FILES_AT_ONCE).try_collect().await
+    futures_util::stream::iter(inspections).buffered(CONCURRENT_FILES_MAX).try_collect().await
 }

@@ -1,9 +1,9 @@
-//! Merges neighbouring segments: writes what is still needed of them into one file. The file is ordered by partition,
-//! and the index block of each partition follows its batches. Writing is paced, so that puts and reads go on.
+//! Merges adjacent segments by writing the batches that are still needed into one file. The file is ordered by partition, and each
+//! partition's index block follows its batches. Writing is throttled, so that puts and reads can proceed.
 //!
-//! Invariant: a file gets the name of a merged segment only when all of it is durable, and its inputs are deleted
-//! only after that. So a crash leaves either the inputs, or the merged segment and perhaps some inputs that it
-//! replaced. Opening the folder removes those inputs.
+//! Invariant: a file gets the name of a merged segment only when all of it is durable, and its inputs are deleted only after that. A crash
+//! therefore leaves either the inputs, or the merged segment and perhaps some inputs that it replaced. Opening the shard removes those
+//! inputs.
 
 use std::{io, io::IoSlice, path::PathBuf, sync::Arc, time::Duration};
 
@@ -18,24 +18,24 @@ use klamm_store::{
 
 use crate::{FileStore, error::is_full, format::trailer::Trailer, shared::Shared};
 
-/// The file that is being written. Opening removes it, as all temporary files.
-const TEMPORARY: &str = "merge.tmp";
-/// Written between two syncs: one sync of a whole file would hold up those of the journal.
+/// The name of a merged file while it is being written. Opening the shard removes it, like all temporary files.
+const TEMPORARY_FILE: &str = "merge.tmp";
+/// The bytes written between two syncs. A single sync of the complete file would delay the journal's syncs.
 const SYNC_BYTES: u64 = 4 << 20;
-/// How much of an index is written before others may run.
+/// The most index bytes that are written before yielding to other tasks.
 const WRITE_BYTES: usize = 256 << 10;
 /// A merge sleeps this long after each write, which leaves disk bandwidth to the journal.
 const THROTTLE_DELAY: Duration = Duration::from_millis(1);
 
 impl FileStore {
     pub(crate) async fn merge_segments(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        let turn = Arc::clone(&self.merge_turn).lock_owned().await;
-        if let Some(why) = self.shared.writer.lock().dead.clone() {
-            return Err(SegmentError::Io(why));
+        let guard = Arc::clone(&self.merge_turn).lock_owned().await;
+        if let Some(reason) = self.shared.writer.lock().dead.clone() {
+            return Err(SegmentError::Io(reason));
         }
         let inputs = self.inputs(merge).await?;
-        let path = self.shared.journal().join(TEMPORARY);
-        let mut writer = Writer::create(Arc::clone(&self.shared), path, merge.output()?).await?;
+        let path = self.shared.journal().join(TEMPORARY_FILE);
+        let mut writer = MergeWriter::create(Arc::clone(&self.shared), path, merge.output()?).await?;
         let copied = match merge.copy(self, &inputs, &mut writer).await {
             Ok(()) => writer.finish_run().await,
             error => error,
@@ -64,9 +64,9 @@ impl FileStore {
             writer.remove().await;
             return Err(error);
         }
-        // Whoever asked may lose interest between the file's new name and its place in the catalog; both or neither.
+        // Commit in a separate task, so that the caller can't cancel between the file's rename and its insertion into the catalog.
         let committed = tokio::spawn(async move {
-            let _turn = turn;
+            let _guard = guard;
             writer.commit(trailer).await
         });
         committed.await.unwrap_or_else(|_| Err(SegmentError::Io("the store is closed".to_owned())))?;
@@ -77,7 +77,7 @@ impl FileStore {
         let mut inputs = Vec::with_capacity(merge.inputs.len());
         for id in &merge.inputs {
             let trailer = self.shared.catalog.lock().segment(*id).cloned();
-            let info = self.info(*id, trailer.ok_or(SegmentError::Gone(*id))?).await?;
+            let info = self.read_info(*id, trailer.ok_or(SegmentError::Gone(*id))?).await?;
             inputs.push(info.ok_or(SegmentError::Gone(*id))?);
         }
         merge.check_inputs(&inputs, self.shared.head_slot())?;
@@ -86,10 +86,10 @@ impl FileStore {
 
     pub(crate) async fn delete_merged(&self, id: SegmentId) -> Result<(), SegmentError> {
         let Some(trailer) = self.shared.catalog.lock().remove_merged(id) else { return Ok(()) };
-        self.reader.forget(id);
+        self.reader.evict_handle(id);
         let path = self.shared.segment_path(id);
         if let Err(error) = self.shared.disk.remove(&path).await {
-            self.shared.catalog.lock().merged(id, trailer);
+            self.shared.catalog.lock().insert_merged(id, trailer);
             return Err(SegmentError::Io(format!("cannot remove {}: {error}", path.display())));
         }
         self.shared.options.measure_soon();
@@ -98,23 +98,23 @@ impl FileStore {
     }
 }
 
-/// A merged segment on its way.
-struct Writer {
+/// Writes one merged segment to a temporary file.
+struct MergeWriter {
     shared: Arc<Shared>,
     id: SegmentId,
     path: PathBuf,
     file: Arc<dyn File>,
     end: u64,
     synced: u64,
-    /// The batches of the last partition, at their new positions.
+    /// The batches of the current partition, with their positions in the new file.
     run: Vec<(PartitionId, BatchAt)>,
     directory: Vec<Extent>,
 }
 
-impl Writer {
+impl MergeWriter {
     async fn create(shared: Arc<Shared>, path: PathBuf, id: SegmentId) -> Result<Self, SegmentError> {
         let created = async {
-            shared.disk.remove(&path).await?; // of a merge that was broken off
+            shared.disk.remove(&path).await?; // left by an interrupted merge
             shared.disk.open(&path, OpenMode::Create).await
         };
         let file = created
@@ -123,28 +123,28 @@ impl Writer {
         Ok(Self { shared, id, path, file, end: 0, synced: 0, run: Vec::new(), directory: Vec::new() })
     }
 
-    /// An error of a write or a sync: a full disk is answered, anything else ends the process.
-    fn failed(&self, error: &io::Error) -> SegmentError {
-        let what = format!("cannot write {}: {error}", self.path.display());
+    /// Converts a write or sync error. A full disk is only reported to the caller; any other error also stops the process.
+    fn handle_write_error(&self, error: &io::Error) -> SegmentError {
+        let message = format!("cannot write {}: {error}", self.path.display());
         if is_full(error) {
             return SegmentError::Io(format!(
-                "{what}; merging needs space for what is kept, it is tried again"
+                "{message}; merging needs space for what is kept, it is tried again"
             ));
         }
-        self.shared.die(what.clone());
-        SegmentError::Io(what)
+        self.shared.die(message.clone());
+        SegmentError::Io(message)
     }
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), SegmentError> {
         for piece in bytes.chunks(WRITE_BYTES) {
             let written = self.file.write_at(self.end, &mut [IoSlice::new(piece)]);
-            written.map_err(|error| self.failed(&error))?;
-            self.wrote(piece.len()).await?;
+            written.map_err(|error| self.handle_write_error(&error))?;
+            self.advance(piece.len()).await?;
         }
         Ok(())
     }
 
-    async fn wrote(&mut self, bytes: usize) -> Result<(), SegmentError> {
+    async fn advance(&mut self, bytes: usize) -> Result<(), SegmentError> {
         self.end += bytes as u64;
         self.shared.options.consumed(bytes as u64);
         if self.end - self.synced >= SYNC_BYTES {
@@ -155,12 +155,12 @@ impl Writer {
     }
 
     async fn sync(&mut self) -> Result<(), SegmentError> {
-        self.file.sync_data().await.map_err(|error| self.failed(&error))?;
+        self.file.sync_data().await.map_err(|error| self.handle_write_error(&error))?;
         self.synced = self.end;
         Ok(())
     }
 
-    /// Writes the index block of the last partition.
+    /// Writes the index block of the current partition.
     async fn finish_run(&mut self) -> Result<(), SegmentError> {
         let run = std::mem::take(&mut self.run);
         let (block, extents) = encode_blocks(self.end, &run);
@@ -168,22 +168,22 @@ impl Writer {
         self.write(&block).await
     }
 
-    /// Makes the file a segment.
+    /// Syncs the file, renames it to the segment's name, and adds it to the catalog.
     async fn commit(mut self, trailer: Trailer) -> Result<(), SegmentError> {
         self.sync().await?;
         let path = self.shared.segment_path(self.id);
         if let Err(error) = self.shared.disk.rename(&self.path, &path).await {
-            // It may have the name, which another merge of some of the inputs would not expect.
+            // The rename may have taken effect. Remove the file, because a later merge of some of the same inputs does not expect it.
             if let Err(error) = self.shared.disk.remove(&path).await {
                 self.shared.die(format!("cannot remove {}: {error}", path.display()));
             }
-            return Err(self.failed(&error));
+            return Err(self.handle_write_error(&error));
         }
-        self.shared.catalog.lock().merged(self.id, trailer);
+        self.shared.catalog.lock().insert_merged(self.id, trailer);
         Ok(())
     }
 
-    /// Removes what was written. If that fails, the next merge or the next start does it.
+    /// Removes the temporary file. If that fails, the next merge or the next start removes it.
     async fn remove(self) {
         drop(self.file);
         if let Err(error) = self.shared.disk.remove(&self.path).await {
@@ -195,7 +195,7 @@ impl Writer {
 }
 
 #[async_trait]
-impl MergeSink for Writer {
+impl MergeSink for MergeWriter {
     async fn put(
         &mut self,
         partition: PartitionId,
@@ -213,9 +213,9 @@ impl MergeSink for Writer {
         }
         let mut slices: Vec<_> = values.iter().map(|value| IoSlice::new(value)).collect();
         let written = self.file.write_at(self.end, &mut slices);
-        written.map_err(|error| self.failed(&error))?;
-        self.wrote(values.iter().map(Bytes::len).sum()).await?;
-        assert_eq!(self.end, position, "batches have the bytes that their index says");
+        written.map_err(|error| self.handle_write_error(&error))?;
+        self.advance(values.iter().map(Bytes::len).sum()).await?;
+        assert_eq!(self.end, position, "each batch has the size that its index records");
         Ok(())
     }
 }

@@ -1,7 +1,8 @@
-//! Single files of a shard's folder, for repairs while no broker runs (`docs/adr/0027`). Nothing here writes to the disk.
+//! Access to single files in a shard's directory, for repairs while no broker is running (`docs/adr/0027`). Nothing here writes to the
+//! disk.
 //!
-//! Invariant: bytes with a good checksum that this release can't read are [`OpenError::Newer`], and never count as damage. Neither do
-//! errors of the operating system, except those that report an unreadable sector.
+//! Invariant: bytes with a valid checksum that this release can't decode are [`OpenError::Newer`], and never count as damage. Neither do
+//! operating system errors, except those that report an unreadable sector.
 
 mod encode;
 mod raw_file;
@@ -29,40 +30,41 @@ use crate::{
     },
 };
 
-/// Linux's numbers for a sector or a block that can't be read: EIO, EBADMSG and EUCLEAN.
-const UNREADABLE: [i32; 3] = [5, 74, 117];
+/// Linux's error numbers for an unreadable sector or block: EIO, EBADMSG and EUCLEAN.
+const UNREADABLE_ERRNOS: [i32; 3] = [5, 74, 117];
 const PAGE_BYTES: usize = 4096;
 
-/// A journal file or a merged segment.
+/// A journal file or a merged segment that was found in a shard's directory.
 #[derive(Debug, Clone)]
 pub struct Listed {
-    /// Its name.
+    /// The segment id in the file's name.
     pub id: SegmentId,
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// The shard of its folder.
+    /// The shard whose directory contains the file.
     pub shard: ShardId,
     trailer: Option<Trailer>,
 }
 
 impl Listed {
-    /// Where its slots end; None without a valid trailer.
+    /// Returns the exclusive end of the file's slot range; None if the file has no valid trailer.
     pub fn sealed_end(&self) -> Option<Slot> {
         self.trailer.as_ref().map(|trailer| trailer.slots.end)
     }
 }
 
-/// The path of a journal file or a merged segment within its shard's folder.
+/// Returns the path of a journal file or a merged segment, relative to its shard's directory.
 pub fn journal_path(id: SegmentId) -> String {
     format!("journal/{}", name::file_name(id))
 }
 
-/// The path of a snapshot chunk within its shard's folder. The name must be one of a checkpoint.
+/// Returns the path of a snapshot chunk, relative to its shard's directory. `name` must come from a checkpoint, because an empty or
+/// overlong name panics.
 pub fn chunk_path(name: &str) -> String {
     format!("snapshots/{}", chunk::file_name(name).expect("checkpoints give short names"))
 }
 
-/// The journal files and merged segments in a shard's folder, sorted. A missing folder has none.
+/// Lists the journal files and merged segments in a shard's directory, sorted by id. A missing directory counts as empty.
 pub async fn list_files(disk: &dyn Disk, folder: &Path, shard: ShardId) -> Result<Vec<Listed>, OpenError> {
     let names = list(disk, &folder.join("journal")).await?;
     let mut ids: Vec<_> = names.iter().filter_map(|file| name::segment_id(file)).collect();
@@ -74,10 +76,10 @@ pub async fn list_files(disk: &dyn Disk, folder: &Path, shard: ShardId) -> Resul
         let size = file.size().await.map_err(OpenError::io("read the size of", &path))?;
         let data_end = file.data_end().await.map_err(OpenError::io("find the end of", &path))?;
         let mut found = None;
-        // Reading reserved space would make it look like data.
+        // Don't read preallocated space: afterwards, the file system would report it as data.
         if let Some(at) = size.checked_sub(TRAILER_BYTES as u64).filter(|at| data_end > *at) {
             let bytes =
-                read_readable(&file, at, TRAILER_BYTES).await.map_err(OpenError::io("read", &path))?;
+                read_or_zero_fill(&file, at, TRAILER_BYTES).await.map_err(OpenError::io("read", &path))?;
             match Trailer::decode(&bytes, size) {
                 Ok(valid) => found = Some(valid),
                 Err(FormatError::Damaged(_)) => {}
@@ -94,28 +96,28 @@ pub async fn list_files(disk: &dyn Disk, folder: &Path, shard: ShardId) -> Resul
     Ok(files)
 }
 
-/// The names of the snapshot chunks in a shard's folder.
+/// Lists the names of the snapshot chunks in a shard's directory.
 pub async fn list_chunks(disk: &dyn Disk, folder: &Path) -> Result<Vec<String>, OpenError> {
     let names = list(disk, &folder.join("snapshots")).await?;
     Ok(names.iter().filter_map(|file| chunk::chunk_name(file)).collect())
 }
 
-/// The head marker of a shard; None if there is no such file.
+/// Reads a shard's head marker; None if the file does not exist.
 pub async fn read_head(disk: &dyn Disk, folder: &Path) -> Result<Option<Head>, OpenError> {
     let (path, what) = (folder.join("head"), "the head marker");
-    let Some(bytes) = read_small(disk, &path).await? else { return Ok(None) };
+    let Some(bytes) = read_optional_file(disk, &path).await? else { return Ok(None) };
     let heads = head::decode(&bytes)
         .map_err(|error| OpenError::format(path.clone(), 0, what, head::VERSION, error))?;
     let Some((_, marker)) = heads.last_key_value() else { return Ok(None) };
-    // The file's checksum covers the marker.
+    // The file's checksum covers the marker, so a marker that can't be decoded comes from a newer release.
     let found = marker.first().copied().unwrap_or_default();
     Head::decode(marker).map(Some).ok_or(OpenError::Newer { path, what, found, known: 1 })
 }
 
-/// A snapshot chunk of a shard; None if there is no such file.
+/// Reads a shard's snapshot chunk; None if the file does not exist.
 pub async fn read_chunk(disk: &dyn Disk, folder: &Path, name: &str) -> Result<Option<Bytes>, OpenError> {
     let path = folder.join(chunk_path(name));
-    let Some(file) = read_small(disk, &path).await? else { return Ok(None) };
+    let Some(file) = read_optional_file(disk, &path).await? else { return Ok(None) };
     let bytes = chunk::decode(&file)
         .map_err(|error| OpenError::format(path, 0, "the snapshot", chunk::VERSION, error))?;
     Ok(Some(file.slice(chunk::CHUNK_POSITION..chunk::CHUNK_POSITION + bytes)))
@@ -128,7 +130,7 @@ async fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<String>, OpenError> 
     }
 }
 
-async fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<Bytes>, OpenError> {
+async fn read_optional_file(disk: &dyn Disk, path: &Path) -> Result<Option<Bytes>, OpenError> {
     match disk.read(path).await {
         Ok(bytes) => Ok(Some(bytes.into())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -142,11 +144,11 @@ async fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<Bytes>, OpenE
 }
 
 fn is_unreadable(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|number| UNREADABLE.contains(&number))
+    error.raw_os_error().is_some_and(|errno| UNREADABLE_ERRNOS.contains(&errno))
 }
 
-/// Bytes of a file, with zeros for the pages that the disk can't read.
-async fn read_readable(file: &Arc<dyn File>, position: u64, bytes: usize) -> io::Result<Bytes> {
+/// Reads a range of a file, and substitutes zeros for the pages that the disk can't read.
+async fn read_or_zero_fill(file: &Arc<dyn File>, position: u64, bytes: usize) -> io::Result<Bytes> {
     match file.read_at(position, bytes).await {
         Err(error) if is_unreadable(&error) => {}
         read => return read,

@@ -1,5 +1,5 @@
-//! Finds what a folder holds. For a sealed file below the head marker, only the trailer is read, with one read. All
-//! other files are scanned. Afterwards the active file ends with zeros, and everything that was found is durable.
+//! Opens a shard's directory and recovers its contents. For a sealed file below the head marker, only the trailer is read, with one read.
+//! All other files are scanned. Afterwards, the active file ends with zeros, and all recovered data is durable.
 
 mod active;
 mod candidates;
@@ -15,8 +15,8 @@ use klamm_model::{ShardId, Slot};
 use klamm_store::{Carrier, Key, Pace, Segments, ShardStore, Snapshots};
 
 use self::{
-    active::{begin, resume},
-    candidates::{Candidate, candidates, check_slots, segment_ids},
+    active::{begin, resume_active_file},
+    candidates::{DiscoveredFile, candidates, check_slots, segment_ids},
 };
 use crate::{
     Fatal, FileStore, OpenError, Options,
@@ -27,51 +27,51 @@ use crate::{
     },
     keys::Keys,
     open_merged::open_merged,
-    scan::{Scan, ScanError, entry_bytes, is_takeover, scan},
+    scan::{ScanResult, ScanError, entry_bytes, is_takeover, scan},
     store::Parts,
 };
 
-/// A shard that was opened.
+/// The result of opening a shard's directory.
 pub struct Opened {
-    /// The shard's three traits.
+    /// The store as trait objects for the journal, the segments and the snapshots.
     pub store: ShardStore,
-    /// The same, for [`FileStore::close`].
+    /// The same store as its concrete type, for [`FileStore::close`].
     pub files: Arc<FileStore>,
-    /// What was found.
-    pub report: Report,
+    /// A summary of the recovery.
+    pub report: OpenReport,
 }
 
-/// What was found in a shard's folder.
+/// A summary of the files, entries and damage that were found when a shard was opened.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Report {
-    /// Journal files.
+pub struct OpenReport {
+    /// The number of journal files.
     pub files: usize,
-    /// Those that are sealed.
+    /// The number of journal files that are sealed.
     pub sealed: usize,
-    /// Merged segments.
+    /// The number of merged segments.
     pub merged: usize,
-    /// Segments that merged ones replaced: a crash came before they were deleted, and they are deleted now.
+    /// The number of segments that a merge had replaced, but that a crash left behind. Opening has deleted them.
     pub replaced: usize,
-    /// Entries that were read and verified.
+    /// The number of entries that were read and verified.
     pub entries: u64,
-    /// Bytes at the end of the journal that were no entry: a write that a crash broke off. They are zeroed.
+    /// The number of bytes at the end of the journal that were not a valid entry: a write torn by a crash. Opening has zeroed them.
     pub torn_bytes: u64,
-    /// Bytes between entries that are none. Whether they are damage or a torn write is decided by the chain.
+    /// Invalid byte ranges between entries. The journal's hash chain decides whether they are damage or a torn write.
     pub gaps: Vec<Gap>,
 }
 
-/// Bytes that are no entry, before others that are.
+/// A range of a journal file that is not a valid entry, but is followed by valid entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
-    /// The file.
+    /// The journal file.
     pub path: PathBuf,
-    /// Where in it.
+    /// The byte range in the file.
     pub bytes: Range<u64>,
 }
 
 impl FileStore {
-    /// Opens a shard's folder, which [`crate::DataFolder`] keeps other processes out of; makes it if need be.
-    /// `fatal` is called when nothing may be believed any more (a failed sync): it must end the process.
+    /// Opens a shard's directory, and creates it if necessary. A [`crate::DataFolder`] must keep other processes out of it. `fatal` is
+    /// called when the state on disk can no longer be trusted, as after a failed sync, and must stop the process.
     #[klamm_env::boxed]
     pub async fn open(
         disk: Arc<dyn Disk>,
@@ -92,26 +92,26 @@ impl FileStore {
         let files = candidates(&disk, &journal, shard, ids.difference(&replaced)).await?;
         check_slots(&files, head, &journal)?;
 
-        let mut report = Report {
+        let mut report = OpenReport {
             files: files.len(),
             merged: merged.len(),
             replaced: replaced.len(),
-            ..Report::default()
+            ..OpenReport::default()
         };
         let (mut catalog, mut active, mut next) = (Catalog::default(), None, Slot(0));
-        merged.into_iter().for_each(|(id, trailer)| catalog.merged(id, trailer));
+        merged.into_iter().for_each(|(id, trailer)| catalog.insert_merged(id, trailer));
         for (number, file) in files.iter().enumerate() {
             let following = files.get(number + 1).map(|file| file.first);
             let slots_end = file.trailer.as_ref().map(|trailer| trailer.slots.end).or(following);
-            let (known, scanned) = look_at(&disk, shard, head, file, slots_end, &mut report).await?;
-            catalog.insert(file.first, known);
+            let (journal_file, scanned) = recover_file(&disk, shard, head, file, slots_end, &mut report).await?;
+            catalog.insert(file.first, journal_file);
             if slots_end.is_none() {
                 active = scanned.map(|(handle, scan)| (file, handle, scan));
             }
             next = slots_end.unwrap_or(file.first);
         }
         let writer = match active {
-            Some((file, handle, scan)) => resume(&disk, file, handle, &scan, &options).await?,
+            Some((file, handle, scan)) => resume_active_file(&disk, file, handle, &scan, &options).await?,
             None => begin(&disk, &journal, shard, next, &options, &mut catalog).await?,
         };
         if report.torn_bytes > 0 {
@@ -125,8 +125,8 @@ impl FileStore {
             let (file, from, to) = (path.display(), bytes.start, bytes.end);
             tracing::warn!(shard = shard.0, %file, from, to, "a journal file has bytes between its entries that are no entry");
         }
-        let parts = Parts { catalog, writer, heads };
-        let files = Arc::new(Self::start(disk, folder, shard, options, fatal, parts));
+        let recovered = Parts { catalog, writer, heads };
+        let files = Arc::new(Self::start(disk, folder, shard, options, fatal, recovered));
         let store = ShardStore {
             journal: Arc::new(Carrier::new(Arc::clone(&files), shard)),
             segments: Arc::clone(&files) as Arc<dyn Segments>,
@@ -139,15 +139,16 @@ impl FileStore {
     }
 }
 
-/// What is known of a file, and what a scan of it found, if it was scanned. All of it is durable then.
-async fn look_at(
+/// Builds a file's catalog record, and scans the file unless it is sealed and trimmed. Also returns the handle and the result of the scan,
+/// if there was one. The file's contents are durable when this returns.
+async fn recover_file(
     disk: &Arc<dyn Disk>,
     shard: ShardId,
     head: Option<Slot>,
-    file: &Candidate,
+    file: &DiscoveredFile,
     slots_end: Option<Slot>,
-    report: &mut Report,
-) -> Result<(JournalFile, Option<(Arc<dyn File>, Scan)>), OpenError> {
+    report: &mut OpenReport,
+) -> Result<(JournalFile, Option<(Arc<dyn File>, ScanResult)>), OpenError> {
     if file.bad_trailer && slots_end.is_some_and(|end| Some(end) <= head) {
         let what = "its trailer is not valid, yet the journal was trimmed above it".to_owned();
         return Err(OpenError::Damaged { path: file.path.clone(), position: file.size, what });
@@ -161,9 +162,9 @@ async fn look_at(
         };
         let scan = scan_file(file, &handle, shard, limit, head.unwrap_or(Slot(0)), &mut keys).await?;
         end = scan.end;
-        note(report, file, &scan, limit);
+        add_scan_to_report(report, file, &scan, limit);
         if file.handle.is_none() {
-            // Nothing says yet that its trailer is durable: a process may have been killed before it synced it.
+            // The trailer may not be durable yet: an earlier process may have been killed before it synced the file.
             handle.sync_data().await.map_err(OpenError::io("sync", &file.path))?;
         }
         if slots_end.is_none() {
@@ -172,13 +173,13 @@ async fn look_at(
         scanned = Some((handle, scan));
     }
     if let Some(handle) = &file.handle {
-        // An earlier process may have been killed between writing, or renaming, and syncing.
+        // An earlier process may have been killed after a write or a rename, and before the sync.
         handle.sync_data().await.map_err(OpenError::io("sync", &file.path))?;
         disk.rename(&file.path, &file.path).await.map_err(OpenError::io("keep the name of", &file.path))?;
     } else {
         report.sealed += 1;
     }
-    keys.complete();
+    keys.shrink_to_fit();
     let handle = file.handle.clone();
     Ok((JournalFile { slots_end, end, handle, sealed: file.trailer.clone(), keys }, scanned))
 }
@@ -204,13 +205,13 @@ async fn read_heads(disk: &Arc<dyn Disk>, folder: &Path) -> Result<Heads, OpenEr
 }
 
 async fn scan_file(
-    file: &Candidate,
+    file: &DiscoveredFile,
     handle: &Arc<dyn File>,
     shard: ShardId,
     limit: u64,
     head: Slot,
     keys: &mut Keys,
-) -> Result<Scan, OpenError> {
+) -> Result<ScanResult, OpenError> {
     let path = file.path.clone();
     let range = FILE_HEADER_BYTES as u64..limit;
     let result = scan(handle, shard, range, |header, position| {
@@ -229,14 +230,14 @@ async fn scan_file(
         ScanError::NewerKind(found) => {
             OpenError::Newer { path, what: "the kind of an entry", found, known: 3 }
         }
-        ScanError::Maze(position) => {
+        ScanError::SearchBudgetExceeded(position) => {
             let what = "too many of the bytes after it look like entries".to_owned();
             OpenError::Damaged { path, position, what }
         }
     })
 }
 
-fn note(report: &mut Report, file: &Candidate, scan: &Scan, limit: u64) {
+fn add_scan_to_report(report: &mut OpenReport, file: &DiscoveredFile, scan: &ScanResult, limit: u64) {
     report.entries += scan.entries;
     let gap = |bytes| Gap { path: file.path.clone(), bytes };
     report.gaps.extend(scan.gaps.iter().cloned().map(gap));

@@ -1,4 +1,4 @@
-//! Finds merged segments, and removes what they replaced.
+//! Finds the merged segments when a shard is opened, and removes the files that they replaced.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
@@ -12,10 +12,10 @@ use crate::{
         name::file_name,
         trailer::{self, TRAILER_BYTES, Trailer},
     },
-    look::look_at_all,
+    look::inspect_all,
 };
 
-/// The merged segments that count, and all segments that they replaced, which are removed.
+/// Deletes the segments that merges have replaced. Returns the current merged segments, and the ids of the deleted segments.
 pub(crate) async fn open_merged(
     disk: &Arc<dyn Disk>,
     journal: &Path,
@@ -23,9 +23,9 @@ pub(crate) async fn open_merged(
     head: Option<Slot>,
     ids: &BTreeSet<SegmentId>,
 ) -> Result<(Vec<(SegmentId, Trailer)>, BTreeSet<SegmentId>), OpenError> {
-    let looks =
-        ids.iter().filter(|id| id.generation > 0).map(|id| look(disk, journal, shard, head, *id)).collect();
-    let mut merged = look_at_all(looks).await?;
+    let inspections =
+        ids.iter().filter(|id| id.generation > 0).map(|id| read_merged_trailer(disk, journal, shard, head, *id)).collect();
+    let mut merged = inspect_all(inspections).await?;
     let is_replaced = |id: &SegmentId| {
         merged
             .iter()
@@ -40,7 +40,7 @@ pub(crate) async fn open_merged(
     Ok((merged, replaced))
 }
 
-async fn look(
+async fn read_merged_trailer(
     disk: &Arc<dyn Disk>,
     journal: &Path,
     shard: ShardId,

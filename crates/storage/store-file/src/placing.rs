@@ -1,4 +1,4 @@
-//! Gives puts their places in the active file, in order of arrival. A roll begins the next file.
+//! Assigns positions in the active file to puts, in order of arrival. A roll starts the next file.
 
 use std::{
     io,
@@ -22,22 +22,22 @@ use crate::{
     writer::{After, Need, Put, Spare, Waiter, Waiting, Writer},
 };
 
-/// Why a roll must wait.
+/// The error message for a roll that fails because the disk has no space for the next file.
 const NO_NEXT_FILE: &str = "the next journal file could not be made";
 
 impl Shared {
-    /// Stages the put now, or queues it behind what waits.
+    /// Stages the put immediately, or queues it if other operations are waiting or the file must grow first.
     pub(crate) fn submit(&self, put: Put) {
         let mut writer = self.writer.lock();
-        if let Some(why) = &writer.dead {
-            let _ = put.done.send(Err(PutError::Refused(why.clone())));
+        if let Some(reason) = &writer.dead {
+            let _ = put.done.send(Err(PutError::Refused(reason.clone())));
             return;
         }
         if !writer.queue.is_empty() {
             writer.queue.push_back(Waiting::Put(put));
             return;
         }
-        match self.write(&mut writer, put) {
+        match self.try_stage(&mut writer, put) {
             Some(put) => writer.queue.push_back(Waiting::Put(put)),
             None if self.full.load(Ordering::Relaxed) || matches!(writer.need_ahead(), Need::Nothing) => {
                 return;
@@ -47,49 +47,51 @@ impl Shared {
         self.work.notify_one();
     }
 
-    /// Asks for room for entries of so many bytes; None if there is enough, or if the disk was full a moment ago.
-    pub(crate) fn submit_room(&self, bytes: u64) -> Option<oneshot::Receiver<()>> {
+    /// Requests space for `bytes` of entries, and returns a receiver that completes when the allocation has succeeded or failed. Returns
+    /// None if there is enough space, if the disk was just found to be full, or if the store has stopped.
+    pub(crate) fn submit_reservation(&self, bytes: u64) -> Option<oneshot::Receiver<()>> {
         let mut writer = self.writer.lock();
         let was_full = self.full.load(Ordering::Relaxed) && writer.spare.is_none();
         if was_full || writer.dead.is_some() || writer.has_room(bytes, self.options.reserve()) {
             return None;
         }
-        let (done, answer) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         writer.queue.push_back(Waiting::Room { bytes, done });
         self.work.notify_one();
-        Some(answer)
+        Some(receiver)
     }
 
-    /// Begins the next file now, or queues the roll until there is one.
+    /// Rolls to a new file that starts at slot `at`, or queues the roll until the next file has been created.
     pub(crate) fn submit_roll(&self, at: Slot, done: oneshot::Sender<Result<(), SegmentError>>) {
         let mut writer = self.writer.lock();
-        if let Some(why) = &writer.dead {
-            let _ = done.send(Err(SegmentError::Io(why.clone())));
+        if let Some(reason) = &writer.dead {
+            let _ = done.send(Err(SegmentError::Io(reason.clone())));
             return;
         }
         let full = self.full.load(Ordering::Relaxed);
         if full && writer.queue.is_empty() && writer.spare.is_none() && at > writer.first {
-            // The preallocation knows already, and tries again by itself.
+            // The preallocation task already knows that the disk is full, and retries by itself.
             let _ = done.send(Err(SegmentError::Full(NO_NEXT_FILE.to_owned())));
             self.asked.notify_one();
             return;
         }
         writer.queue.push_back(Waiting::Roll { at, done });
-        let alone = writer.queue.len() == 1;
+        let is_only_operation = writer.queue.len() == 1;
         drop(writer);
-        if alone && !matches!(self.serve(), Need::Nothing) {
+        if is_only_operation && !matches!(self.process_queue(), Need::Nothing) {
             self.work.notify_one();
         }
     }
 
-    /// Serves the queue until it is empty or its first item needs something.
-    pub(crate) fn serve(&self) -> Need {
+    /// Processes queued operations until the queue is empty or its first operation is blocked. Returns the allocation that would unblock
+    /// it.
+    pub(crate) fn process_queue(&self) -> Need {
         loop {
             let mut writer = self.writer.lock();
             match writer.queue.pop_front() {
                 None => return Need::Nothing,
                 Some(Waiting::Put(put)) => {
-                    if let Some(put) = self.write(&mut writer, put) {
+                    if let Some(put) = self.try_stage(&mut writer, put) {
                         writer.queue.push_front(Waiting::Put(put));
                         return writer.need_of_puts();
                     }
@@ -103,13 +105,13 @@ impl Shared {
                     let _ = done.send(());
                 }
                 Some(Waiting::Roll { at, done }) if at <= writer.first => {
-                    let what = || format!("slot {at} is below the active file's first, {}", writer.first);
-                    let answer = if at == writer.first { Ok(()) } else { Err(SegmentError::Io(what())) };
-                    let _ = done.send(answer);
+                    let message = || format!("slot {at} is below the active file's first, {}", writer.first);
+                    let result = if at == writer.first { Ok(()) } else { Err(SegmentError::Io(message())) };
+                    let _ = done.send(result);
                 }
                 Some(Waiting::Roll { at, done }) if writer.refused.is_some_and(|slot| slot < at) => {
-                    let what = "an entry before the next file was refused, and is not there yet".to_owned();
-                    let _ = done.send(Err(SegmentError::Io(what)));
+                    let message = "an entry before the next file was refused, and is not there yet".to_owned();
+                    let _ = done.send(Err(SegmentError::Io(message)));
                 }
                 Some(roll @ Waiting::Roll { .. }) if writer.torn || writer.resizing => {
                     writer.queue.push_front(roll);
@@ -121,7 +123,7 @@ impl Shared {
                         return Need::NextFile;
                     }
                     Some(spare) => {
-                        self.switch(&mut writer, spare, at);
+                        self.switch_to_spare(&mut writer, spare, at);
                         let _ = done.send(Ok(()));
                     }
                 },
@@ -129,28 +131,29 @@ impl Shared {
         }
     }
 
-    /// Refuses the queue's first item, whose need can't be met. A refused roll changes nothing for what comes after it.
-    pub(crate) fn refuse_next(&self, why: &str) {
+    /// Rejects the first queued operation, because its allocation failed. A rejected put also rejects the rest of the queue; a rejected
+    /// roll does not.
+    pub(crate) fn refuse_next(&self, reason: &str) {
         let mut writer = self.writer.lock();
         match writer.queue.pop_front() {
-            Some(Waiting::Roll { done, .. }) => drop(done.send(Err(SegmentError::Full(why.to_owned())))),
+            Some(Waiting::Roll { done, .. }) => drop(done.send(Err(SegmentError::Full(reason.to_owned())))),
             Some(Waiting::Put(put)) => {
                 writer.note_refused(std::iter::once(put.key.slot));
-                Waiting::Put(put).refuse(why);
-                writer.refuse_queue(why);
+                Waiting::Put(put).refuse(reason);
+                writer.refuse_queue(reason);
             }
-            Some(room @ Waiting::Room { .. }) => room.refuse(why),
+            Some(reservation @ Waiting::Room { .. }) => reservation.refuse(reason),
             None => {}
         }
     }
 
-    /// Answers or stages the put; gives it back if the file must grow first.
-    fn write(&self, writer: &mut Writer, put: Put) -> Option<Put> {
+    /// Stages the put, or responds with `Exists` if its key is taken. Returns the put if the file must grow first.
+    fn try_stage(&self, writer: &mut Writer, put: Put) -> Option<Put> {
         if self.taken(put.key) {
-            // Exists may be read as "durable" by the writer of the same bytes: it waits for the sync too.
-            let waiter = Waiter { ticket: writer.written, done: put.done, after: After::Exists };
-            if writer.synced == writer.written {
-                waiter.tell();
+            // A caller that put the same bytes before may take `Exists` to mean "durable", so this response also waits for the sync.
+            let waiter = Waiter { ticket: writer.staged_ticket, done: put.done, after: After::Exists };
+            if writer.synced == writer.staged_ticket {
+                waiter.notify();
             } else {
                 writer.waiters.push_back(waiter);
             }
@@ -165,7 +168,7 @@ impl Shared {
         writer.put_bytes += u64::from(put.bytes);
         assert!(
             writer.end + TRAILER_BYTES as u64 <= writer.allocated,
-            "entries stay where space is promised"
+            "entries stay within the preallocated space"
         );
         {
             let mut catalog = self.catalog.lock();
@@ -173,30 +176,30 @@ impl Shared {
             assert!(file.keys.insert(put.key, position, put.bytes), "the key was free");
         }
         writer.stage(position, put.value, Some((put.key, put.written)), None);
-        writer.waiters.push_back(Waiter { ticket: writer.written, done: put.done, after: After::Written });
+        writer.waiters.push_back(Waiter { ticket: writer.staged_ticket, done: put.done, after: After::Written });
         self.publish(writer);
         self.dirty.notify_one();
         None
     }
 
-    /// What was staged is in the file up to `end`.
-    pub(crate) fn wrote(&self, first: Slot, end: u64) {
+    /// Records that staged entries have been written to the file `first`, up to position `end`.
+    pub(crate) fn mark_written(&self, first: Slot, end: u64) {
         if let Some(file) = self.catalog.lock().get_mut(first) {
             file.end = end;
         }
     }
 
-    /// Refuses what was to be written, and everything after it, because the disk was full. This can happen although
-    /// the disk had promised the space: some file systems can't keep that promise.
+    /// Rejects the entries of a write that found the disk full, and all later entries. This can happen although the space was preallocated,
+    /// because some file systems can't guarantee preallocated space.
     ///
-    /// Returns false if this was the file's first write, or if another file was begun meanwhile. Then the write must
-    /// be retried: the next entries would lie in a file without a header, or without a durable name.
-    pub(crate) fn take_back(&self, failed: &Staged, error: &io::Error) -> bool {
+    /// Returns false if this was the file's first write, or if the journal has rolled to another file since. The write must then be
+    /// retried: otherwise, the next entries would be in a file without a header, or without a durable name.
+    pub(crate) fn abort_staged(&self, failed: &Staged, error: &io::Error) -> bool {
         let mut writer = self.writer.lock();
         if failed.first != writer.first || failed.rename.is_some() {
             return false;
         }
-        let why = format!("cannot write an entry into {}: {error}", self.path(writer.first).display());
+        let reason = format!("cannot write an entry into {}: {error}", self.path(writer.first).display());
         let later: Vec<Staged> = writer.staged.drain(..).collect();
         let mut keys: Vec<_> =
             std::iter::once(failed).chain(&later).flat_map(|staged| staged.keys.iter().copied()).collect();
@@ -205,27 +208,27 @@ impl Shared {
         {
             let mut catalog = self.catalog.lock();
             let file = catalog.get_mut(writer.first).expect("the active file is in the catalog");
-            file.keys.forget(&keys);
+            file.keys.remove(&keys);
             file.end = failed.position; // a sync may have failed after the write
         }
         for waiter in writer.waiters.drain(..) {
-            let _ = waiter.done.send(Err(PutError::Refused(why.clone())));
+            let _ = waiter.done.send(Err(PutError::Refused(reason.clone())));
         }
-        writer.refuse_queue(&why);
-        (writer.end, writer.torn, writer.synced) = (failed.position, true, writer.written);
+        writer.refuse_queue(&reason);
+        (writer.end, writer.torn, writer.synced) = (failed.position, true, writer.staged_ticket);
         self.publish(&writer);
         true
     }
 
-    /// Makes the spare the active file.
-    fn switch(&self, writer: &mut Writer, spare: Spare, at: Slot) {
+    /// Makes the spare file the active file, starting at slot `at`.
+    fn switch_to_spare(&self, writer: &mut Writer, spare: Spare, at: Slot) {
         assert!(at > writer.first, "files follow each other");
         let header = FileHeader { shard: self.shard, first: at }.encode();
         {
             let mut catalog = self.catalog.lock();
             let old = catalog.get_mut(writer.first).expect("the active file is in the catalog");
             old.slots_end = Some(at);
-            old.keys.complete();
+            old.keys.shrink_to_fit();
             let handle = Some(Arc::clone(&spare.file));
             catalog.insert(
                 at,

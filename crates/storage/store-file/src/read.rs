@@ -1,5 +1,5 @@
-//! Fetches bytes: entries with read-ahead, the batches of a file with one call, index blocks through a cache. Only
-//! entries that were read ahead are copied.
+//! The read path: entries with read-ahead, the batches of a file with one call, and index blocks through a cache. Bytes are copied only for
+//! entries that come from the read-ahead buffer.
 
 use std::{
     collections::{VecDeque, hash_map::DefaultHasher},
@@ -26,12 +26,12 @@ use crate::{
 };
 
 /// Entries are read in chunks of this size.
-const AHEAD_BYTES: u64 = 1 << 20;
-const READS_AT_ONCE: usize = 8;
-/// The mean size of index blocks that the cache is laid out for.
+const READ_AHEAD_BYTES: u64 = 1 << 20;
+const CONCURRENT_READS_MAX: usize = 8;
+/// The estimated mean size of an index block, which is used to size the cache.
 const BLOCK_BYTES_GUESS: u64 = 1 << 10;
 
-type Blocks = Cache<(SegmentId, u64), Bytes, BlockWeight, BuildHasherDefault<DefaultHasher>>;
+type IndexBlockCache = Cache<(SegmentId, u64), Bytes, BlockWeight, BuildHasherDefault<DefaultHasher>>;
 
 #[derive(Clone)]
 struct BlockWeight;
@@ -42,25 +42,25 @@ impl Weighter<(SegmentId, u64), Bytes> for BlockWeight {
     }
 }
 
-/// Open files and what was read of them.
+/// The caches of the read path: open file handles, the read-ahead buffer and index blocks.
 pub(crate) struct Reader {
-    /// Most recently used first.
+    /// Open handles of sealed files, most recently used first.
     handles: Mutex<VecDeque<(SegmentId, Arc<dyn File>)>>,
     handles_max: usize,
-    ahead: Mutex<Option<Ahead>>,
-    blocks: Blocks,
+    ahead: Mutex<Option<ReadAhead>>,
+    blocks: IndexBlockCache,
 }
 
-struct Ahead {
+struct ReadAhead {
     first: Slot,
     position: u64,
     bytes: Bytes,
 }
 
-/// Why a file could not be had.
+/// An error from opening or reading a journal file or a segment.
 pub(crate) enum Missing {
     Gone,
-    /// For now: there was nothing to open it with.
+    /// A temporary failure: the file could not be opened for lack of file descriptors or disk space.
     Scarce(String),
     Io(String),
 }
@@ -68,7 +68,7 @@ pub(crate) enum Missing {
 impl Reader {
     pub(crate) fn new(options: &Options) -> Self {
         let capacity = options.index_cache_bytes.max(1);
-        // One shard and a fixed hash: the simulator's runs must not differ.
+        // Use one cache shard and a fixed hasher, so that simulator runs are deterministic.
         let options_built = OptionsBuilder::new()
             .shards(1)
             .estimated_items_capacity((capacity / BLOCK_BYTES_GUESS).max(1) as usize)
@@ -89,14 +89,14 @@ impl Reader {
         }
     }
 
-    pub(crate) fn keep(&self, id: SegmentId, file: Arc<dyn File>) {
+    pub(crate) fn cache_handle(&self, id: SegmentId, file: Arc<dyn File>) {
         let mut handles = self.handles.lock();
         handles.retain(|(other, _)| *other != id);
         handles.push_front((id, file));
         handles.truncate(self.handles_max);
     }
 
-    pub(crate) fn forget(&self, id: SegmentId) {
+    pub(crate) fn evict_handle(&self, id: SegmentId) {
         self.handles.lock().retain(|(other, _)| *other != id);
     }
 
@@ -110,7 +110,7 @@ impl Reader {
 }
 
 impl FileStore {
-    /// A file's handle, opened if need be.
+    /// Returns a handle for a file, and opens the file if no handle is cached.
     pub(crate) async fn handle(&self, id: SegmentId) -> Result<Arc<dyn File>, Missing> {
         {
             let catalog = self.shared.catalog.lock();
@@ -126,23 +126,23 @@ impl FileStore {
             return Ok(handle);
         }
         let path = self.shared.segment_path(id);
-        let what = |error: &io::Error| format!("cannot open {}: {error}", path.display());
+        let message = |error: &io::Error| format!("cannot open {}: {error}", path.display());
         let file =
             self.shared.disk.open(&path, OpenMode::Read).await.map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => Missing::Gone,
-                _ if is_scarce(&error) => Missing::Scarce(what(&error)),
-                _ => Missing::Io(what(&error)),
+                _ if is_scarce(&error) => Missing::Scarce(message(&error)),
+                _ => Missing::Io(message(&error)),
             })?;
-        self.reader.keep(id, Arc::clone(&file));
+        self.reader.cache_handle(id, Arc::clone(&file));
         if !self.shared.catalog.lock().contains(id) {
-            self.reader.forget(id); // deleted meanwhile
+            self.reader.evict_handle(id); // deleted meanwhile
         }
         Ok(file)
     }
 
-    /// The bytes of an entry of a file whose entries end at `end`. Callers may keep an entry for long, so it does not share the
-    /// buffer of the read-ahead.
-    pub(crate) async fn entry(
+    /// Reads an entry from the file `first`, whose entries end at `end`. Callers may hold an entry for a long time, so it does not share
+    /// the read-ahead buffer.
+    pub(crate) async fn read_entry(
         &self,
         first: Slot,
         position: u64,
@@ -157,24 +157,24 @@ impl FileStore {
             return Ok(Bytes::copy_from_slice(&ahead.bytes[from as usize..(from + bytes) as usize]));
         }
         let file = self.handle(SegmentId::sealed(first)).await?;
-        let want = if bytes > AHEAD_BYTES / 2 { bytes } else { AHEAD_BYTES.min(end - position) };
-        let read = file.read_at(position, want as usize).await;
+        let read_bytes = if bytes > READ_AHEAD_BYTES / 2 { bytes } else { READ_AHEAD_BYTES.min(end - position) };
+        let read = file.read_at(position, read_bytes as usize).await;
         let read = read.map_err(|error| {
             Missing::Io(format!(
                 "cannot read {} at byte {position}: {error}",
                 self.shared.path(first).display()
             ))
         })?;
-        if want <= bytes {
+        if read_bytes <= bytes {
             return Ok(read);
         }
         let entry = Bytes::copy_from_slice(&read[..read.len().min(bytes as usize)]);
-        *self.reader.ahead.lock() = Some(Ahead { first, position, bytes: read });
+        *self.reader.ahead.lock() = Some(ReadAhead { first, position, bytes: read });
         Ok(entry)
     }
 
-    /// An index block, checked; the directory of its file lies at `directory_at`.
-    pub(crate) async fn block(
+    /// Returns a verified index block, from the cache if possible. `directory_at` is the position of the file's directory.
+    pub(crate) async fn read_index_block(
         &self,
         id: SegmentId,
         extent: &Extent,
@@ -198,12 +198,12 @@ impl FileStore {
         Ok(block)
     }
 
-    /// The bytes of batches, in the given order.
-    pub(crate) async fn batches(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+    /// Reads batches, and returns their bytes in the given order.
+    pub(crate) async fn read_batches(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
         let reads: Vec<_> =
-            coalesce(self.wants(batches)?).into_iter().map(|read| self.read_file(read)).collect();
+            coalesce(self.locate_batches(batches)?).into_iter().map(|read| self.read_file(read)).collect();
         let groups: Vec<Vec<(usize, Bytes)>> =
-            futures_util::stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
+            futures_util::stream::iter(reads).buffered(CONCURRENT_READS_MAX).try_collect().await?;
         let mut values = vec![Value::new(); batches.len()];
         for (number, bytes) in groups.into_iter().flatten() {
             values[number].push(bytes);
@@ -211,10 +211,10 @@ impl FileStore {
         Ok(values)
     }
 
-    /// Where batches are; an error names the first that is gone.
-    fn wants(&self, batches: &[BatchAt]) -> Result<Vec<Want>, SegmentError> {
+    /// Resolves batches to files and positions. Fails on the first batch whose journal entry no longer exists or is too short.
+    fn locate_batches(&self, batches: &[BatchAt]) -> Result<Vec<Want>, SegmentError> {
         let catalog = self.shared.catalog.lock();
-        let mut wants = Vec::with_capacity(batches.len());
+        let mut locations = Vec::with_capacity(batches.len());
         for (number, batch) in batches.iter().enumerate() {
             let bytes = u64::from(batch.bytes);
             let (id, position) = match batch.place {
@@ -225,20 +225,20 @@ impl FileStore {
                     let id = SegmentId::sealed(first);
                     let at = HEADER_BYTES as u64 + u64::from(at);
                     if at + bytes > u64::from(found.bytes) {
-                        let what = format!("the entry of slot {} ends before the batch in it", key.slot);
-                        return Err(SegmentError::Damaged { id, what });
+                        let message = format!("the entry of slot {} ends before the batch in it", key.slot);
+                        return Err(SegmentError::Damaged { id, what: message });
                     }
                     (id, found.position + at)
                 }
             };
-            wants.push(Want { id, position, bytes, number });
+            locations.push(Want { id, position, bytes, number });
         }
-        Ok(wants)
+        Ok(locations)
     }
 
-    /// The batches of one call, each with its number.
+    /// Performs one read call, and returns each batch's bytes with its index in the caller's list.
     async fn read_file(&self, read: FileRead) -> Result<Vec<(usize, Bytes)>, SegmentError> {
-        let FileRead { id, ranges, wants, .. } = read;
+        let FileRead { id, ranges, wants: locations, .. } = read;
         let file = self.handle(id).await.map_err(|missing| segment_error(id, missing))?;
         let pieces = file.read_ranges(&ranges).await.map_err(|error| {
             let (path, from) = (self.shared.segment_path(id), ranges[0].start);
@@ -246,21 +246,21 @@ impl FileStore {
         })?;
         for (range, piece) in ranges.iter().zip(&pieces) {
             if piece.len() as u64 != range.end - range.start {
-                let what = format!("the file ends before byte {}", range.end);
-                return Err(SegmentError::Damaged { id, what });
+                let message = format!("the file ends before byte {}", range.end);
+                return Err(SegmentError::Damaged { id, what: message });
             }
         }
-        let slice = |(range, want): (usize, Want)| {
-            let at = (want.position - ranges[range].start) as usize;
-            (want.number, pieces[range].slice(at..at + want.bytes as usize))
+        let slice = |(range, location): (usize, Want)| {
+            let at = (location.position - ranges[range].start) as usize;
+            (location.number, pieces[range].slice(at..at + location.bytes as usize))
         };
-        Ok(wants.into_iter().map(slice).collect())
+        Ok(locations.into_iter().map(slice).collect())
     }
 }
 
-pub(crate) fn segment_error(id: SegmentId, missing: Missing) -> SegmentError {
-    match missing {
+pub(crate) fn segment_error(id: SegmentId, error: Missing) -> SegmentError {
+    match error {
         Missing::Gone => SegmentError::Gone(id),
-        Missing::Scarce(what) | Missing::Io(what) => SegmentError::Io(what),
+        Missing::Scarce(message) | Missing::Io(message) => SegmentError::Io(message),
     }
 }

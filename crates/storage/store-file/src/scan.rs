@@ -1,5 +1,5 @@
-//! Reads a file's entries from its bytes. It checks headers and payloads; after bytes that are not an entry, it
-//! searches for the next one. It does not decide which entries count: the chain does (`klamm_store::Carrier`).
+//! Scans a journal file for entries, and verifies their headers and payloads. After invalid bytes, it searches for the next valid entry. It
+//! does not decide which entries belong to the journal: the hash chain does (`klamm_store::Carrier`).
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -11,26 +11,26 @@ use klamm_store::{
     entry::{EntryError, HEADER_BYTES, PAYLOAD_BYTES_MAX},
 };
 
-/// How much is read at once.
+/// The number of bytes per read.
 const CHUNK_BYTES: u64 = 1 << 20;
 /// The unit in which zeros are skipped.
 const PAGE_BYTES: usize = 4096;
 const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
-/// How an entry begins.
+/// The magic number at the start of each entry.
 const ENTRY_MAGIC: [u8; 4] = *b"KLJE";
-/// A search verifies at most this many times the file's bytes: payloads may be made to look like entries.
+/// A search verifies at most this multiple of the file's size, because payloads can be crafted to look like entries.
 const SEARCH_FACTOR_MAX: u64 = 4;
 
-/// What a file has.
+/// The result of scanning one file.
 #[derive(Debug, Default)]
-pub(crate) struct Scan {
-    /// Where the last valid entry ends.
+pub(crate) struct ScanResult {
+    /// The position after the last valid entry.
     pub(crate) end: u64,
-    /// How many valid entries there are.
+    /// The number of valid entries.
     pub(crate) entries: u64,
-    /// Bytes before `end` that are no valid entry.
+    /// The byte ranges before `end` that are not valid entries.
     pub(crate) gaps: Vec<Range<u64>>,
-    /// Where the bytes after `end` that are not zero end; `end` if all are zero.
+    /// The position after the last non-zero byte beyond `end`, or `end` if only zeros follow.
     pub(crate) torn_end: u64,
 }
 
@@ -38,12 +38,12 @@ pub(crate) struct Scan {
 #[derive(Debug)]
 pub(crate) enum ScanError {
     Io(u64, io::Error),
-    /// An entry has a later version.
+    /// An entry has a version that only a newer release can read.
     Newer(u8),
-    /// An entry has a kind of a later release.
+    /// An entry has a kind that only a newer release knows.
     NewerKind(u8),
-    /// The search for the next entry, from here on, would not end.
-    Maze(u64),
+    /// The search for the next entry, from this position on, exceeded its budget.
+    SearchBudgetExceeded(u64),
 }
 
 struct Scanner<'a> {
@@ -55,21 +55,21 @@ struct Scanner<'a> {
     search_bytes_left: u64,
 }
 
-/// Scans from `from` to `limit`; tells `found` every valid entry and its position.
+/// Scans `range` of a file, and calls `on_entry` with the header and position of each valid entry.
 pub(crate) async fn scan(
     file: &Arc<dyn File>,
     shard: ShardId,
     range: Range<u64>,
-    mut found: impl FnMut(&Header, u64),
-) -> Result<Scan, ScanError> {
+    mut on_entry: impl FnMut(&Header, u64),
+) -> Result<ScanResult, ScanError> {
     let search_bytes_left = range.end.saturating_mul(SEARCH_FACTOR_MAX);
     let mut scanner =
         Scanner { file, shard, limit: range.end, chunk_at: 0, chunk: Bytes::new(), search_bytes_left };
-    let mut scan = Scan { end: range.start, torn_end: range.start, ..Scan::default() };
+    let mut scan = ScanResult { end: range.start, torn_end: range.start, ..ScanResult::default() };
     let mut position = range.start;
     loop {
         let entry = match scanner.header(position).await? {
-            Some(header) => scanner.payload(position, &header).await?.then_some(header),
+            Some(header) => scanner.verify_payload(position, &header).await?.then_some(header),
             None => None,
         };
         let header = match entry {
@@ -85,7 +85,7 @@ pub(crate) async fn scan(
         if position > scan.end {
             scan.gaps.push(scan.end..position);
         }
-        found(&header, position);
+        on_entry(&header, position);
         position += entry_bytes(&header);
         scan.end = position;
         scan.entries += 1;
@@ -94,30 +94,30 @@ pub(crate) async fn scan(
     Ok(scan)
 }
 
-/// The size of an entry, header included.
+/// Returns the size of an entry, including its header.
 pub(crate) fn entry_bytes(header: &Header) -> u64 {
     HEADER_BYTES as u64 + u64::from(header.payload_bytes)
 }
 
-/// Whether the entry outlives a trim.
+/// Returns true for a Takeover entry, which stays indexed even if it is below the head marker.
 pub(crate) fn is_takeover(header: &Header) -> bool {
     header.kind == EntryKind::Takeover
 }
 
 impl Scanner<'_> {
-    /// Bytes from `position` on, at most up to the limit; at least `bytes` of them unless the limit cuts them short.
+    /// Returns buffered bytes from `position` on: at least `bytes` of them, unless the scan's limit or the file's end comes first.
     async fn bytes(&mut self, position: u64, bytes: u64) -> Result<&[u8], ScanError> {
         let end = (position + bytes).min(self.limit);
         if position < self.chunk_at || end > self.chunk_at + self.chunk.len() as u64 {
-            let want = bytes.max(CHUNK_BYTES).min(self.limit.saturating_sub(position));
-            let read = self.file.read_at(position, want as usize).await;
+            let read_bytes = bytes.max(CHUNK_BYTES).min(self.limit.saturating_sub(position));
+            let read = self.file.read_at(position, read_bytes as usize).await;
             self.chunk = read.map_err(|error| ScanError::Io(position, error))?;
             self.chunk_at = position;
         }
         Ok(self.chunk.get((position - self.chunk_at) as usize..).unwrap_or_default())
     }
 
-    /// The valid header of this shard at a position whose payload would fit.
+    /// Returns the header at `position` if it is valid, belongs to this shard, and its payload ends within the limit.
     async fn header(&mut self, position: u64) -> Result<Option<Header>, ScanError> {
         let bytes = self.bytes(position, HEADER_BYTES as u64).await?;
         let header = match Header::decode(bytes) {
@@ -131,29 +131,30 @@ impl Scanner<'_> {
         Ok((header.shard == self.shard && fits).then_some(header))
     }
 
-    /// Whether the payload of a header at a position is whole.
-    async fn payload(&mut self, position: u64, header: &Header) -> Result<bool, ScanError> {
+    /// Returns true if the payload of the entry at `position` matches the checksum in its header.
+    async fn verify_payload(&mut self, position: u64, header: &Header) -> Result<bool, ScanError> {
         let end = position + entry_bytes(header);
         let mut at = position + HEADER_BYTES as u64;
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
         while at < end {
-            let want = (end - at).min(CHUNK_BYTES);
-            let bytes = self.bytes(at, want).await?;
-            let Some(bytes) = bytes.get(..want as usize) else { return Ok(false) };
+            let read_bytes = (end - at).min(CHUNK_BYTES);
+            let bytes = self.bytes(at, read_bytes).await?;
+            let Some(bytes) = bytes.get(..read_bytes as usize) else { return Ok(false) };
             digest.update(bytes);
-            at += want;
+            at += read_bytes;
         }
         Ok(digest.finalize() as u32 == header.payload_crc || planted(Bug::IgnoreHashChain))
     }
 
-    /// The next valid entry after `position`, where none begins. Notes where the last bytes that are not zero end.
+    /// Searches for the next valid entry after `position`, which is not the start of one. Sets `torn_end` to the end of the last non-zero
+    /// bytes seen.
     async fn search(
         &mut self,
         position: u64,
         torn_end: &mut u64,
     ) -> Result<Option<(u64, Header)>, ScanError> {
         let (mut at, mut from) = (position, position + 1);
-        // A whole header with a broken payload tells where the next entry may begin.
+        // If the header is intact and only the payload is damaged, the next entry can't start before the payload's end.
         if let Some(header) = self.header(position).await? {
             from = position + entry_bytes(&header);
         }
@@ -182,8 +183,8 @@ impl Scanner<'_> {
             for candidate in candidates {
                 let Some(header) = self.header(candidate).await? else { continue };
                 let left = self.search_bytes_left.checked_sub(entry_bytes(&header));
-                self.search_bytes_left = left.ok_or(ScanError::Maze(position))?;
-                if self.payload(candidate, &header).await? {
+                self.search_bytes_left = left.ok_or(ScanError::SearchBudgetExceeded(position))?;
+                if self.verify_payload(candidate, &header).await? {
                     return Ok(Some((candidate, header)));
                 }
             }

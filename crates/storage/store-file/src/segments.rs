@@ -40,7 +40,7 @@ impl Segments for FileStore {
     }
 
     fn make_room(&self, bytes: u64) -> Option<BoxFuture<'_, ()>> {
-        let answer = self.shared.submit_room(bytes)?;
+        let answer = self.shared.submit_reservation(bytes)?;
         Some(answer.map(drop).boxed())
     }
 

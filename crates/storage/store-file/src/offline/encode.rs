@@ -1,4 +1,4 @@
-//! The bytes of whole files, in the formats that a broker writes. Pure.
+//! Encodes complete files in the formats that a broker writes. Does no I/O.
 
 use std::ops::Range;
 
@@ -16,28 +16,28 @@ use crate::format::{
     trailer::{TRAILER_BYTES, Trailer},
 };
 
-/// The file `head`.
+/// Encodes the `head` file with one marker.
 pub fn encode_head(marker: &Head) -> Vec<u8> {
     head::encode(&Heads::from([(marker.slot, marker.encode())]))
 }
 
-/// The file of a snapshot chunk.
+/// Encodes the file of a snapshot chunk.
 pub fn encode_chunk(bytes: &[u8]) -> Vec<u8> {
     chunk::encode(bytes)
 }
 
-/// An active journal file with these entries, which begin at slot `first`.
+/// Encodes an active journal file with these entries, which start at slot `first`.
 pub fn encode_journal(shard: ShardId, first: Slot, entries: &[Entry]) -> Vec<u8> {
     let mut out = FileHeader { shard, first }.encode().to_vec();
     for piece in entries.iter().flat_map(Entry::encode) {
         out.extend_from_slice(&piece);
     }
-    // The end of an unsealed file stays zero, so that no payload looks like a trailer.
+    // The last bytes of an unsealed file are zero, so that no payload can be mistaken for a trailer.
     out.resize(out.len() + TRAILER_BYTES, 0);
     out
 }
 
-/// A merged segment with these batches, which are sorted by partition and offset. Their places are ignored.
+/// Encodes a merged segment with these batches, which must be sorted by partition and offset. Their `place` fields are ignored.
 pub fn encode_segment(
     shard: ShardId,
     id: SegmentId,

@@ -1,4 +1,4 @@
-//! One file in memory, and the parts of it that have good checksums. Any bytes may be damaged; none cause a panic.
+//! Loads one file into memory, and extracts the parts that have valid checksums. Any bytes may be damaged; no input causes a panic.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ use klamm_store::{
     index::{block_bytes, check_block, decode_block, decode_directory},
 };
 
-use super::{Listed, read_readable};
+use super::{Listed, read_or_zero_fill};
 use crate::{
     OpenError,
     format::{
@@ -22,52 +22,52 @@ use crate::{
 
 const ENTRY_MAGIC: &[u8] = b"KLJE";
 const BLOCK_MAGIC: &[u8] = b"KLBX";
-/// A search for index blocks verifies at most this many times the file's bytes: payloads may be made to look like blocks.
+/// A search for index blocks verifies at most this multiple of the file's size, because payloads can be crafted to look like blocks.
 const SEARCH_FACTOR_MAX: u64 = 4;
 
-/// A journal file or a merged segment.
+/// The possibly damaged contents of a journal file or a merged segment.
 pub struct RawFile {
-    /// Which file it is.
+    /// The file's id, path and shard.
     pub listed: Listed,
-    /// Its bytes, without the reserved space at its end.
+    /// The file's contents, without the preallocated space at its end.
     pub bytes: Bytes,
 }
 
-/// An entry whose header and payload are whole.
+/// An entry whose header and payload are intact.
 #[derive(Debug, Clone)]
 pub struct RawEntry {
-    /// Its header.
+    /// The entry's header.
     pub header: Header,
-    /// Its payload.
+    /// The entry's payload.
     pub payload: Bytes,
-    /// Where the payload begins in the file.
+    /// The position of the payload in the file.
     pub position: usize,
 }
 
-/// What is left of a file's index.
+/// The parts of a file's index that could be recovered.
 #[derive(Debug, Default)]
 pub struct RawIndex {
-    /// The directory, if it is whole.
+    /// The extents in the segment's directory; None if the directory is missing or damaged.
     pub extents: Option<Vec<Extent>>,
-    /// The blocks that are whole.
+    /// The intact index blocks, each with its partition.
     pub blocks: Vec<(PartitionId, Vec<BatchAt>)>,
     /// The extents whose blocks are damaged.
     pub damaged: Vec<Extent>,
 }
 
 impl RawFile {
-    /// Reads a file. Pages that the disk can't read are zeros.
+    /// Reads a file into memory, and substitutes zeros for the pages that the disk can't read.
     pub async fn read(disk: &dyn Disk, listed: &Listed) -> Result<Self, OpenError> {
         let read = async {
             let file = disk.open(&listed.path, OpenMode::Read).await?;
             let end = file.data_end().await?.min(file.size().await?);
-            read_readable(&file, 0, end as usize).await
+            read_or_zero_fill(&file, 0, end as usize).await
         };
         let bytes = read.await.map_err(OpenError::io("read", &listed.path))?;
         Ok(Self { listed: listed.clone(), bytes })
     }
 
-    /// Whether a journal file begins with its header.
+    /// Returns true if a journal file starts with a valid header that matches its shard and name.
     pub fn has_header(&self) -> Result<bool, OpenError> {
         let Listed { id, path, shard, .. } = &self.listed;
         match FileHeader::decode(&self.bytes) {
@@ -79,30 +79,30 @@ impl RawFile {
         }
     }
 
-    /// The entries of a journal file by slot, without those that a takeover left behind. Slots may be missing.
+    /// Returns a journal file's entries in slot order, except those that a takeover superseded. Slots may be missing.
     ///
-    /// The last file of a journal, `is_last`, may end with a write that a crash tore. As for a broker, the journal ends at a missing
-    /// slot unless a later entry says that the slot was durable.
+    /// The last file of a journal (`is_last`) may end with a write that was torn by a crash. As in a broker's recovery, the journal ends at
+    /// a missing slot, unless a later entry records that the slot was durable.
     pub fn entries(&self, is_last: bool) -> Result<Vec<RawEntry>, OpenError> {
         let mut entries = self.scan()?;
         entries.sort_by_key(|entry| (entry.header.key.slot, Reverse(entry.header.key.epoch)));
         let (mut next, mut epoch) = (self.listed.id.first, Epoch(0));
         entries.retain(|entry| {
-            let counts = entry.header.key.slot >= next && entry.header.key.epoch >= epoch;
-            if counts {
+            let is_current = entry.header.key.slot >= next && entry.header.key.epoch >= epoch;
+            if is_current {
                 (next, epoch) = (entry.header.key.slot.next(), entry.header.epoch);
             }
-            counts
+            is_current
         });
         if is_last && self.listed.trailer.is_none() {
             let first = self.listed.id.first.0;
-            let whole = entries
+            let contiguous = entries
                 .iter()
                 .zip(first..)
                 .take_while(|(entry, slot)| entry.header.key.slot.0 == *slot)
                 .count();
-            if entries[whole..].iter().all(|entry| entry.header.durable.0 <= first + whole as u64) {
-                entries.truncate(whole);
+            if entries[contiguous..].iter().all(|entry| entry.header.durable.0 <= first + contiguous as u64) {
+                entries.truncate(contiguous);
             }
         }
         Ok(entries)
@@ -119,22 +119,22 @@ impl RawFile {
                     if header.shard == self.listed.shard
                         && header.payload_bytes as usize <= limit - position =>
                 {
-                    // A whole header says where the next entry begins, also if its payload is damaged.
+                    // An intact header gives the position of the next entry, even if its payload is damaged.
                     at = position + header.payload_bytes as usize;
                     let payload = self.bytes.slice(position..at);
                     if crc32c([&payload[..]]) == header.payload_crc {
                         entries.push(RawEntry { header, payload, position });
                     }
                 }
-                Err(EntryError::Version(found)) => return Err(self.newer("an entry", found, 1)),
-                Err(EntryError::Kind(found)) => return Err(self.newer("the kind of an entry", found, 3)),
+                Err(EntryError::Version(found)) => return Err(self.newer_error("an entry", found, 1)),
+                Err(EntryError::Kind(found)) => return Err(self.newer_error("the kind of an entry", found, 3)),
                 _ => at = self.find(ENTRY_MAGIC, at + 1).unwrap_or(limit),
             }
         }
         Ok(entries)
     }
 
-    /// The index of a segment. The blocks of a merged segment are found without its directory, too.
+    /// Recovers the index of a segment. The blocks of a merged segment are found even if its directory is lost.
     pub fn index(&self) -> Result<RawIndex, OpenError> {
         let Some((extents, directory_at)) = self.directory()? else {
             let blocks = if self.listed.id.generation > 0 { self.search_blocks() } else { Vec::new() };
@@ -146,7 +146,7 @@ impl RawFile {
             match check_block(extent, &block, directory_at) {
                 Ok(()) => index.blocks.push((extent.partition, decode_block(self.listed.id, &block))),
                 Err(_) if has_checksum(&block) => {
-                    return Err(self.newer("an index block", block[3], BLOCK_MAGIC[3]));
+                    return Err(self.newer_error("an index block", block[3], BLOCK_MAGIC[3]));
                 }
                 Err(_) => index.damaged.push(*extent),
             }
@@ -160,12 +160,12 @@ impl RawFile {
         let directory = self.slice(trailer.directory_at, trailer.directory_bytes);
         match decode_directory(&directory, trailer.directory_at) {
             Ok(extents) => Ok(Some((extents, trailer.directory_at))),
-            Err(_) if has_checksum(&directory) => Err(self.newer("the directory", directory[3], b'2')),
+            Err(_) if has_checksum(&directory) => Err(self.newer_error("the directory", directory[3], b'2')),
             Err(_) => Ok(None),
         }
     }
 
-    /// A block begins with its magic number, its partition and its number of batches.
+    /// Searches the file for intact index blocks. A block starts with its magic number, its partition and its number of batches.
     fn search_blocks(&self) -> Vec<(PartitionId, Vec<BatchAt>)> {
         let size = self.bytes.len() as u64;
         let (mut blocks, mut from, mut budget) = (Vec::new(), 0, size * SEARCH_FACTOR_MAX);
@@ -196,7 +196,7 @@ impl RawFile {
         blocks
     }
 
-    /// These bytes of the file; none if it does not have all of them.
+    /// Returns this range of the file, or no bytes if the range extends past the file's end.
     pub fn slice(&self, position: u64, bytes: u64) -> Bytes {
         match position.checked_add(bytes).filter(|end| *end <= self.bytes.len() as u64) {
             Some(end) => self.bytes.slice(position as usize..end as usize),
@@ -209,12 +209,12 @@ impl RawFile {
         windows.position(|window| window[0] == magic[0] && window == magic).map(|at| from + at)
     }
 
-    fn newer(&self, what: &'static str, found: u8, known: u8) -> OpenError {
+    fn newer_error(&self, what: &'static str, found: u8, known: u8) -> OpenError {
         OpenError::Newer { path: self.listed.path.clone(), what, found, known }
     }
 }
 
-/// Whether the bytes have a magic number's room, and end with their CRC32C.
+/// Returns true if `bytes` are long enough for a magic number, and end with the CRC32C of the preceding bytes.
 fn has_checksum(bytes: &[u8]) -> bool {
     bytes
         .split_last_chunk::<4>()

@@ -1,4 +1,4 @@
-//! Opens the file that new entries are appended to: the last one, or a new one.
+//! Opens the active file, to which new entries are appended: either the last journal file, or a new one.
 
 use std::{path::Path, sync::Arc};
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use klamm_env::{Disk, File, OpenMode};
 use klamm_model::{ShardId, Slot};
 
-use super::candidates::Candidate;
+use super::candidates::DiscoveredFile;
 use crate::{
     OpenError, Options,
     ahead::Ahead,
@@ -18,16 +18,16 @@ use crate::{
     },
     keys::Keys,
     preallocation::create_spare,
-    scan::Scan,
+    scan::ScanResult,
     writer::Writer,
 };
 
-/// Goes on with the last file.
-pub(super) async fn resume(
+/// Resumes appending to the last file, after truncating any torn write at its end.
+pub(super) async fn resume_active_file(
     disk: &Arc<dyn Disk>,
-    file: &Candidate,
+    file: &DiscoveredFile,
     handle: Arc<dyn File>,
-    scan: &Scan,
+    scan: &ScanResult,
     options: &Options,
 ) -> Result<Writer, OpenError> {
     let mut allocated = file.size;
@@ -48,10 +48,10 @@ pub(super) async fn resume(
         .open(&file.path, OpenMode::Append)
         .await
         .map_err(OpenError::io("open for appending", &file.path))?;
-    Ok(writer(file.first, (handle, appender), scan.end, allocated, ahead))
+    Ok(new_writer(file.first, (handle, appender), scan.end, allocated, ahead))
 }
 
-/// Makes the first file, or the one after the last sealed one.
+/// Creates a new active file: the journal's first, or the one after the last sealed file.
 pub(super) async fn begin(
     disk: &Arc<dyn Disk>,
     journal: &Path,
@@ -68,13 +68,13 @@ pub(super) async fn begin(
     let handle = Some(Arc::clone(&spare.file));
     catalog
         .insert(first, JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: Keys::default() });
-    let mut writer = writer(first, (spare.file, spare.appender), end, spare.bytes, ahead);
+    let mut writer = new_writer(first, (spare.file, spare.appender), end, spare.bytes, ahead);
     let rename = Some((spare.path, journal.join(format!("{:020}.log", first.0))));
     writer.stage(0, vec![Bytes::copy_from_slice(&header)], None, rename);
     Ok(writer)
 }
 
-fn writer(
+fn new_writer(
     first: Slot,
     (file, appender): (Arc<dyn File>, Arc<dyn File>),
     end: u64,
@@ -94,7 +94,7 @@ fn writer(
         spare: None,
         queue: Default::default(),
         refused: None,
-        written: 0,
+        staged_ticket: 0,
         synced: 0,
         staged: Default::default(),
         waiters: Default::default(),

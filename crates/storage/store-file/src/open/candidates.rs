@@ -1,4 +1,4 @@
-//! Lists the files of a journal by their names, headers and trailers, and checks that together they have all slots.
+//! Identifies a journal's files by their names, headers and trailers, and checks that together they cover all needed slots.
 
 use std::{
     collections::BTreeSet,
@@ -18,23 +18,23 @@ use crate::{
         name::{file_name, segment_id},
         trailer::{self, TRAILER_BYTES, Trailer},
     },
-    look::look_at_all,
+    look::inspect_all,
 };
 
-pub(super) struct Candidate {
+pub(super) struct DiscoveredFile {
     pub(super) first: Slot,
     pub(super) path: PathBuf,
-    /// Kept open only if it is not sealed: there may be thousands of files.
+    /// An open handle, held only if the file is not sealed, because there may be thousands of sealed files.
     pub(super) handle: Option<Arc<dyn File>>,
     pub(super) size: u64,
-    /// From here on there are only zeros.
+    /// The position from which the file contains only zeros.
     pub(super) data_end: u64,
     pub(super) trailer: Option<Trailer>,
-    /// It seems to have a trailer, but that is not valid.
+    /// True if the file ends with a trailer that has the magic number but is invalid.
     pub(super) bad_trailer: bool,
 }
 
-/// The journal's files and the merged segments.
+/// Lists the ids of the journal files and the merged segments.
 pub(super) async fn segment_ids(
     disk: &Arc<dyn Disk>,
     journal: &Path,
@@ -53,30 +53,30 @@ pub(super) async fn segment_ids(
     Ok(ids)
 }
 
-/// The journal's files, sorted, with the trailers of those that are sealed.
+/// Inspects the journal files, and returns them in slot order, with the trailers of those that are sealed.
 pub(super) async fn candidates(
     disk: &Arc<dyn Disk>,
     journal: &Path,
     shard: ShardId,
     ids: impl Iterator<Item = &SegmentId>,
-) -> Result<Vec<Candidate>, OpenError> {
+) -> Result<Vec<DiscoveredFile>, OpenError> {
     let files = ids.filter(|id| id.generation == 0);
-    let looks = files.map(|id| look(Arc::clone(disk), journal.join(file_name(*id)), id.first, shard));
-    look_at_all(looks.collect()).await
+    let inspections = files.map(|id| inspect_file(Arc::clone(disk), journal.join(file_name(*id)), id.first, shard));
+    inspect_all(inspections.collect()).await
 }
 
-async fn look(
+async fn inspect_file(
     disk: Arc<dyn Disk>,
     path: PathBuf,
     first: Slot,
     shard: ShardId,
-) -> Result<Candidate, OpenError> {
+) -> Result<DiscoveredFile, OpenError> {
     let file = disk.open(&path, OpenMode::Write).await.map_err(OpenError::io("open", &path))?;
     let size = file.size().await.map_err(OpenError::io("read the size of", &path))?;
     let data_end = file.data_end().await.map_err(OpenError::io("find the end of", &path))?;
     let data_end = data_end.max(FILE_HEADER_BYTES as u64);
     let (mut trailer, mut bad_trailer) = (None, false);
-    // A trailer lies at the end of the data; looking for it in reserved space would make that look like data.
+    // A trailer can only be at the end of the data. Reading preallocated space would make the file system report it as data.
     if size >= (FILE_HEADER_BYTES + TRAILER_BYTES) as u64 && data_end > size - TRAILER_BYTES as u64 {
         let at = size - TRAILER_BYTES as u64;
         let bytes = file.read_at(at, TRAILER_BYTES).await.map_err(OpenError::io("read", &path))?;
@@ -105,14 +105,14 @@ async fn look(
         }
     }
     let handle = trailer.is_none().then_some(file);
-    Ok(Candidate { first, path, handle, size, data_end, trailer, bad_trailer })
+    Ok(DiscoveredFile { first, path, handle, size, data_end, trailer, bad_trailer })
 }
 
-/// Every slot from the head marker on has a file that it may be in.
-pub(super) fn check_slots(files: &[Candidate], head: Option<Slot>, journal: &Path) -> Result<(), OpenError> {
+/// Checks that the files' slot ranges don't overlap, and that they cover every slot from the head marker on.
+pub(super) fn check_slots(files: &[DiscoveredFile], head: Option<Slot>, journal: &Path) -> Result<(), OpenError> {
     let damaged =
         |path: &Path, what: String| Err(OpenError::Damaged { path: path.to_owned(), position: 0, what });
-    let (mut covered, mut any) = (head.unwrap_or(Slot(0)), head.is_none());
+    let (mut covered, mut is_head_covered) = (head.unwrap_or(Slot(0)), head.is_none());
     for (number, file) in files.iter().enumerate() {
         let following = files.get(number + 1).map(|file| file.first);
         let end = file.trailer.as_ref().map(|trailer| trailer.slots.end).or(following);
@@ -129,8 +129,8 @@ pub(super) fn check_slots(files: &[Candidate], head: Option<Slot>, journal: &Pat
             let what = format!("the slots from {covered} on, which are needed, are in no file");
             return damaged(&file.path, what);
         }
-        any = true;
+        is_head_covered = true;
         covered = end.unwrap_or(covered);
     }
-    if any { Ok(()) } else { damaged(journal, format!("slot {covered}, the head, is in no file")) }
+    if is_head_covered { Ok(()) } else { damaged(journal, format!("slot {covered}, the head, is in no file")) }
 }

@@ -1,72 +1,73 @@
-//! Changes the length of the active file. Meanwhile no other file is begun, and [`crate::FileStore::close`] waits,
-//! because the length of a file must not change after it was sealed or opened again.
+//! Changes the length of the active file. Rolls and [`crate::FileStore::close`] wait for a resize to finish, because a file's length must
+//! not change after the file is sealed or reopened.
 
 use std::{io, sync::Arc};
 
 use klamm_env::{BLOCK_BYTES, File};
 
-use super::{NOT_LONGER, next_file};
+use super::{GROW_FAILED, next_file};
 use crate::{error::is_full, format::trailer::TRAILER_BYTES, shared::Shared, writer::Writer};
 
-/// Makes the file long enough for entries of `least` bytes; if the disk has the space, for `all` that wait and for more to
-/// come. On a full disk the next file is given up for it.
+/// Grows the file for at least `bytes_min` of entries and, if the disk has the space, for the `bytes_total` that are queued plus the
+/// preallocation window. On a full disk, the spare file is deleted to free space.
 pub(super) async fn grow(shared: &Shared, least: u64, all: u64) -> io::Result<()> {
-    cut_torn(shared).await?;
+    truncate_torn_tail(shared).await?;
     if least == 0 {
         return Ok(());
     }
-    let mut grown = raise(shared, all).await;
+    let mut grown = grow_with_larger_window(shared, all).await;
     if let Err(error) = &grown
         && is_full(error)
     {
-        shared.has_no_space(NOT_LONGER, error);
-        next_file::give_up(shared).await?;
-        grown = leave(shared, least + shared.options.reserve()).await;
+        shared.has_no_space(GROW_FAILED, error);
+        next_file::discard(shared).await?;
+        grown = ensure_space(shared, least + shared.options.reserve()).await;
     }
     if grown.as_ref().is_err_and(is_full) {
-        grown = leave(shared, least).await;
+        grown = ensure_space(shared, least).await;
     }
     if grown.as_ref().is_err_and(is_full) {
-        // There may be enough for those who need less.
-        let _ = lengthen(shared, |writer| writer.ahead.length(writer.end)).await;
+        // The disk may still have enough space for smaller puts.
+        let _ = extend_file(shared, |writer| writer.ahead.length(writer.end)).await;
     }
     grown
 }
 
-/// Makes the file longer before somebody waits for it.
+/// Grows the file proactively, before a put has to wait.
 pub(super) async fn grow_ahead(shared: &Shared) -> io::Result<()> {
-    cut_torn(shared).await?;
-    raise(shared, 0).await
+    truncate_torn_tail(shared).await?;
+    grow_with_larger_window(shared, 0).await
 }
 
-/// Entries that free space must find some: if there is any at all, the active file gets the reserve. The next file has it,
-/// if there is one.
+/// Tries to allocate the reserve in the active file, so that entries that free space can be written on a full disk. Does nothing if there
+/// is a spare file, which already provides the reserve.
 pub(super) async fn restore_reserve(shared: &Shared) -> io::Result<()> {
-    let is_wanted = {
+    let is_needed = {
         let writer = shared.writer.lock();
         writer.dead.is_none() && writer.spare.is_none()
     };
-    if !is_wanted {
+    if !is_needed {
         return Ok(());
     }
-    cut_torn(shared).await?;
-    match leave(shared, shared.options.reserve()).await {
+    truncate_torn_tail(shared).await?;
+    match ensure_space(shared, shared.options.reserve()).await {
         Err(error) if is_full(&error) => Ok(()),
         done => done,
     }
 }
 
-/// Gives back what the load does not need. `before` is what had been put a while ago.
-pub(super) async fn give_back(shared: &Shared, before: u64) -> io::Result<()> {
+/// Releases the preallocated space that the recent load does not need. `put_bytes_before` is the writer's `put_bytes` at the start of the
+/// interval.
+pub(super) async fn release_surplus(shared: &Shared, put_bytes_before: u64) -> io::Result<()> {
     let (next_file, cut) = {
         let mut writer = shared.writer.lock();
-        let put_bytes = writer.put_bytes - before;
+        let put_bytes = writer.put_bytes - put_bytes_before;
         writer.ahead.fall_back(put_bytes);
         let next_file = if writer.has_surplus_spare() { writer.spare.take() } else { None };
-        // What is under way may have zeros behind it, up to the old length.
+        // Truncate only when no write is in flight, because a write may put zeros ahead of its entries, up to the old length.
         let cut = (writer.is_settled() && writer.is_too_long()).then(|| {
             writer.allocated = writer.ahead.length(writer.end);
-            (begin(&mut writer), writer.allocated)
+            (start_resize(&mut writer), writer.allocated)
         });
         shared.publish(&writer);
         (next_file, cut)
@@ -75,77 +76,77 @@ pub(super) async fn give_back(shared: &Shared, before: u64) -> io::Result<()> {
         next_file::remove(shared, next_file).await?;
     }
     if let Some((file, length)) = cut {
-        resize(shared, async move { file.truncate(length).await }, |_| {}).await?;
+        finish_resize(shared, async move { file.truncate(length).await }, |_| {}).await?;
     }
     Ok(())
 }
 
-/// Cuts what a write that broke off has left.
-async fn cut_torn(shared: &Shared) -> io::Result<()> {
+/// Truncates the garbage that a failed write left after the last entry.
+async fn truncate_torn_tail(shared: &Shared) -> io::Result<()> {
     let (file, end) = {
         let mut writer = shared.writer.lock();
         if !writer.torn {
             return Ok(());
         }
-        (begin(&mut writer), writer.end)
+        (start_resize(&mut writer), writer.end)
     };
     let cut = async move { file.truncate(end).await };
-    resize(shared, cut, |writer| (writer.torn, writer.allocated) = (false, end)).await
+    finish_resize(shared, cut, |writer| (writer.torn, writer.allocated) = (false, end)).await
 }
 
-/// Space for so many bytes, and more ahead of them than before.
-async fn raise(shared: &Shared, bytes: u64) -> io::Result<()> {
+/// Enlarges the preallocation window, and allocates space for `bytes` of entries plus that window.
+async fn grow_with_larger_window(shared: &Shared, bytes: u64) -> io::Result<()> {
     let headroom = shared.options.headroom_bytes();
-    lengthen(shared, |writer| writer.ahead.raised(bytes).within(headroom).length(writer.end + bytes)).await?;
+    extend_file(shared, |writer| writer.ahead.raised(bytes).within(headroom).length(writer.end + bytes)).await?;
     let mut writer = shared.writer.lock();
     writer.ahead = writer.ahead.raised(bytes).within(headroom);
     shared.has_space(&writer);
     Ok(())
 }
 
-/// Space for so many bytes.
-async fn leave(shared: &Shared, bytes: u64) -> io::Result<()> {
-    lengthen(shared, |writer| writer.end + bytes + TRAILER_BYTES as u64).await
+/// Ensures that the file has space for `bytes` of entries, without adding the preallocation window.
+async fn ensure_space(shared: &Shared, bytes: u64) -> io::Result<()> {
+    extend_file(shared, |writer| writer.end + bytes + TRAILER_BYTES as u64).await
 }
 
-async fn lengthen(shared: &Shared, length: impl FnOnce(&Writer) -> u64) -> io::Result<()> {
+async fn extend_file(shared: &Shared, length: impl FnOnce(&Writer) -> u64) -> io::Result<()> {
     let (file, length) = {
         let mut writer = shared.writer.lock();
         let length = length(&writer).next_multiple_of(BLOCK_BYTES as u64);
         if length <= writer.allocated {
             return Ok(());
         }
-        (begin(&mut writer), length)
+        (start_resize(&mut writer), length)
     };
     let grown = |writer: &mut Writer| {
-        // Where entries were taken back meanwhile the file is cut first: whoever needs space says so again.
+        // If staged entries were aborted meanwhile, the file must be truncated first. Operations that need space will request it again.
         if !writer.torn {
             shared.options.consumed(length.saturating_sub(writer.allocated));
             writer.allocated = length;
             shared.publish(writer);
         }
     };
-    resize(shared, async move { file.allocate(length).await }, grown).await
+    finish_resize(shared, async move { file.allocate(length).await }, grown).await
 }
 
-fn begin(writer: &mut Writer) -> Arc<dyn File> {
+fn start_resize(writer: &mut Writer) -> Arc<dyn File> {
     writer.resizing = true;
     Arc::clone(&writer.file)
 }
 
-/// Ends what [`begin`] began; the change is made to its end when the store is closed meanwhile.
-async fn resize(
+/// Performs the resize that [`start_resize`] announced. It runs in its own task, so it completes even if the store is closed meanwhile.
+async fn finish_resize(
     shared: &Shared,
     change: impl Future<Output = io::Result<()>> + Send + 'static,
-    changed: impl FnOnce(&mut Writer),
+    on_success: impl FnOnce(&mut Writer),
 ) -> io::Result<()> {
-    let turn = Arc::clone(&shared.resize_turn).lock_owned().await;
+    let guard = Arc::clone(&shared.resize_turn).lock_owned().await;
     let change = tokio::spawn(async move {
-        let _turn = turn;
+        let _guard = guard;
         change.await
     });
     let result = change.await.map_err(io::Error::other)?;
     let mut writer = shared.writer.lock();
     writer.resizing = false;
-    result.map(|()| changed(&mut writer))
+    result.map(|()| on_success(&mut writer))
 }

@@ -1,4 +1,5 @@
-//! The file after the active one: allocated under a temporary name, before it has a first slot.
+//! The spare file, which becomes the active file at the next roll. It is preallocated under a temporary name, because its first slot is not
+//! known yet.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -6,17 +7,17 @@ use klamm_env::{Disk, OpenMode};
 
 use crate::{ahead::Ahead, error::is_full, shared::Shared, writer::Spare};
 
-/// How many names of spares may be taken by what an earlier run left.
-const SPARES_MAX: u64 = 1000;
+/// The number of temporary names to skip before giving up, if files from an earlier run still occupy them.
+const NAME_RETRIES_MAX: u64 = 1000;
 
-/// Makes a file without a first slot.
+/// Creates a spare file under a temporary name, and preallocates `bytes` for it.
 pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u64) -> io::Result<Spare> {
     let mut number = 0;
     let (path, file) = loop {
         let path = journal.join(format!("next-{number}.tmp"));
         match disk.open(&path, OpenMode::Create).await {
             Ok(file) => break (path, file),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && number < SPARES_MAX => number += 1,
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && number < NAME_RETRIES_MAX => number += 1,
             Err(error) => return Err(error),
         }
     };
@@ -34,8 +35,8 @@ pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u6
     }
 }
 
-/// Makes the next file, as long as the load asks for, or short where the disk has little space.
-pub(super) async fn make(shared: &Shared) -> io::Result<()> {
+/// Creates the writer's spare file, sized for the current load, or at the minimum size if the disk is short of space.
+pub(super) async fn create(shared: &Shared) -> io::Result<()> {
     let bytes = shared.writer.lock().ahead.within(shared.options.headroom_bytes()).length(0);
     let bytes_min = Ahead::new(&shared.options).length(0);
     let mut spare = create_spare(&shared.disk, &shared.journal(), bytes).await;
@@ -50,8 +51,8 @@ pub(super) async fn make(shared: &Shared) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives up the next file, so that the active one can grow.
-pub(super) async fn give_up(shared: &Shared) -> io::Result<()> {
+/// Deletes the writer's spare file, if any, so that the active file can use its space.
+pub(super) async fn discard(shared: &Shared) -> io::Result<()> {
     let spare = {
         let mut writer = shared.writer.lock();
         let spare = writer.spare.take();
@@ -64,7 +65,7 @@ pub(super) async fn give_up(shared: &Shared) -> io::Result<()> {
     }
 }
 
-/// Removes a file that was taken from the writer.
+/// Deletes a spare file that was already taken out of the writer.
 pub(super) async fn remove(shared: &Shared, spare: Spare) -> io::Result<()> {
     let Spare { file, appender, path, .. } = spare;
     drop((file, appender));
