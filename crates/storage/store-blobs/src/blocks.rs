@@ -32,7 +32,7 @@ const READ_AHEAD_BLOCKS_MAX: u64 = 32;
 const REQUEST_BLOCKS: u64 = READ_AHEAD_BLOCKS / 2;
 
 /// A blob's name and the number of a block within it.
-type Place = (Arc<str>, u64);
+type BlockKey = (Arc<str>, u64);
 
 #[derive(Clone)]
 struct Block {
@@ -44,8 +44,8 @@ struct Block {
 #[derive(Clone)]
 struct BlockWeighter;
 
-impl Weighter<Place, Block> for BlockWeighter {
-    fn weight(&self, _: &Place, block: &Block) -> u64 {
+impl Weighter<BlockKey, Block> for BlockWeighter {
+    fn weight(&self, _: &BlockKey, block: &Block) -> u64 {
         (block.bytes.len() as u64 + BLOCK_OVERHEAD_BYTES).min(BLOCK_BYTES)
     }
 }
@@ -53,7 +53,7 @@ impl Weighter<Place, Block> for BlockWeighter {
 /// A cache of segment blocks, shared by all shards of a broker. Eviction is first in, first out, regardless of how often a block was read,
 /// so that blocks that were read ahead survive until the reader reaches them.
 pub struct BlockCache {
-    blocks: Cache<Place, Block, BlockWeighter>,
+    blocks: Cache<BlockKey, Block, BlockWeighter>,
     /// The read-ahead budget, with one permit for each block. It is a quarter of the cache.
     read_ahead_budget: Arc<Semaphore>,
     /// Hits and misses count only the lookups of readers. The inner cache's counters would omit `peek` and include read-ahead.
@@ -276,11 +276,11 @@ async fn load_claimed(
 
 type BlockGuard<'a> = quick_cache::sync::PlaceholderGuard<
     'a,
-    Place,
+    BlockKey,
     Block,
     BlockWeighter,
     DefaultHashBuilder,
-    DefaultLifecycle<Place, Block>,
+    DefaultLifecycle<BlockKey, Block>,
 >;
 
 #[cfg(test)]

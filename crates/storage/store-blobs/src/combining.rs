@@ -12,7 +12,7 @@ use klamm_store::{
 
 use crate::{
     RemoteShard,
-    parts::{Part, Written},
+    parts::{Part, BlobName},
     segments::{MergeBuffer, io},
     table::StoredSegment,
 };
@@ -40,7 +40,7 @@ struct SegmentBuilder {
 
 impl SegmentBuilder {
     /// Appends a part that consists of these batches.
-    fn push(&mut self, written: Written, batches: &[(PartitionId, BatchAt)]) {
+    fn push(&mut self, written: BlobName, batches: &[(PartitionId, BatchAt)]) {
         let start = self.parts.last().map_or(0, Part::end);
         let (mut position, mut partitions) = (start, Vec::new());
         for run in batches.chunk_by(|one, other| one.0 == other.0) {
@@ -97,7 +97,7 @@ impl RemoteShard {
         stored: &StoredSegment,
         merge: Option<&Merge>,
     ) -> Result<Vec<PartBatches>, SegmentError> {
-        let (id, name) = (stored.info.id, self.index_name(&stored.written));
+        let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
         let needs = |partition, first, last| merge.is_none_or(|merge| merge.needs(partition, first, last));
         let mut extents = stored.info.decompress().extents;
         extents.retain(|extent| needs(extent.partition, extent.base_offset, extent.last_offset));
@@ -191,7 +191,7 @@ impl RemoteShard {
                     }
                     None => {
                         self.put_copied(output).await?;
-                        output.push(part.written.clone(), &batches);
+                        output.push(part.blob_name.clone(), &batches);
                     }
                 }
                 tokio::task::yield_now().await;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use klamm_store::{BatchAt, Place, Value};
 
-use crate::{RemoteShard, parts::Written, table::StoredSegment};
+use crate::{RemoteShard, parts::BlobName, table::StoredSegment};
 
 /// The byte ranges to read from one part of a segment.
 #[derive(Default)]
@@ -19,7 +19,7 @@ impl RemoteShard {
     /// Reads batches from the local disk, with one call for each part. Returns `None` if any batch can't be read this way. The caller then
     /// reads through the block cache, and that path repairs or reports the problem.
     pub(crate) async fn read_local(&self, batches: &[BatchAt]) -> Option<Vec<Value>> {
-        let mut requests = BTreeMap::<Written, PartRead>::new();
+        let mut requests = BTreeMap::<BlobName, PartRead>::new();
         let mut last: Option<Arc<StoredSegment>> = None;
         for (index, batch) in batches.iter().enumerate() {
             if let Place::Segment { id, position } = batch.place {
@@ -27,7 +27,7 @@ impl RemoteShard {
                 let stored = last.insert(known.or_else(|| self.table.lock().get(id).ok())?);
                 let part = &stored.parts[stored.part_at(position).ok()?];
                 let (request, start) =
-                    (requests.entry(part.written.clone()).or_default(), position - part.start);
+                    (requests.entry(part.blob_name.clone()).or_default(), position - part.start);
                 request.indexes.push(index);
                 request.ranges.push(start..start + u64::from(batch.bytes));
             }

@@ -17,7 +17,7 @@ const CELLS: u64 = u64::BITS as u64;
 /// The name of an index or a part in the blob stores. Each write attempt uses a new name, so that a late put never changes a blob that is
 /// being read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Written {
+pub(crate) struct BlobName {
     pub(crate) first: u64,
     pub(crate) end: u64,
     /// The epoch of the owner that wrote the blob. `serial` numbers that owner's write attempts.
@@ -25,14 +25,14 @@ pub(crate) struct Written {
     pub(crate) serial: u32,
 }
 
-impl fmt::Display for Written {
+impl fmt::Display for BlobName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { first, end, epoch, serial } = self;
         write!(f, "{first:016x}-{end:016x}-{:08x}-{serial:08x}", epoch.0)
     }
 }
 
-impl Written {
+impl BlobName {
     /// Parses a name. Returns `None` if it does not have the exact format.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut parts = name.split('-').map(|part| u64::from_str_radix(part, 16).ok());
@@ -47,7 +47,7 @@ impl Written {
 /// A blob that holds some or all of a segment's batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Part {
-    pub(crate) written: Written,
+    pub(crate) blob_name: BlobName,
     /// The position of the part's first byte in the segment.
     pub(crate) start: u64,
     pub(crate) bytes: u64,
@@ -58,8 +58,8 @@ pub(crate) struct Part {
 
 impl Part {
     /// Creates a part that stores partitions contiguously. `partitions` holds the size of each in bytes.
-    pub(crate) fn new(written: Written, start: u64, partitions: &[u64]) -> Self {
-        let mut part = Self { written, start, bytes: partitions.iter().sum(), boundaries: 0 };
+    pub(crate) fn new(blob_name: BlobName, start: u64, partitions: &[u64]) -> Self {
+        let mut part = Self { blob_name, start, bytes: partitions.iter().sum(), boundaries: 0 };
         let mut end = 0;
         for bytes in partitions {
             end += bytes;
@@ -102,11 +102,11 @@ pub(crate) fn encode(parts: &[Part], out: &mut BytesMut) {
     use_format_level(FormatLevel::MULTIPART_SEGMENTS);
     out.put_slice(&MAGIC);
     out.put_u32(u32::try_from(parts.len()).expect("a segment has fewer parts than batches"));
-    for Part { written, bytes, boundaries, start: _ } in parts {
-        out.put_u64(written.first);
-        out.put_u64(written.end);
-        out.put_u32(written.epoch.0);
-        out.put_u32(written.serial);
+    for Part { blob_name, bytes, boundaries, start: _ } in parts {
+        out.put_u64(blob_name.first);
+        out.put_u64(blob_name.end);
+        out.put_u32(blob_name.epoch.0);
+        out.put_u32(blob_name.serial);
         out.put_u64(*bytes);
         out.put_u64(*boundaries);
     }
@@ -125,12 +125,12 @@ pub(crate) fn decode(input: &mut Bytes, data_bytes: u64) -> Result<Option<Vec<Pa
     let (mut parts, mut start) = (Vec::with_capacity(count), 0);
     for _ in 0..count {
         let (first, end) = (input.get_u64(), input.get_u64());
-        let written = Written { first, end, epoch: Epoch(input.get_u32()), serial: input.get_u32() };
+        let blob_name = BlobName { first, end, epoch: Epoch(input.get_u32()), serial: input.get_u32() };
         let (bytes, boundaries) = (input.get_u64(), input.get_u64());
         if bytes == 0 || bytes > data_bytes - start {
             return Err(IndexError("one has an invalid size"));
         }
-        parts.push(Part { written, start, bytes, boundaries });
+        parts.push(Part { blob_name, start, bytes, boundaries });
         start += bytes;
     }
     if start == data_bytes {
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     fn part(start: u64, partitions: &[u64]) -> Part {
-        Part::new(Written { first: start, end: 9, epoch: Epoch(2), serial: 3 }, start, partitions)
+        Part::new(BlobName { first: start, end: 9, epoch: Epoch(2), serial: 3 }, start, partitions)
     }
 
     #[test]

@@ -22,11 +22,11 @@ impl RemoteShard {
     /// Starts the prefetch in the background. Errors are ignored, because the reader gets them again on its own read.
     pub(crate) fn spawn_prefetch(&self, id: SegmentId, extent: Extent, from: Offset) {
         let Ok(stored) = self.table.lock().get(id) else { return };
-        if stored.parts.last().is_none_or(|part| self.log.is_local(&self.segment_name(&part.written))) {
+        if stored.parts.last().is_none_or(|part| self.log.is_local(&self.segment_name(&part.blob_name))) {
             return;
         }
         let (cache, log, index) = (Arc::clone(&self.cache), Arc::clone(&self.log), Arc::clone(&self.index));
-        let (folder, index_name) = (self.folder.clone(), self.index_name(&stored.written));
+        let (folder, index_name) = (self.folder.clone(), self.index_name(&stored.blob_name));
         tokio::spawn(async move {
             let range = extent.index_at..extent.index_at + block_bytes(&extent);
             let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
@@ -39,7 +39,7 @@ impl RemoteShard {
             let inside = batches.iter().take_while(|batch| position(batch) < Some(part.end()));
             let bytes: u64 = inside.map(|batch| u64::from(batch.bytes)).sum();
             let range = start - part.start..part.bytes.min(start - part.start + bytes);
-            cache.prefetch(&log, &part_name(&folder, &part.written), range, part.bytes);
+            cache.prefetch(&log, &part_name(&folder, &part.blob_name), range, part.bytes);
             Some(())
         });
     }

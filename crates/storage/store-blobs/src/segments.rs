@@ -23,7 +23,7 @@ use klamm_store::{
 use crate::{
     RemoteShard,
     blocks::{BlockError, ReadRequest},
-    parts::{Part, Written},
+    parts::{Part, BlobName},
     table::{EntryError, StoredSegment, SegmentTable},
 };
 
@@ -34,16 +34,16 @@ pub(crate) fn io(error: BlobError) -> SegmentError {
     SegmentError::Io(error.0)
 }
 
-pub(crate) fn part_name(folder: &str, written: &Written) -> Arc<str> {
+pub(crate) fn part_name(folder: &str, written: &BlobName) -> Arc<str> {
     format!("{folder}/segments/{written}").into()
 }
 
 impl RemoteShard {
-    pub(crate) fn segment_name(&self, written: &Written) -> Arc<str> {
+    pub(crate) fn segment_name(&self, written: &BlobName) -> Arc<str> {
         part_name(&self.folder, written)
     }
 
-    pub(crate) fn index_name(&self, written: &Written) -> Arc<str> {
+    pub(crate) fn index_name(&self, written: &BlobName) -> Arc<str> {
         format!("{}/indexes/{written}", self.folder).into()
     }
 
@@ -125,9 +125,9 @@ impl RemoteShard {
     }
 
     /// Returns a blob name that has never been used.
-    pub(crate) fn new_blob_name(&self, slots: &Range<Slot>) -> Written {
+    pub(crate) fn new_blob_name(&self, slots: &Range<Slot>) -> BlobName {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
-        Written { first: slots.start.0, end: slots.end.0, epoch: self.epoch(), serial }
+        BlobName { first: slots.start.0, end: slots.end.0, epoch: self.epoch(), serial }
     }
 
     /// Writes a segment's batches and index, and registers the segment in place of those in `replaces`.
@@ -191,7 +191,7 @@ impl RemoteShard {
         let run = &batches[..run.count()];
         let range = position - part.start..end - part.start;
         let request = ReadRequest { within: stored.partition_around(part, &range), range, total: part.bytes };
-        let pieces = self.read_cached(&self.log, id, &self.segment_name(&part.written), request).await?;
+        let pieces = self.read_cached(&self.log, id, &self.segment_name(&part.blob_name), request).await?;
         let mut at = 0;
         let values = run.iter().map(|batch| {
             let value = slice(&pieces, at, batch.bytes as usize).expect("the whole run was read");
@@ -205,11 +205,11 @@ impl RemoteShard {
     pub(crate) async fn heal_part(&self, stored: &StoredSegment, part: Option<&Part>) -> Result<bool, SegmentError> {
         let mut is_healed = false;
         if let Some(part) = part {
-            let name = self.segment_name(&part.written);
+            let name = self.segment_name(&part.blob_name);
             is_healed |= self.log.heal(&name).await.map_err(io)?;
             self.cache.evict(&name, part.bytes);
         }
-        let index = self.index_name(&stored.written);
+        let index = self.index_name(&stored.blob_name);
         is_healed |= self.index.heal(&index).await.map_err(io)?;
         self.cache.evict(&index, stored.index_bytes);
         Ok(is_healed)
@@ -393,7 +393,7 @@ impl Segments for RemoteShard {
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
         let stored = self.table.lock().get(id)?;
         let (name, range) =
-            (self.index_name(&stored.written), extent.index_at..extent.index_at + block_bytes(extent));
+            (self.index_name(&stored.blob_name), extent.index_at..extent.index_at + block_bytes(extent));
         let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
         let block = flatten(self.read_cached(&self.index, id, &name, request).await?);
         check_block(extent, &block, stored.data_bytes)
@@ -484,23 +484,23 @@ impl Segments for RemoteShard {
             return Err(SegmentError::Io(what));
         }
         if stored.data_bytes > 0 {
-            self.index.delete(&[self.index_name(&stored.written).to_string()]).await.map_err(io)?;
+            self.index.delete(&[self.index_name(&stored.blob_name).to_string()]).await.map_err(io)?;
         }
         let unshared: Vec<String> = {
             let table = self.table.lock();
-            let is_unshared = |part: &&Part| table.reference_count(&part.written) == 1;
+            let is_unshared = |part: &&Part| table.reference_count(&part.blob_name) == 1;
             stored
                 .parts
                 .iter()
                 .filter(is_unshared)
-                .map(|part| self.segment_name(&part.written).to_string())
+                .map(|part| self.segment_name(&part.blob_name).to_string())
                 .collect()
         };
         if !unshared.is_empty() {
             self.log.delete(&unshared).await.map_err(io)?;
         }
         self.table.lock().remove(id);
-        self.cache.evict(&self.index_name(&stored.written), stored.index_bytes);
+        self.cache.evict(&self.index_name(&stored.blob_name), stored.index_bytes);
         Ok(())
     }
 
@@ -518,8 +518,8 @@ impl Segments for RemoteShard {
             let present: BTreeSet<_> = all.into_iter().map(|info| info.name).collect();
             let expected =
                 live.iter().filter(|stored| stored.data_bytes > 0).flat_map(|stored| match is_index {
-                    true => vec![self.index_name(&stored.written)],
-                    false => stored.parts.iter().map(|part| self.segment_name(&part.written)).collect(),
+                    true => vec![self.index_name(&stored.blob_name)],
+                    false => stored.parts.iter().map(|part| self.segment_name(&part.blob_name)).collect(),
                 });
             check.missing.extend(expected.filter(|name| !present.contains(&**name)).map(|name| name.to_string()));
             let epoch = self.epoch();
@@ -527,7 +527,7 @@ impl Segments for RemoteShard {
             // Skip blobs of the current epoch, which may still be in the middle of a write. If they stay unfinished, the next owner deletes
             // them.
             let is_left_over = |name: &String| {
-                let written = name.rsplit('/').next().and_then(Written::parse);
+                let written = name.rsplit('/').next().and_then(BlobName::parse);
                 written.is_some_and(|written| {
                     written.epoch < epoch && (planted(Bug::SweepWhatIsNamed) || !used.contains(&written))
                 })

@@ -11,7 +11,7 @@ use std::{
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    Blobs, Driver, DriverError, Listing, Name, NewerSet, PutError, SegmentId, Small, Value, Written as Ack,
+    Blobs, Driver, DriverError, Listing, Name, NewerSet, PutError, SegmentId, Small, Value, Written,
     value_bytes,
 };
 use parking_lot::Mutex;
@@ -84,7 +84,7 @@ impl RemoteShard {
 
 #[async_trait]
 impl Driver for RemoteShard {
-    async fn put(&self, name: Name, value: Value, written: Ack) -> Result<(), PutError> {
+    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         self.driver.put(name, value.clone(), written).await?;
         if let Name::Entry(key) = name {
             self.active_bytes.fetch_add(value_bytes(&value) as u64, Ordering::Relaxed);

@@ -17,7 +17,7 @@ use klamm_store::{
     index::{IndexError, decode_directory, directory_bytes, encode_directory},
 };
 
-use crate::parts::{self, Part, Written};
+use crate::parts::{self, Part, BlobName};
 
 /// A key-value pair of a checkpoint's manifest: the segment's id, and the rest of its metadata.
 type ManifestPair = (Bytes, Bytes);
@@ -41,7 +41,7 @@ const FIXED_BYTES: usize = 32;
 pub(crate) struct StoredSegment {
     pub(crate) info: CompressedSegment,
     /// The name of the segment's index blob.
-    pub(crate) written: Written,
+    pub(crate) blob_name: BlobName,
     /// The blobs that hold the segment's batches. Unless the segment is multipart, there is at most one, with the same name as the index.
     pub(crate) parts: Vec<Part>,
     pub(crate) data_bytes: u64,
@@ -58,7 +58,7 @@ impl ManifestEntry for StoredSegment {
 
     /// Returns the epoch and serial number, which are unique to each attempt to write a segment.
     fn version(&self) -> Option<u64> {
-        Some((u64::from(self.written.epoch.0) << 32) | u64::from(self.written.serial))
+        Some((u64::from(self.blob_name.epoch.0) << 32) | u64::from(self.blob_name.serial))
     }
 
     fn value_bytes(&self) -> usize {
@@ -69,8 +69,8 @@ impl ManifestEntry for StoredSegment {
     fn value(&self) -> Bytes {
         let mut value = BytesMut::with_capacity(self.value_bytes());
         value.put_u64(self.info.slots.end.0);
-        value.put_u32(self.written.epoch.0);
-        value.put_u32(self.written.serial);
+        value.put_u32(self.blob_name.epoch.0);
+        value.put_u32(self.blob_name.serial);
         value.put_u64(self.data_bytes);
         value.put_u64(self.index_bytes);
         if self.is_multipart() {
@@ -83,14 +83,14 @@ impl ManifestEntry for StoredSegment {
 
 impl StoredSegment {
     /// Creates a segment whose batches are in a single blob.
-    pub(crate) fn new(info: &SegmentInfo, written: Written, data_bytes: u64, index_bytes: u64) -> Self {
-        let part = Part { written: written.clone(), start: 0, bytes: data_bytes, boundaries: 0 };
+    pub(crate) fn new(info: &SegmentInfo, written: BlobName, data_bytes: u64, index_bytes: u64) -> Self {
+        let part = Part { blob_name: written.clone(), start: 0, bytes: data_bytes, boundaries: 0 };
         Self::with_parts(info, written, Vec::from_iter((data_bytes > 0).then_some(part)), index_bytes)
     }
 
     pub(crate) fn with_parts(
         info: &SegmentInfo,
-        written: Written,
+        blob_name: BlobName,
         parts: Vec<Part>,
         index_bytes: u64,
     ) -> Self {
@@ -100,7 +100,7 @@ impl StoredSegment {
         let (extent_count, data_bytes) = (info.extents.len(), parts.last().map_or(0, Part::end));
         Self {
             info: CompressedSegment::new(info),
-            written,
+            blob_name,
             parts,
             data_bytes,
             index_bytes,
@@ -110,7 +110,7 @@ impl StoredSegment {
     }
 
     pub(crate) fn is_multipart(&self) -> bool {
-        self.parts.first().is_some_and(|part| part.written != self.written)
+        self.parts.first().is_some_and(|part| part.blob_name != self.blob_name)
     }
 
     /// Returns the index in `parts` of the part that contains this position of the segment.
@@ -143,7 +143,7 @@ impl StoredSegment {
         let extents = decode_directory(&value, data_bytes.saturating_add(index_bytes))
             .map_err(|error| EntryError::Directory(id, error))?;
         let slots = id.first..Slot(end);
-        let written = Written { first: slots.start.0, end: slots.end.0, epoch, serial };
+        let written = BlobName { first: slots.start.0, end: slots.end.0, epoch, serial };
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
         Ok(match parts {
             Some(parts) => Self::with_parts(&info, written, parts, index_bytes),
@@ -157,7 +157,7 @@ impl StoredSegment {
 pub(crate) struct SegmentTable {
     segments: BTreeMap<SegmentId, Arc<StoredSegment>>,
     /// The number of segments that reference each part.
-    part_references: BTreeMap<Written, u32>,
+    part_references: BTreeMap<BlobName, u32>,
     /// The segments that a merge replaced, and that are not deleted yet.
     replaced: BTreeSet<SegmentId>,
     /// The segments that the head checkpoint references.
@@ -226,7 +226,7 @@ impl SegmentTable {
 
     fn hold(&mut self, stored: Arc<StoredSegment>) {
         for part in &stored.parts {
-            *self.part_references.entry(part.written.clone()).or_default() += 1;
+            *self.part_references.entry(part.blob_name.clone()).or_default() += 1;
         }
         if let Some(old) = self.segments.insert(stored.info.id, stored) {
             self.release_parts(&old);
@@ -242,7 +242,7 @@ impl SegmentTable {
 
     fn release_parts(&mut self, stored: &StoredSegment) {
         for part in &stored.parts {
-            if let Entry::Occupied(mut users) = self.part_references.entry(part.written.clone()) {
+            if let Entry::Occupied(mut users) = self.part_references.entry(part.blob_name.clone()) {
                 *users.get_mut() -= 1;
                 if *users.get() == 0 {
                     users.remove();
@@ -252,7 +252,7 @@ impl SegmentTable {
     }
 
     /// Returns the number of segments that reference this part, including replaced segments.
-    pub(crate) fn reference_count(&self, part: &Written) -> u32 {
+    pub(crate) fn reference_count(&self, part: &BlobName) -> u32 {
         self.part_references.get(part).copied().unwrap_or(0)
     }
 
@@ -272,12 +272,12 @@ impl SegmentTable {
     }
 
     /// Returns the names of all index blobs that are in use.
-    pub(crate) fn indexes(&self) -> BTreeSet<Written> {
-        self.segments.values().map(|stored| stored.written.clone()).collect()
+    pub(crate) fn indexes(&self) -> BTreeSet<BlobName> {
+        self.segments.values().map(|stored| stored.blob_name.clone()).collect()
     }
 
     /// Returns the names of all parts that are in use.
-    pub(crate) fn parts(&self) -> BTreeSet<Written> {
+    pub(crate) fn parts(&self) -> BTreeSet<BlobName> {
         self.part_references.keys().cloned().collect()
     }
 }
@@ -289,7 +289,7 @@ mod tests {
     fn stored(first: u64, end: u64, generation: u32) -> StoredSegment {
         let id = SegmentId { first: Slot(first), generation };
         let info = SegmentInfo { id, slots: Slot(first)..Slot(end), bytes: 7, extents: Vec::new() };
-        StoredSegment::new(&info, Written { first, end, epoch: Epoch(3), serial: generation }, 5, 2)
+        StoredSegment::new(&info, BlobName { first, end, epoch: Epoch(3), serial: generation }, 5, 2)
     }
 
     fn ids(ids: impl IntoIterator<Item = SegmentId>) -> Vec<(u64, u32)> {
@@ -298,11 +298,11 @@ mod tests {
 
     #[test]
     fn blob_names_round_trip() {
-        let written = stored(5, 0x2a, 9).written;
+        let written = stored(5, 0x2a, 9).blob_name;
         assert_eq!(written.to_string(), "0000000000000005-000000000000002a-00000003-00000009");
-        assert_eq!(Written::parse(&written.to_string()), Some(written));
+        assert_eq!(BlobName::parse(&written.to_string()), Some(written));
         for other in ["", "5-6-7-8", "0000000000000005-000000000000002a-00000003-00000009-1", "x"] {
-            assert_eq!(Written::parse(other), None);
+            assert_eq!(BlobName::parse(other), None);
         }
     }
 
@@ -315,10 +315,10 @@ mod tests {
         let mut table = SegmentTable::default();
         table.insert(one, &[]);
         table.insert(two, &[]);
-        table.insert(StoredSegment::with_parts(&info, whole.written, parts.clone(), 2), &inputs);
+        table.insert(StoredSegment::with_parts(&info, whole.blob_name, parts.clone(), 2), &inputs);
         table.remove(inputs[0]);
-        assert_eq!([0, 1].map(|at| table.reference_count(&parts[at].written)), [1, 2]);
-        assert!(!table.indexes().contains(&parts[0].written));
+        assert_eq!([0, 1].map(|at| table.reference_count(&parts[at].blob_name)), [1, 2]);
+        assert!(!table.indexes().contains(&parts[0].blob_name));
 
         let (manifest, mut next) = (table.manifest(Slot(20)), SegmentTable::default());
         assert_eq!(manifest[0].1.len(), table.get(info.id).unwrap().value_bytes());

@@ -202,7 +202,7 @@ impl RemoteShard {
         let segments: Vec<_> =
             self.table.lock().current().filter(|stored| stored.data_bytes > 0).cloned().collect();
         let names_of = |stored: &Arc<StoredSegment>| -> Vec<Arc<str>> {
-            stored.parts.iter().map(|part| self.segment_name(&part.written)).collect()
+            stored.parts.iter().map(|part| self.segment_name(&part.blob_name)).collect()
         };
         let names: Vec<_> = segments.iter().map(names_of).collect();
         let parts = segments.iter().flat_map(|stored| &stored.parts);
@@ -226,7 +226,7 @@ impl RemoteShard {
                 }
                 // The part may have been deleted during the copy. It may also be missing from the table briefly after a reload, so only its
                 // far copy is dropped.
-                if self.table.lock().reference_count(&stored.parts[number].written) == 0 {
+                if self.table.lock().reference_count(&stored.parts[number].blob_name) == 0 {
                     let mut known = tiers.contents.lock();
                     known.far.remove(&**name);
                     known.pending_deletes.insert(name.to_string());
@@ -257,7 +257,7 @@ impl RemoteShard {
         check: BatchCheck,
     ) -> Result<Option<Bytes>, SegmentError> {
         let (id, part) = (stored.info.id, &stored.parts[number]);
-        let name = self.segment_name(&part.written);
+        let name = self.segment_name(&part.blob_name);
         for is_repaired in [false, true] {
             let Some(bytes) = tiers.near.get(&name).await.map_err(io)? else { return Ok(None) };
             let by_part = match batches {
@@ -311,7 +311,7 @@ mod tests {
     use klamm_store::{SegmentId, SegmentInfo};
 
     use super::*;
-    use crate::parts::Written;
+    use crate::parts::BlobName;
 
     const ONE: PartitionId = PartitionId { topic: TopicId([1; 16]), index: 0 };
     const TWO: PartitionId = PartitionId { topic: TopicId([2; 16]), index: 0 };
@@ -329,7 +329,7 @@ mod tests {
         };
         let (id, slots) = (SegmentId::sealed(Slot(first)), Slot(first)..Slot(first + 1));
         let info = SegmentInfo { id, slots, bytes: 10, extents: of.iter().map(extent).collect() };
-        let written = Written { first, end: first + 1, epoch: Epoch(1), serial: 1 };
+        let written = BlobName { first, end: first + 1, epoch: Epoch(1), serial: 1 };
         Arc::new(StoredSegment::new(&info, written, 10, 0))
     }
 
