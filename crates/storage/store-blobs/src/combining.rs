@@ -40,7 +40,7 @@ struct SegmentBuilder {
 
 impl SegmentBuilder {
     /// Appends a part that consists of these batches.
-    fn push(&mut self, written: BlobName, batches: &[(PartitionId, BatchAt)]) {
+    fn push(&mut self, blob_name: BlobName, batches: &[(PartitionId, BatchAt)]) {
         let start = self.parts.last().map_or(0, Part::end);
         let (mut position, mut partitions) = (start, Vec::new());
         for run in batches.chunk_by(|one, other| one.0 == other.0) {
@@ -51,7 +51,7 @@ impl SegmentBuilder {
             }
             partitions.push(bytes_of(run));
         }
-        self.parts.push(Part::new(written, start, &partitions));
+        self.parts.push(Part::new(blob_name, start, &partitions));
     }
 
     fn copied_bytes(&self) -> u64 {
@@ -242,11 +242,11 @@ impl RemoteShard {
         if batches.is_empty() {
             return Ok(());
         }
-        let written = self.new_blob_name(&output.slots);
-        let name = self.segment_name(&written);
+        let blob_name = self.new_blob_name(&output.slots);
+        let name = self.segment_name(&blob_name);
         output.new_parts.push(name.to_string());
         self.log.put(&name, values.into_iter().flatten().collect()).await.map_err(io)?;
-        output.push(written, &batches);
+        output.push(blob_name, &batches);
         Ok(())
     }
 
@@ -275,11 +275,11 @@ impl RemoteShard {
                 tokio::task::yield_now().await;
             }
         }
-        let (written, index_bytes) = (self.new_blob_name(&slots), index.len() as u64);
-        self.index.put(&self.index_name(&written), vec![index.into()]).await.map_err(io)?;
+        let (blob_name, index_bytes) = (self.new_blob_name(&slots), index.len() as u64);
+        self.index.put(&self.index_name(&blob_name), vec![index.into()]).await.map_err(io)?;
         let parts = std::mem::take(&mut output.parts);
         let info = SegmentInfo { id, slots, bytes: parts.last().map_or(0, Part::end) + index_bytes, extents };
-        self.table.lock().insert(StoredSegment::with_parts(&info, written, parts, index_bytes), replaces);
+        self.table.lock().insert(StoredSegment::with_parts(&info, blob_name, parts, index_bytes), replaces);
         Ok(Some(info))
     }
 }

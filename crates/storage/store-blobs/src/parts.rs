@@ -38,9 +38,9 @@ impl BlobName {
         let mut parts = name.split('-').map(|part| u64::from_str_radix(part, 16).ok());
         let mut next = || parts.next().flatten();
         let (first, end, epoch, serial) = (next()?, next()?, next()?, next()?);
-        let written =
+        let blob_name =
             Self { first, end, epoch: Epoch(epoch.try_into().ok()?), serial: serial.try_into().ok()? };
-        (written.to_string() == name).then_some(written)
+        (blob_name.to_string() == name).then_some(blob_name)
     }
 }
 

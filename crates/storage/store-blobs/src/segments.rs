@@ -34,17 +34,17 @@ pub(crate) fn io(error: BlobError) -> SegmentError {
     SegmentError::Io(error.0)
 }
 
-pub(crate) fn part_name(folder: &str, written: &BlobName) -> Arc<str> {
-    format!("{folder}/segments/{written}").into()
+pub(crate) fn part_name(folder: &str, blob_name: &BlobName) -> Arc<str> {
+    format!("{folder}/segments/{blob_name}").into()
 }
 
 impl RemoteShard {
-    pub(crate) fn segment_name(&self, written: &BlobName) -> Arc<str> {
-        part_name(&self.folder, written)
+    pub(crate) fn segment_name(&self, blob_name: &BlobName) -> Arc<str> {
+        part_name(&self.folder, blob_name)
     }
 
-    pub(crate) fn index_name(&self, written: &BlobName) -> Arc<str> {
-        format!("{}/indexes/{written}", self.folder).into()
+    pub(crate) fn index_name(&self, blob_name: &BlobName) -> Arc<str> {
+        format!("{}/indexes/{blob_name}", self.folder).into()
     }
 
     /// Converts an error in the index `name` to the released error, and records whether a later release wrote the index.
@@ -146,14 +146,14 @@ impl RemoteShard {
             position += u64::from(batch.bytes);
         }
         let (index, extents) = encode_blocks(0, &placed);
-        let written = self.new_blob_name(&slots);
+        let blob_name = self.new_blob_name(&slots);
         let (data_bytes, index_bytes) = (position, index.len() as u64);
         if !batches.is_empty() {
             let data: Value = values.into_iter().flatten().collect();
             assert_eq!(value_bytes(&data) as u64, data_bytes, "a segment is its batches");
-            let (log, name) = (Arc::clone(&self.log), self.segment_name(&written));
+            let (log, name) = (Arc::clone(&self.log), self.segment_name(&blob_name));
             let put = async move { log.put(&name, data).await };
-            let index_name = self.index_name(&written);
+            let index_name = self.index_name(&blob_name);
             let put_index = self.index.put(&index_name, vec![index.into()]);
             if planted(Bug::NameBeforeDurable) {
                 drop(tokio::spawn(put));
@@ -162,13 +162,13 @@ impl RemoteShard {
                 let put = try_join(put, put_index).await;
                 if put.is_err() {
                     // A retry uses a new name, so this attempt's blob would be orphaned with its records.
-                    self.abandon(vec![self.segment_name(&written).to_string()]).await;
+                    self.abandon(vec![self.segment_name(&blob_name).to_string()]).await;
                 }
                 put.map_err(io)?;
             }
         }
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
-        let stored = StoredSegment::new(&info, written, data_bytes, index_bytes);
+        let stored = StoredSegment::new(&info, blob_name, data_bytes, index_bytes);
         self.table.lock().insert(stored, replaces);
         Ok(info)
     }
@@ -527,9 +527,9 @@ impl Segments for RemoteShard {
             // Skip blobs of the current epoch, which may still be in the middle of a write. If they stay unfinished, the next owner deletes
             // them.
             let is_left_over = |name: &String| {
-                let written = name.rsplit('/').next().and_then(BlobName::parse);
-                written.is_some_and(|written| {
-                    written.epoch < epoch && (planted(Bug::SweepWhatIsNamed) || !used.contains(&written))
+                let blob_name = name.rsplit('/').next().and_then(BlobName::parse);
+                blob_name.is_some_and(|blob_name| {
+                    blob_name.epoch < epoch && (planted(Bug::SweepWhatIsNamed) || !used.contains(&blob_name))
                 })
             };
             check.left_over.extend(present.into_iter().filter(is_left_over));

@@ -83,9 +83,9 @@ impl ManifestEntry for StoredSegment {
 
 impl StoredSegment {
     /// Creates a segment whose batches are in a single blob.
-    pub(crate) fn new(info: &SegmentInfo, written: BlobName, data_bytes: u64, index_bytes: u64) -> Self {
-        let part = Part { blob_name: written.clone(), start: 0, bytes: data_bytes, boundaries: 0 };
-        Self::with_parts(info, written, Vec::from_iter((data_bytes > 0).then_some(part)), index_bytes)
+    pub(crate) fn new(info: &SegmentInfo, blob_name: BlobName, data_bytes: u64, index_bytes: u64) -> Self {
+        let part = Part { blob_name: blob_name.clone(), start: 0, bytes: data_bytes, boundaries: 0 };
+        Self::with_parts(info, blob_name, Vec::from_iter((data_bytes > 0).then_some(part)), index_bytes)
     }
 
     pub(crate) fn with_parts(
@@ -143,11 +143,11 @@ impl StoredSegment {
         let extents = decode_directory(&value, data_bytes.saturating_add(index_bytes))
             .map_err(|error| EntryError::Directory(id, error))?;
         let slots = id.first..Slot(end);
-        let written = BlobName { first: slots.start.0, end: slots.end.0, epoch, serial };
+        let blob_name = BlobName { first: slots.start.0, end: slots.end.0, epoch, serial };
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
         Ok(match parts {
-            Some(parts) => Self::with_parts(&info, written, parts, index_bytes),
-            None => Self::new(&info, written, data_bytes, index_bytes),
+            Some(parts) => Self::with_parts(&info, blob_name, parts, index_bytes),
+            None => Self::new(&info, blob_name, data_bytes, index_bytes),
         })
     }
 }
@@ -298,9 +298,9 @@ mod tests {
 
     #[test]
     fn blob_names_round_trip() {
-        let written = stored(5, 0x2a, 9).blob_name;
-        assert_eq!(written.to_string(), "0000000000000005-000000000000002a-00000003-00000009");
-        assert_eq!(BlobName::parse(&written.to_string()), Some(written));
+        let blob_name = stored(5, 0x2a, 9).blob_name;
+        assert_eq!(blob_name.to_string(), "0000000000000005-000000000000002a-00000003-00000009");
+        assert_eq!(BlobName::parse(&blob_name.to_string()), Some(blob_name));
         for other in ["", "5-6-7-8", "0000000000000005-000000000000002a-00000003-00000009-1", "x"] {
             assert_eq!(BlobName::parse(other), None);
         }

@@ -329,8 +329,8 @@ mod tests {
         };
         let (id, slots) = (SegmentId::sealed(Slot(first)), Slot(first)..Slot(first + 1));
         let info = SegmentInfo { id, slots, bytes: 10, extents: of.iter().map(extent).collect() };
-        let written = BlobName { first, end: first + 1, epoch: Epoch(1), serial: 1 };
-        Arc::new(StoredSegment::new(&info, written, 10, 0))
+        let blob_name = BlobName { first, end: first + 1, epoch: Epoch(1), serial: 1 };
+        Arc::new(StoredSegment::new(&info, blob_name, 10, 0))
     }
 
     #[test]
