@@ -37,8 +37,8 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         reason = "ring knows no post-quantum algorithms; the other provider is C that takes minutes to build"
     )]
     let mut provider = ring::default_provider();
-    let of_ring = provider.signature_verification_algorithms;
-    let (mut all, mut mapping) = (of_ring.all.to_vec(), of_ring.mapping.to_vec());
+    let ring_algorithms = provider.signature_verification_algorithms;
+    let (mut all, mut mapping) = (ring_algorithms.all.to_vec(), ring_algorithms.mapping.to_vec());
     for (scheme, added) in EXTRA_ALGORITHMS {
         all.extend_from_slice(added);
         match mapping.iter_mut().find(|entry| entry.0 == scheme) {

@@ -91,8 +91,8 @@ impl AwaitingClientFinal {
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let text = text(message)?;
         let mut rest = text;
-        let (head, nonce) = (take(&mut rest, 'c')?, take(&mut rest, 'r')?);
-        if decode(head)? != self.gs2_header.as_bytes() {
+        let (gs2_header, nonce) = (take(&mut rest, 'c')?, take(&mut rest, 'r')?);
+        if decode(gs2_header)? != self.gs2_header.as_bytes() {
             return Err(ScramError("the client's SCRAM messages contradict each other"));
         }
         if nonce != self.nonce {

@@ -6,7 +6,7 @@ use pkcs12::{Pfx, pbe_params::EncryptedPrivateKeyInfo};
 use super::{StoreError::*, *};
 use crate::{Acceptor, ClientAuth, names::subject, pem};
 
-const STORE: &str = "store-secret";
+const STORE_PASSWORD: &str = "store-secret";
 const KEY_PASSWORD: &str = "key-secret";
 
 fn fixture(name: &str) -> Vec<u8> {
@@ -32,15 +32,15 @@ fn assert_is_broker_pair(pair: &KeyPair, name: &str) {
 #[test]
 fn key_stores_open() {
     for (name, store, key) in [
-        ("keytool.p12", STORE, ""),
-        ("keytool-legacy.p12", STORE, STORE),
-        ("keytool.jks", STORE, KEY_PASSWORD),
+        ("keytool.p12", STORE_PASSWORD, ""),
+        ("keytool-legacy.p12", STORE_PASSWORD, STORE_PASSWORD),
+        ("keytool.jks", STORE_PASSWORD, KEY_PASSWORD),
         ("keytool.jks", "", KEY_PASSWORD),
         ("keytool-unicode.jks", "pä€😀-secret", ""),
-        ("openssl.p12", STORE, ""),
-        ("openssl-legacy.p12", STORE, ""),
+        ("openssl.p12", STORE_PASSWORD, ""),
+        ("openssl-legacy.p12", STORE_PASSWORD, ""),
         ("openssl-empty.p12", "", ""),
-        ("openssl-plain.p12", STORE, ""),
+        ("openssl-plain.p12", STORE_PASSWORD, ""),
         ("openssl-unicode.p12", "pä€😀", ""),
         ("openssl-legacy-unicode.p12", "pä€😀", ""),
     ] {
@@ -53,11 +53,11 @@ fn key_stores_open() {
 #[test]
 fn selects_the_latest_expiring_key_for_the_role() {
     for name in ["several.p12", "several.jks"] {
-        let pair = open(&fixture(name), STORE, KEY_PASSWORD).unwrap();
+        let pair = open(&fixture(name), STORE_PASSWORD, KEY_PASSWORD).unwrap();
         assert_is_broker_pair(&pair, name);
         assert_eq!(pair.selected_alias.unwrap(), "broker");
         let pair =
-            open_key_store(&fixture(name), Passwords { store: STORE, key: KEY_PASSWORD }, Role::Client).unwrap();
+            open_key_store(&fixture(name), Passwords { store: STORE_PASSWORD, key: KEY_PASSWORD }, Role::Client).unwrap();
         assert_eq!(Acceptor::new(pair.identity(), ClientAuth::Disabled).err(), None);
         assert_eq!(pair.selected_alias.unwrap(), "client");
     }
@@ -77,14 +77,14 @@ fn pem_keys_are_decrypted() {
 #[test]
 fn trust_stores_trust_what_java_trusts() {
     for (name, password, expected) in [
-        ("trust.p12", STORE, "CN=root"),
-        ("trust.jks", STORE, "CN=root"),
+        ("trust.p12", STORE_PASSWORD, "CN=root"),
+        ("trust.jks", STORE_PASSWORD, "CN=root"),
         ("trust.jks", "", "CN=root"),
-        ("openssl-trust.p12", STORE, "CN=root"),
+        ("openssl-trust.p12", STORE_PASSWORD, "CN=root"),
         ("root.pem", "", "CN=root"),
         // The issuers of a key's certificate are not trusted.
-        ("keytool.jks", STORE, "CN=broker"),
-        ("openssl.p12", STORE, "CN=broker"),
+        ("keytool.jks", STORE_PASSWORD, "CN=broker"),
+        ("openssl.p12", STORE_PASSWORD, "CN=broker"),
         ("openssl-plain.p12", "", "CN=broker"),
     ] {
         assert_eq!(subjects(&open_trust_store(&fixture(name), password).unwrap()), expected, "{name}");
@@ -100,16 +100,16 @@ fn refusals_name_their_cause() {
         ("openssl.p12", "", "", StorePasswordMissing),
         ("openssl-legacy.p12", "", "", StorePasswordMissing),
         ("openssl-plain.p12", KEY_PASSWORD, "", StorePasswordWrong),
-        ("openssl.p12", STORE, KEY_PASSWORD, KeyPasswordWrong),
+        ("openssl.p12", STORE_PASSWORD, KEY_PASSWORD, KeyPasswordWrong),
         ("keytool.jks", KEY_PASSWORD, KEY_PASSWORD, StorePasswordWrong),
-        ("keytool.jks", STORE, "", KeyPasswordWrong),
+        ("keytool.jks", STORE_PASSWORD, "", KeyPasswordWrong),
         ("keytool.jks", "", "", KeyPasswordMissing),
         ("aes.key", "", "", KeyPasswordMissing),
-        ("aes.key", "", STORE, KeyPasswordWrong),
-        ("pbe-sha1-3des.key", "", STORE, KeyPasswordWrong),
+        ("aes.key", "", STORE_PASSWORD, KeyPasswordWrong),
+        ("pbe-sha1-3des.key", "", STORE_PASSWORD, KeyPasswordWrong),
         ("traditional.key", "", KEY_PASSWORD, TraditionalEncryption),
-        ("openssl-rc4.p12", STORE, "", Unsupported("1.2.840.113549.1.12.1.1".to_owned())),
-        ("trust.jks", STORE, "", NoKey),
+        ("openssl-rc4.p12", STORE_PASSWORD, "", Unsupported("1.2.840.113549.1.12.1.1".to_owned())),
+        ("trust.jks", STORE_PASSWORD, "", NoKey),
         ("chain.pem", "", "", NoKey),
     ] {
         assert_eq!(open(&fixture(name), store, key).err(), Some(expected), "{name} {store} {key}");
@@ -125,7 +125,7 @@ fn iterations_are_bounded() {
 
     let mut store = Pfx::from_der(&fixture("openssl.p12")).unwrap();
     store.mac_data.as_mut().unwrap().iterations = i32::MAX;
-    assert_eq!(open(&store.to_der().unwrap(), STORE, "").err(), Some(TooCostly));
+    assert_eq!(open(&store.to_der().unwrap(), STORE_PASSWORD, "").err(), Some(TooCostly));
     for name in ["aes.key", "scrypt.key"] {
         let der = text::encrypted_key(&fixture(name)).unwrap().unwrap();
         let mut info = EncryptedPrivateKeyInfo::from_der(&der).unwrap();
