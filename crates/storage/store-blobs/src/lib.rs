@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! log store     the journal's entries, one by one, until they are sealed
-//!               shard-0001/segments/<slots>-<generation>-<epoch>    batches, sorted by partition and offset
+//!               shard-0001/segments/<slots>-<epoch>-<serial>        batches, sorted by partition and offset
 //! index store   shard-0001/indexes/<the same name>                  the position of each batch in its segment
 //!               shard-0001/snapshots/<chunk>                        machine state, and the list of segments
 //! ```

@@ -263,7 +263,7 @@ impl<D: Driver> Driver for Lossy<D> {
             fails
         };
         if fails {
-            return Err(DriverError("no answer".to_owned()));
+            return Err(DriverError("scripted get failure".to_owned()));
         }
         self.driver.get(name).await
     }
