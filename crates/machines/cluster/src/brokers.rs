@@ -222,7 +222,7 @@ impl Cluster {
     /// the id, and the Java client keeps such a connection as long as a broker responds there.
     fn unused_broker_id(&self, new: &Registration) -> BrokerId {
         // A broker without a peer address is the only broker that the cluster ever had, so it can reuse any id.
-        let above = if new.peer.is_empty() { 0 } else { self.last_id };
+        let above = if new.peer.is_empty() { 0 } else { self.highest_broker_id };
         let ids = (above..BrokerId::MAX).map(|id| id + 1).chain(1..);
         let free = ids.into_iter().find(|id| self.broker(*id).is_none());
         free.expect("there are more ids than brokers")
@@ -280,7 +280,7 @@ impl Cluster {
     }
 
     pub(crate) fn replay_registration(&mut self, new: &Registration) {
-        self.last_id = self.last_id.max(new.id);
+        self.highest_broker_id = self.highest_broker_id.max(new.id);
         let broker = Broker { registration: new.clone(), status: BrokerStatus::Live };
         self.brokers.insert(new.id, Arc::new(broker));
     }

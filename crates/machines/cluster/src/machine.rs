@@ -121,14 +121,14 @@ impl Cluster {
     }
 
     fn remove_topic(&mut self, id: TopicId) {
-        let topic = self.topics.remove(&id).expect("only a topic that is there is deleted");
+        let topic = self.topics.remove(&id).expect("the deleted topic exists");
         self.release_name(&topic.name);
         self.misplaced.remove(&id);
         self.remove_replica_orders(id);
         let all = PartitionId { topic: id, index: 0 }..=PartitionId { topic: id, index: i32::MAX };
         let moves: Vec<_> =
             self.moves.range(all.clone()).map(|(partition, pending)| (*partition, pending.to)).collect();
-        let with_leads: Vec<_> = self.leads.range(all.clone()).map(|(partition, _)| *partition).collect();
+        let with_leads: Vec<_> = self.epoch_leads.range(all.clone()).map(|(partition, _)| *partition).collect();
         with_leads.into_iter().for_each(|partition| self.set_epoch_lead(partition, 0));
         for (partition, _) in &moves {
             self.moves.remove(partition);
@@ -138,11 +138,11 @@ impl Cluster {
         shards.iter().for_each(|shard| self.decrement_partitions(*shard));
         shards.sort_unstable();
         shards.dedup();
-        shards.into_iter().for_each(|shard| self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::Drop }));
+        shards.into_iter().for_each(|shard| self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::DropTopic }));
         let groups = self.shards.iter().filter(|(_, shard)| shard.role == ShardRole::Groups);
         let groups: Vec<ShardId> = groups.map(|(shard, _)| *shard).collect();
         for shard in groups {
-            self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::ForgetOffsets(topic.name.clone()) });
+            self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::DeleteOffsets(topic.name.clone()) });
         }
     }
 }
@@ -204,9 +204,9 @@ impl Machine for Cluster {
                     false => Decision::record(ClusterRecord::ReplicasSet(shards), Reply::Done),
                 }
             }
-            Command::AlterSecurity(changes) => self.secure(changes),
+            Command::AlterSecurity(changes) => self.decide_security(changes),
             Command::AddFirstUser(_) if self.has_users() => Decision::reply(Reply::Done),
-            Command::AddFirstUser(changes) => self.secure(changes),
+            Command::AddFirstUser(changes) => self.decide_security(changes),
             Command::Registry(command) => self.decide_registry(command),
             Command::Mirror(name, change) => self.decide_mirror(name, change),
             Command::ControllerHeartbeat => Decision::record(ClusterRecord::ControllerHeartbeat, Reply::Done),
@@ -266,7 +266,7 @@ impl Machine for Cluster {
             Command::SetReplicas(_) | Command::RemoveLapsedPins | Command::RemoveShard { .. } => None,
             Command::PinShards(pins) => Some(64 + 8 * pins.len() as u64),
             Command::OrderReplicas(orders) => Some(replica_order::space_bytes(orders)),
-            Command::AlterSecurity(changes) if changes.iter().all(SecurityChange::removes) => None,
+            Command::AlterSecurity(changes) if changes.iter().all(SecurityChange::is_removal) => None,
             Command::AlterSecurity(changes) | Command::AddFirstUser(changes) => {
                 let mut out = PayloadWriter::default();
                 changes.iter().for_each(|change| change.encode(&mut out));
@@ -362,14 +362,14 @@ impl Machine for Cluster {
             }
             ClusterRecord::PartitionsAdded { topic, partitions } => {
                 let existing =
-                    Arc::make_mut(self.topics.get_mut(topic).expect("only a topic that is there grows"));
+                    Arc::make_mut(self.topics.get_mut(topic).expect("the topic that gains partitions exists"));
                 let first = existing.partitions.len() as i32;
                 existing.partitions.extend_from_slice(partitions);
                 partitions.iter().for_each(|partition| self.increment_partitions(partition.shard));
                 self.enqueue_create_effects(*topic, first, partitions);
             }
             ClusterRecord::ConfigsSet { topic, class, configs } => {
-                let existing = self.topics.get_mut(topic).expect("only a topic that is there is configured");
+                let existing = self.topics.get_mut(topic).expect("the configured topic exists");
                 let existing = Arc::make_mut(existing);
                 let before = existing.pool();
                 existing.configs.clone_from(configs);

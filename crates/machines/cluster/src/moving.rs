@@ -57,13 +57,13 @@ impl Cluster {
 
     /// Returns the amount by which a partition's leader epoch exceeds its shard's epoch.
     pub fn epoch_lead(&self, id: PartitionId) -> u32 {
-        self.leads.get(&id).copied().unwrap_or_default()
+        self.epoch_leads.get(&id).copied().unwrap_or_default()
     }
 
     pub(crate) fn set_epoch_lead(&mut self, id: PartitionId, lead: u32) {
         match lead {
-            0 => drop(self.leads.remove(&id)),
-            lead => drop(self.leads.insert(id, lead)),
+            0 => drop(self.epoch_leads.remove(&id)),
+            lead => drop(self.epoch_leads.insert(id, lead)),
         }
     }
 
@@ -170,8 +170,8 @@ impl Cluster {
                 canceled.entry(shard).or_default().push(*index);
             }
         }
-        let canceled = canceled.into_iter().map(|(shard, partitions)| (shard, EffectKind::Stay(partitions)));
-        let dropped = dropped.into_iter().map(|(shard, partitions)| (shard, EffectKind::Forget(partitions)));
+        let canceled = canceled.into_iter().map(|(shard, partitions)| (shard, EffectKind::CancelMoves(partitions)));
+        let dropped = dropped.into_iter().map(|(shard, partitions)| (shard, EffectKind::DropPartitions(partitions)));
         canceled.chain(dropped).for_each(|(shard, kind)| self.enqueue_effect(Effect { shard, topic, kind }));
         for (index, to) in places {
             if *to != existing.partitions[*index as usize].shard {
@@ -197,7 +197,7 @@ impl Cluster {
     /// Clears the epoch leads of a shard's partitions. An in-memory shard starts empty in each epoch, which resets their leader epochs.
     pub(crate) fn clear_epoch_leads(&mut self, shard: ShardId) {
         let is_in_shard = |id: &PartitionId| self.partition(*id).is_some_and(|partition| partition.shard == shard);
-        let all: Vec<_> = self.leads.keys().copied().filter(is_in_shard).collect();
+        let all: Vec<_> = self.epoch_leads.keys().copied().filter(is_in_shard).collect();
         all.into_iter().for_each(|id| self.set_epoch_lead(id, 0));
     }
 
@@ -227,19 +227,19 @@ impl Cluster {
     }
 
     pub(crate) fn replay_moved(&mut self, id: PartitionId, reserved_end: Offset, leader_epoch: Epoch) {
-        let PartitionMove { to, .. } = self.moves.remove(&id).expect("only a partition that moves has moved");
+        let PartitionMove { to, .. } = self.moves.remove(&id).expect("a moved partition has a pending move");
         if self.class_of(to) == Some(StorageClass::Memory) {
             self.memory_epoch = self.memory_epoch.max(leader_epoch);
         }
         let epoch = self.shards.get(&to).map_or(Epoch(0), |shard| shard.epoch);
         self.set_epoch_lead(id, leader_epoch.0.saturating_sub(epoch.0));
         let topic = self.topics.get_mut(&id.topic).map(std::sync::Arc::make_mut);
-        let partition = &mut topic.expect("a topic that moves is there").partitions[id.index as usize];
+        let partition = &mut topic.expect("the topic of a moving partition exists").partitions[id.index as usize];
         partition.reserved_end = reserved_end;
         // The new shard has counted the partition since the move started, so only the old shard's count changes.
         let from = std::mem::replace(&mut partition.shard, to);
         self.decrement_partitions(from);
-        self.enqueue_effect(Effect { shard: from, topic: id.topic, kind: EffectKind::Forget(vec![id.index]) });
+        self.enqueue_effect(Effect { shard: from, topic: id.topic, kind: EffectKind::DropPartitions(vec![id.index]) });
         self.update_misplaced_for_partition(id);
     }
 }

@@ -26,7 +26,7 @@ impl Cluster {
 
     pub(crate) fn register_name(&mut self, name: &TopicName, id: TopicId) {
         let old = self.names.insert(name.clone(), id);
-        assert!(old.is_none(), "a name is taken once");
+        assert!(old.is_none(), "topic names are unique");
         self.metric_names.insert(metric_name(name), id);
     }
 

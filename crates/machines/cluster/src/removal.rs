@@ -86,7 +86,7 @@ impl Cluster {
         }
         let mut floor = Epoch(0);
         if let Some(successor) = successor {
-            let lead = self.leads.values().copied().max().unwrap_or_default();
+            let lead = self.epoch_leads.values().copied().max().unwrap_or_default();
             floor = Epoch(self.epoch_floor().max(shard.epoch).0 + lead + EPOCH_MARGIN);
             self.shards.insert(successor, Shard::new(shard.role));
             let topics: Vec<TopicId> = self.topics.keys().copied().collect();

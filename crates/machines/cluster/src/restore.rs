@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// Returns the id of the backup that was completely restored into this cluster.
-    pub fn restored(&self) -> Option<&str> {
+    pub fn restored_backup(&self) -> Option<&str> {
         self.configs.get(&ConfigOwner::Features)?.get(RESTORED).map(String::as_str)
     }
 }

@@ -1,4 +1,5 @@
-//! Who may do what, and how much: access control lists, quotas, and what is kept of users' passwords. The rules themselves are in `klamm-security`.
+//! The cluster's security state: ACLs, roles, quotas, SCRAM credentials, delegation tokens and ended console sessions. `klamm-security`
+//! evaluates the rules.
 
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -28,65 +29,65 @@ const MEMBER_REMOVED: u8 = 10;
 /// Since format level 3.
 const SESSION_ENDED: u8 = 11;
 
-/// A change of what users may do, or of how they log in.
+/// A change to users' permissions, quotas, credentials or sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SecurityChange {
-    /// A rule is there from now on.
+    /// Adds an ACL.
     AddAcl(Acl),
-    /// A rule is gone.
+    /// Removes an ACL.
     RemoveAcl(Acl),
-    /// A user has this password.
+    /// Sets a user's SCRAM credential for one mechanism.
     SetCredential {
         /// The user's name.
         user: String,
-        /// The mechanism.
+        /// The SCRAM mechanism.
         mechanism: Mechanism,
-        /// What is kept of the password.
+        /// The salt and the keys that are derived from the password.
         credential: Credential,
     },
-    /// A user can't log in by this mechanism any more.
+    /// Removes a user's SCRAM credential for one mechanism.
     RemoveCredential {
         /// The user's name.
         user: String,
-        /// The mechanism.
+        /// The SCRAM mechanism.
         mechanism: Mechanism,
     },
-    /// A delegation token is there.
+    /// Adds or replaces a delegation token.
     SetToken(DelegationToken),
-    /// A delegation token expires at another time, if it is still there.
+    /// Changes the expiry time of a delegation token, if the token still exists.
     RenewToken {
-        /// Its id.
+        /// The token's id.
         id: String,
-        /// When, by the wall clock in milliseconds.
+        /// The new expiry time, in milliseconds since the Unix epoch.
         expires_ms: i64,
     },
-    /// A delegation token is gone.
+    /// Removes the delegation token with this id.
     RemoveToken(String),
-    /// Clients may do so much, or without limit.
+    /// Sets or removes a client quota.
     SetQuota {
-        /// Which clients.
+        /// The user, client id or IP address that the quota applies to.
         owner: QuotaOwner,
-        /// What.
+        /// The kind of quota.
         quota: Quota,
-        /// How much; None for no limit.
+        /// The limit; None removes the quota.
         rate: Option<Rate>,
     },
-    /// A role gains a member.
+    /// Adds a member to a role.
     AddMember(Membership),
-    /// A role loses a member.
+    /// Removes a member from a role.
     RemoveMember(Membership),
-    /// A console session ends before it expires.
+    /// Ends a console session before it expires.
     EndSession {
-        /// The principal of its user.
+        /// The principal of the session's user.
         user: String,
-        /// The session.
+        /// The session's id.
         id: SessionId,
-        /// Sessions that were issued before this time have expired, and are no longer listed.
+        /// Sessions that were issued before this time have expired, and are dropped from the list of ended sessions.
         expired_before_ms: i64,
     },
 }
 
-/// What is kept of users' passwords.
+/// The SCRAM credentials, by user and mechanism.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Users(OrdMap<(Arc<str>, Mechanism), Arc<Credential>>);
 
@@ -101,21 +102,21 @@ pub(crate) fn encode_acl(out: &mut PayloadWriter, acl: &Acl) {
 }
 
 pub(crate) fn decode_acl(input: &mut PayloadReader) -> Result<Acl, Corrupt> {
-    fn known<T>(input: &mut PayloadReader, of: fn(i8) -> Option<T>) -> Result<T, Corrupt> {
+    fn decode_enum<T>(input: &mut PayloadReader, of: fn(i8) -> Option<T>) -> Result<T, Corrupt> {
         i8::try_from(input.u8()?)
             .ok()
             .and_then(of)
             .ok_or(Corrupt::Unknown("an unknown enum value in an access control list"))
     }
-    let (resource, pattern) = (known(input, ResourceType::of)?, known(input, Pattern::of)?);
-    let (operation, permission) = (known(input, Operation::of)?, known(input, Permission::of)?);
+    let (resource, pattern) = (decode_enum(input, ResourceType::of)?, decode_enum(input, Pattern::of)?);
+    let (operation, permission) = (decode_enum(input, Operation::of)?, decode_enum(input, Permission::of)?);
     let (name, principal, host) = (input.text()?, input.text()?, input.text()?);
     Ok(Acl { resource, pattern, name, principal, host, operation, permission })
 }
 
 impl SecurityChange {
-    /// Whether it only takes something away.
-    pub(crate) fn removes(&self) -> bool {
+    /// Returns true if the change only removes something or ends a session. Such a change is allowed on a full disk.
+    pub(crate) fn is_removal(&self) -> bool {
         matches!(
             self,
             Self::RemoveAcl(_)
@@ -139,17 +140,17 @@ impl SecurityChange {
         }
     }
 
-    /// Its persisted form, which backups hold too.
+    /// Encodes the change in its persisted form, which backups also use.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = PayloadWriter::default();
         self.encode(&mut out);
         out.finish().concat()
     }
 
-    /// Reads [`Self::to_bytes`].
+    /// Decodes the output of [`Self::to_bytes`].
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the bytes are not a valid change.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut input = PayloadReader::new(bytes::Bytes::copy_from_slice(bytes));
         let change = Self::decode(&mut input)?;
@@ -202,7 +203,7 @@ impl SecurityChange {
                 out.u8(QUOTA_SET);
                 match &owner.address {
                     Some(address) => {
-                        out.u8(OF_ADDRESS);
+                        out.u8(ADDRESS_OWNER);
                         encode_name(out, Some(address));
                     }
                     None => {
@@ -255,7 +256,7 @@ impl SecurityChange {
             TOKEN_REMOVED => input.text().map(Self::RemoveToken),
             QUOTA_SET => {
                 let owner = match input.u8()? {
-                    OF_ADDRESS => QuotaOwner { address: decode_name(input)?, ..QuotaOwner::default() },
+                    ADDRESS_OWNER => QuotaOwner { address: decode_name(input)?, ..QuotaOwner::default() },
                     kind => QuotaOwner {
                         user: decode_named(kind, input)?,
                         client: decode_name(input)?,
@@ -263,9 +264,9 @@ impl SecurityChange {
                     },
                 };
                 let quota = Quota::named(&input.text()?).ok_or(Corrupt::Unknown("an unknown quota"))?;
-                let (is_there, rate) = (input.u8()? != 0, Rate::new(f64::from_bits(input.u64()?)));
+                let (is_set, rate) = (input.u8()? != 0, Rate::new(f64::from_bits(input.u64()?)));
                 let rate = rate.ok_or(Corrupt::Malformed("a quota that is not a number"))?;
-                Ok(Self::SetQuota { owner, quota, rate: is_there.then_some(rate) })
+                Ok(Self::SetQuota { owner, quota, rate: is_set.then_some(rate) })
             }
             MEMBER_ADDED => decode_membership(input).map(Self::AddMember),
             MEMBER_REMOVED => decode_membership(input).map(Self::RemoveMember),
@@ -290,8 +291,8 @@ fn decode_membership(input: &mut PayloadReader) -> Result<Membership, Corrupt> {
     Ok(Membership { role: input.text()?, member: input.text()? })
 }
 
-/// A quota's owner is an address. Else this byte says how the user is named.
-const OF_ADDRESS: u8 = 3;
+/// The first byte of a quota owner that is an IP address. For other owners, this byte is the tag of the user's name.
+const ADDRESS_OWNER: u8 = 3;
 
 fn encode_name(out: &mut PayloadWriter, name: Option<&Named>) {
     match name {
@@ -319,48 +320,48 @@ fn decode_named(kind: u8, input: &mut PayloadReader) -> Result<Option<Named>, Co
 }
 
 impl Cluster {
-    /// How much clients may do.
+    /// Returns the client quotas.
     pub fn quotas(&self) -> &Quotas {
         &self.quotas
     }
 
-    /// The access control lists.
+    /// Returns the access control lists.
     pub fn acls(&self) -> &Acls {
         &self.acls
     }
 
-    /// The members of roles.
+    /// Returns the roles with their members.
     pub fn roles(&self) -> &Roles {
         &self.roles
     }
 
-    /// The console sessions that were ended by a logout.
+    /// Returns the console sessions that were ended by a logout.
     pub fn ended_sessions(&self) -> &EndedSessions {
         &self.ended_sessions
     }
 
-    /// What is kept of a user's password.
+    /// Returns a user's SCRAM credential for a mechanism.
     pub fn credential(&self, user: &str, mechanism: Mechanism) -> Option<&Arc<Credential>> {
         self.users.0.get(&(user.into(), mechanism))
     }
 
-    /// The users who can log in, by name, with the mechanisms of each.
+    /// Returns all SCRAM credentials with their user and mechanism, sorted by user.
     pub fn credentials(&self) -> impl Iterator<Item = (&Arc<str>, Mechanism, &Arc<Credential>)> {
         self.users.0.iter().map(|((user, mechanism), credential)| (user, *mechanism, credential))
     }
 
-    /// A delegation token.
+    /// Returns the delegation token with this id.
     pub fn token(&self, id: &str) -> Option<&Arc<DelegationToken>> {
         self.tokens.get(id)
     }
 
-    /// All delegation tokens, by id.
+    /// Returns all delegation tokens, sorted by id.
     pub fn tokens(&self) -> impl Iterator<Item = &Arc<DelegationToken>> {
         self.tokens.values()
     }
 
-    /// Revokes the delegation tokens of users who lose their last credential by these changes.
-    fn revocations(&self, changes: &[SecurityChange]) -> Vec<SecurityChange> {
+    /// Returns the changes that revoke the delegation tokens of users who lose their last credential through `changes`.
+    fn token_revocations(&self, changes: &[SecurityChange]) -> Vec<SecurityChange> {
         if !changes.iter().any(|change| matches!(change, SecurityChange::RemoveCredential { .. })) {
             return Vec::new();
         }
@@ -376,11 +377,11 @@ impl Cluster {
         Mechanism::ALL.into_iter().any(|mechanism| self.credential(user, mechanism).is_some())
     }
 
-    pub(crate) fn secure(&self, mut changes: Vec<SecurityChange>) -> Decision<ClusterRecord, Reply> {
+    pub(crate) fn decide_security(&self, mut changes: Vec<SecurityChange>) -> Decision<ClusterRecord, Reply> {
         if let Err(error) = changes.iter().try_for_each(|change| change.check_level(self.format_level)) {
             return Decision::reply(Reply::LevelTooLow(error));
         }
-        changes.extend(self.revocations(&changes));
+        changes.extend(self.token_revocations(&changes));
         match changes.is_empty() {
             true => Decision::reply(Reply::Done),
             false => Decision::record(ClusterRecord::SecurityChanged(changes), Reply::Done),

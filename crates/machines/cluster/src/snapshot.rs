@@ -1,6 +1,6 @@
-//! The cluster's state as it is stored in snapshots, version 1. There is one pair for the counters, one for each
-//! topic, each effect and each partition that moves. If there are producers that may be forgotten, one more pair says which. One codec,
-//! one file.
+//! The codec of the cluster's snapshots, version 1. A snapshot is a list of key-value pairs: one for the counters, and one for each topic,
+//! effect, pending move, broker and so on. The first byte of a key is its kind, and the first byte of a value is the version. The
+//! `FORGOTTEN` pair exists only if there are producers whose state may have been deleted.
 
 use std::sync::Arc;
 
@@ -23,8 +23,8 @@ const MEMORY_EPOCH: u8 = 5;
 const BROKER: u8 = 6;
 const OWNER: u8 = 7;
 const CONTROLLER: u8 = 8;
-const LEAD: u8 = 9;
-const LAST_ID: u8 = 10;
+const EPOCH_LEAD: u8 = 9;
+const HIGHEST_BROKER_ID: u8 = 10;
 const REPLICAS: u8 = 11;
 const ACL: u8 = 12;
 const CREDENTIAL: u8 = 13;
@@ -58,7 +58,7 @@ fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> Pair {
 
 pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
     let mut pairs = Vec::new();
-    // First, so that an earlier release stops before any pair whose layout has changed.
+    // The format level comes first, so that an earlier release stops before it reads any pair whose layout has changed.
     if cluster.format_level > FormatLevel::FIRST {
         pairs.push(pair(FORMAT_LEVEL, &[], |out| format_level::encode(out, cluster.format_level)));
     }
@@ -80,10 +80,10 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
     if cluster.forgotten_below > 0 {
         pairs.push(pair(FORGOTTEN, &[], |out| out.i64(cluster.forgotten_below)));
     }
-    for (partition, one) in &cluster.moves {
+    for (partition, pending) in &cluster.moves {
         pairs.push(pair(MOVE, &partition.to_bytes(), |out| {
-            out.u32(one.to.0);
-            out.u64(one.number);
+            out.u32(pending.to.0);
+            out.u64(pending.number);
         }));
     }
     if cluster.memory_epoch > Epoch(0) {
@@ -128,8 +128,8 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
         owner.encode(&mut key);
         pairs.push(pair(CONFIGS, &key.finish().concat(), |out| record::encode_configs(out, configs)));
     }
-    if cluster.brokers.keys().next_back().is_none_or(|last| *last < cluster.last_id) {
-        pairs.push(pair(LAST_ID, &[], |out| out.i32(cluster.last_id)));
+    if cluster.brokers.keys().next_back().is_none_or(|last| *last < cluster.highest_broker_id) {
+        pairs.push(pair(HIGHEST_BROKER_ID, &[], |out| out.i32(cluster.highest_broker_id)));
     }
     for (id, shard) in &cluster.shards {
         if let Some(owner) = shard.owner {
@@ -162,8 +162,8 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
         use_format_level(FormatLevel::REPLICATION_FACTORS);
         pairs.push(pair(REMOVED_SHARD, &shard.0.to_be_bytes(), |out| out.u32(floor.0)));
     }
-    for (partition, lead) in &cluster.leads {
-        pairs.push(pair(LEAD, &partition.to_bytes(), |out| out.u32(*lead)));
+    for (partition, lead) in &cluster.epoch_leads {
+        pairs.push(pair(EPOCH_LEAD, &partition.to_bytes(), |out| out.u32(*lead)));
     }
     for (key, value) in cluster.registry.snapshot() {
         use_format_level(FormatLevel::SCHEMA_REGISTRY);
@@ -203,7 +203,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         TOPIC => {
             let topic = record::decode_topic(&mut input)?;
             if cluster.names.contains_key(&topic.name) || cluster.topics.contains_key(&topic.id) {
-                return Err(Corrupt::Duplicate("a topic that is there twice in a cluster snapshot"));
+                return Err(Corrupt::Duplicate("a duplicate topic in a cluster snapshot"));
             }
             cluster.insert_topic(topic);
         }
@@ -220,7 +220,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         BROKER => {
             let status = brokers::broker_status_of(input.u8()?)?;
             let registration = Registration::decode(&mut input)?;
-            cluster.last_id = cluster.last_id.max(registration.id);
+            cluster.highest_broker_id = cluster.highest_broker_id.max(registration.id);
             cluster.brokers.insert(registration.id, Arc::new(Broker { registration, status }));
         }
         LISTENERS => {
@@ -254,8 +254,8 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         CONTROLLER => {
             (cluster.controller, cluster.secret) = (Some(input.i32()?), Some(input.array()?));
         }
-        LEAD => {
-            cluster.leads.insert(PartitionId::from_bytes(key.array()?), input.u32()?);
+        EPOCH_LEAD => {
+            cluster.epoch_leads.insert(PartitionId::from_bytes(key.array()?), input.u32()?);
         }
         REPLICAS => {
             let (shard, replicas) = (ShardId(key.u32()?), record::decode_replicas(&mut input)?);
@@ -282,7 +282,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             SecurityChange::EndSession { user, id, .. } => cluster.ended_sessions.insert(&user, id),
             _ => return Err(Corrupt::Malformed("a change instead of an ended session")),
         },
-        LAST_ID => cluster.last_id = input.i32()?,
+        HIGHEST_BROKER_ID => cluster.highest_broker_id = input.i32()?,
         FORGOTTEN => cluster.forgotten_below = input.i64()?,
         EFFECT => {
             cluster.outbox.insert(key.u64()?, Arc::new(decode_effect(&mut input)?));
@@ -296,8 +296,8 @@ pub(crate) fn encode_effect(out: &mut PayloadWriter, effect: &Effect) {
     out.u32(effect.shard.0);
     out.raw(&effect.topic.0);
     match &effect.kind {
-        EffectKind::Drop => out.u8(0),
-        EffectKind::ForgetOffsets(name) => {
+        EffectKind::DropTopic => out.u8(0),
+        EffectKind::DeleteOffsets(name) => {
             out.u8(2);
             out.bytes(name.as_str().as_bytes());
         }
@@ -310,11 +310,11 @@ pub(crate) fn encode_effect(out: &mut PayloadWriter, effect: &Effect) {
             out.raw(&source.0);
             encode_partitions(out, partitions);
         }
-        EffectKind::Forget(partitions) => {
+        EffectKind::DropPartitions(partitions) => {
             out.u8(4);
             encode_indexes(out, partitions);
         }
-        EffectKind::Stay(partitions) => {
+        EffectKind::CancelMoves(partitions) => {
             out.u8(5);
             encode_indexes(out, partitions);
         }
@@ -348,15 +348,15 @@ fn decode_indexes(input: &mut PayloadReader) -> Result<Vec<i32>, Corrupt> {
 pub(crate) fn decode_effect(input: &mut PayloadReader) -> Result<Effect, Corrupt> {
     let (shard, topic) = (ShardId(input.u32()?), TopicId(input.array()?));
     let kind = match input.u8()? {
-        0 => EffectKind::Drop,
+        0 => EffectKind::DropTopic,
         1 => EffectKind::Create(decode_partitions(input)?),
         2 => {
             let name = TopicName::parse(&input.text()?).map_err(|_| Corrupt::Malformed("a topic's name"))?;
-            EffectKind::ForgetOffsets(name)
+            EffectKind::DeleteOffsets(name)
         }
         3 => EffectKind::Fork { source: TopicId(input.array()?), partitions: decode_partitions(input)? },
-        4 => EffectKind::Forget(decode_indexes(input)?),
-        5 => EffectKind::Stay(decode_indexes(input)?),
+        4 => EffectKind::DropPartitions(decode_indexes(input)?),
+        5 => EffectKind::CancelMoves(decode_indexes(input)?),
         _ => return Err(Corrupt::Unknown("an unknown kind of effect")),
     };
     Ok(Effect { shard, topic, kind })

@@ -1,4 +1,4 @@
-//! The cluster's state. Handlers read it as an image.
+//! The cluster's state. Request handlers read it as an immutable image.
 
 use std::sync::Arc;
 
@@ -14,27 +14,27 @@ use klamm_security::{Acls, DelegationToken, Quotas, Roles, session::EndedSession
 
 use crate::{Broker, ConfigOwner, Mirror, PartitionMove, security::Users, snapshot, topic_config::Configs};
 
-/// What a shard is for.
+/// The kind of state that a shard holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShardRole {
-    /// Partitions of a storage class.
+    /// The shard holds partitions of this storage class.
     Partitions(StorageClass),
-    /// Consumer groups and their offsets, on disk.
+    /// The shard holds consumer groups and their offsets, on disk.
     Groups,
 }
 
-/// A shard beside the cluster's own.
+/// The metadata of a shard other than shard 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shard {
-    /// What it is for.
+    /// The kind of state that the shard holds.
     pub role: ShardRole,
-    /// How many partitions it has.
+    /// The number of partitions in the shard, including those that are moving into it.
     pub partitions: u32,
-    /// The broker that should serve it.
+    /// The broker that the shard is assigned to.
     pub owner: Option<BrokerId>,
-    /// The epoch in which its owner serves it; 0 while it does not.
+    /// The epoch in which the owner serves the shard; 0 until the owner reports that it does.
     pub epoch: Epoch,
-    /// How often it got another owner. What a broker knows of it from before the last time may be old.
+    /// The number of times that the shard's owner has changed. State that a broker kept from before the last change may be stale.
     pub handovers: u32,
 }
 
@@ -44,67 +44,67 @@ impl Shard {
     }
 }
 
-/// A partition as the cluster knows it.
+/// The metadata of one partition of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicPartition {
-    /// The shard that holds it.
+    /// The shard that holds the partition.
     pub shard: ShardId,
-    /// Offsets below are reserved (storage class `memory`; elsewhere `i64::MAX`).
+    /// The exclusive end of the reserved offsets for the storage class `memory`; `i64::MAX` for the other classes.
     pub reserved_end: Offset,
 }
 
-/// A topic.
+/// The metadata of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// Its id.
+    /// The topic's id.
     pub id: TopicId,
-    /// The storage class that it should have. Its partitions may still be on their way.
+    /// The storage class that the topic should have. Its partitions may still be moving to shards of that class.
     pub class: StorageClass,
-    /// Its partitions, by index.
+    /// The topic's partitions, by index.
     pub partitions: Vec<TopicPartition>,
-    /// Its own configurations, in their canonical form.
+    /// The topic's configuration overrides, in their canonical form.
     pub configs: Configs,
 }
 
 impl Topic {
-    /// Whether it has a partition of this index.
-    pub fn has(&self, index: i32) -> bool {
+    /// Returns true if the topic has a partition with this index.
+    pub fn has_partition(&self, index: i32) -> bool {
         usize::try_from(index).is_ok_and(|index| index < self.partitions.len())
     }
 }
 
-/// What another shard has to do.
+/// An action that another shard must apply because the metadata changed. It stays in the outbox until the shard has applied it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Effect {
-    /// The shard.
+    /// The shard that must apply the effect.
     pub shard: ShardId,
-    /// The topic that it is about.
+    /// The affected topic.
     pub topic: TopicId,
-    /// What to do.
+    /// The action to apply.
     pub kind: EffectKind,
 }
 
 impl Effect {
-    /// The bytes that one broker sends to another.
+    /// Encodes the effect for a call between brokers.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = PayloadWriter::default();
         snapshot::encode_effect(&mut out, self);
         out.finish().concat().into()
     }
 
-    /// Reads [`Self::to_bytes`].
+    /// Decodes the output of [`Self::to_bytes`].
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the bytes are not a valid effect.
     pub fn from_bytes(bytes: Bytes) -> Result<Self, Corrupt> {
         let mut input = PayloadReader::new(bytes);
         let effect = snapshot::decode_effect(&mut input)?;
         input.finish().map(|()| effect)
     }
 
-    /// The topics whose other effects have to keep their order with this one.
+    /// Returns the topics that this effect involves. Effects that share a topic must be applied in order.
     pub fn topics(&self) -> impl Iterator<Item = TopicId> + use<> {
         let source = match self.kind {
             EffectKind::Fork { source, .. } => Some(source),
@@ -114,59 +114,59 @@ impl Effect {
     }
 }
 
-/// The kinds of effects.
+/// The action of an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EffectKind {
-    /// Begin these partitions of the topic: index, first offset, end of reserved offsets.
+    /// Creates these partitions of the topic, each given as (index, first offset, end of reserved offsets).
     Create(Vec<(i32, Offset, Offset)>),
-    /// Begin partitions with another topic's records: index, first offset of its own, end of reserved offsets.
+    /// Creates partitions that start with another topic's records.
     Fork {
-        /// The topic that has the records.
+        /// The topic to fork.
         source: TopicId,
-        /// The partitions.
+        /// The partitions, each given as (index, first offset after the inherited records, end of reserved offsets).
         partitions: Vec<(i32, Offset, Offset)>,
     },
-    /// Forget the topic's partitions.
-    Drop,
-    /// Forget these partitions: another shard has them.
-    Forget(Vec<i32>),
-    /// Go on with these partitions: their moves were given up.
-    Stay(Vec<i32>),
-    /// Forget the offsets that groups committed for the topic of this name.
-    ForgetOffsets(TopicName),
+    /// Drops all of the topic's partitions in the shard.
+    DropTopic,
+    /// Drops these partitions from the shard, because another shard holds them.
+    DropPartitions(Vec<i32>),
+    /// Keeps serving these partitions, because their moves were canceled.
+    CancelMoves(Vec<i32>),
+    /// Deletes the offsets that groups committed for the topic with this name.
+    DeleteOffsets(TopicName),
 }
 
-/// The cluster.
+/// The state of shard 0: all of the cluster's metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cluster {
     pub(crate) id: Option<[u8; 16]>,
     pub(crate) format_level: FormatLevel,
     pub(crate) topics: OrdMap<TopicId, Arc<Topic>>,
     pub(crate) names: OrdMap<TopicName, TopicId>,
-    /// The same names with every `.` as `_`.
+    /// The topic ids by name, with every `.` replaced by `_`, for detecting collisions.
     pub(crate) metric_names: OrdMap<Arc<str>, TopicId>,
     pub(crate) shards: OrdMap<ShardId, Shard>,
     pub(crate) next_producer_id: ProducerId,
     pub(crate) forgotten_below: ProducerId,
     pub(crate) outbox: OrdMap<u64, Arc<Effect>>,
-    /// The number of the next effect, or of the next move.
+    /// The sequence number of the next effect or move attempt, which share this counter.
     pub(crate) next_number: u64,
     pub(crate) moves: OrdMap<PartitionId, PartitionMove>,
     pub(crate) memory_epoch: Epoch,
-    /// The highest id that a broker ever had.
-    pub(crate) last_id: BrokerId,
-    /// By how much leader epochs of partitions are above the epochs of their shards, where they are.
-    pub(crate) leads: OrdMap<PartitionId, u32>,
+    /// The highest id that any broker has ever had.
+    pub(crate) highest_broker_id: BrokerId,
+    /// The amount by which a partition's leader epoch exceeds its shard's epoch, for the partitions where it does.
+    pub(crate) epoch_leads: OrdMap<PartitionId, u32>,
     pub(crate) brokers: OrdMap<BrokerId, Arc<Broker>>,
     pub(crate) controller: Option<BrokerId>,
     pub(crate) secret: Option<[u8; 32]>,
-    /// The copies of shards that are kept on the disks of brokers.
+    /// The replicas of the shards that are stored on the brokers' own disks.
     pub(crate) replicas: OrdMap<ShardId, Arc<[Replica]>>,
-    /// Shards that are gone, each with an epoch above those of the partitions that it lost.
+    /// The removed shards, each with an epoch above the leader epochs of the partitions that were lost with it.
     pub(crate) removed: OrdMap<ShardId, Epoch>,
-    /// The brokers that reassignments have chosen for shards.
+    /// The broker that each pinned shard is pinned to.
     pub(crate) pins: OrdMap<ShardId, BrokerId>,
-    /// The brokers that reassignments have named for partitions, in their order.
+    /// The replicas of partitions, in the order that their last reassignment listed them.
     pub(crate) replica_orders: OrdMap<PartitionId, Arc<[BrokerId]>>,
     pub(crate) acls: Acls,
     pub(crate) users: Users,
@@ -174,94 +174,95 @@ pub struct Cluster {
     pub(crate) ended_sessions: EndedSessions,
     pub(crate) quotas: Quotas,
     pub(crate) tokens: OrdMap<Arc<str>, Arc<DelegationToken>>,
-    /// What is configured for brokers and clients.
+    /// The dynamic configurations of resources other than topics.
     pub(crate) configs: OrdMap<ConfigOwner, Arc<Configs>>,
     pub(crate) registry: Registry,
     pub(crate) mirrors: OrdMap<String, Arc<Mirror>>,
-    /// Known from the topics and the moves; it is not stored.
+    /// The misplaced topics. The set is derived from the topics and the moves, and is not persisted.
     pub(crate) misplaced: OrdSet<TopicId>,
 }
 
 impl Cluster {
-    /// The cluster's id; None before it began.
+    /// Returns the cluster's id, or None before the cluster is initialized.
     pub fn id(&self) -> Option<[u8; 16]> {
         self.id
     }
 
-    /// A topic by id.
+    /// Returns the topic with this id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.get(&id)
     }
 
-    /// A topic by name.
+    /// Returns the topic with this name.
     pub fn topic_named(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(self.names.get(name)?)
     }
 
-    /// All topics, by name.
+    /// Returns all topics, sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.names.values().map(|id| &self.topics[id])
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// The shards beside the cluster's own.
+    /// Returns all shards except shard 0.
     pub fn shards(&self) -> impl Iterator<Item = (ShardId, Shard)> {
         self.shards.iter().map(|(id, shard)| (*id, *shard))
     }
 
-    /// One of those shards.
+    /// Returns the shard with this id. None for shard 0 and for unknown ids.
     pub fn shard(&self, id: ShardId) -> Option<Shard> {
         self.shards.get(&id).copied()
     }
 
-    /// The copies of a shard; none if it is in a store that all brokers share.
+    /// Returns a shard's replicas. The list is empty if the shard is in a store that all brokers share.
     pub fn replicas(&self, shard: ShardId) -> &[Replica] {
         self.replicas.get(&shard).map_or(&[], |replicas| replicas)
     }
 
-    /// Those of a shard's copies that keep up, and whose brokers are live.
+    /// Returns the live brokers that hold an in-sync replica among `replicas`.
     pub fn in_sync<'a>(&'a self, replicas: &'a [Replica]) -> impl Iterator<Item = BrokerId> + 'a {
         let is_live = |id: &BrokerId| self.broker(*id).is_some_and(|broker| broker.is_live());
         replicas.iter().filter(|replica| replica.is_in_sync).map(|replica| replica.broker).filter(is_live)
     }
 
-    /// What is known of a partition.
+    /// Returns the metadata of a partition, or None if the partition does not exist.
     pub fn partition(&self, id: PartitionId) -> Option<TopicPartition> {
         let index = usize::try_from(id.index).ok()?;
         self.topic(id.topic)?.partitions.get(index).copied()
     }
 
-    /// What other shards still have to do, in order.
+    /// Returns the effects that other shards have yet to apply, in the order of their sequence numbers.
     pub fn outbox(&self) -> impl Iterator<Item = (u64, &Arc<Effect>)> {
         self.outbox.iter().map(|(sequence, effect)| (*sequence, effect))
     }
 
-    /// Whether a producer id is of this cluster. Each cluster begins at a number of its own, so that clients that outlive a
-    /// cluster whose data was wiped are not taken for the next one's.
-    pub fn gave_out(&self, id: ProducerId) -> bool {
-        // One that began before that was so counts from 0.
+    /// Returns true if this cluster has reserved the producer id. Each cluster starts at a different id, so that the producers of a wiped
+    /// cluster are not mistaken for those of its replacement.
+    pub fn has_issued_producer_id(&self, id: ProducerId) -> bool {
+        // A cluster that was created by an earlier version counts from 0.
         let from =
             if self.next_producer_id > self.first_producer_id() { self.first_producer_id() } else { 0 };
         (from..self.next_producer_id).contains(&id)
     }
 
-    /// Where producer ids begin: below 2^48, so that every client's numbers hold them.
+    /// Returns the cluster's first producer id, derived from the cluster id. It is below 2^48, so that every client's number type can hold
+    /// it.
     pub(crate) fn first_producer_id(&self) -> ProducerId {
         let id = self.id.unwrap_or_default();
         i64::from(u32::from_be_bytes([id[0], id[1], id[2], id[3]])) << 16
     }
 
-    /// The first producer id that nobody has.
+    /// Returns the lowest producer id that has not been reserved yet.
     pub fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
 
-    /// Producers with ids below this one may have written to a topic that was deleted: where its name is used again, they
-    /// go on with their sequences. None from here on wrote to a topic that is gone.
+    /// Returns the producer id below which producers may have written to a deleted topic. If that topic's name is reused, they continue
+    /// with their old sequence numbers. No producer with this id or a higher one has written to a deleted topic.
     pub fn forgotten_below(&self) -> ProducerId {
         self.forgotten_below
     }

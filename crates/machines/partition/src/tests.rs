@@ -258,7 +258,7 @@ fn creating_and_dropping_twice_is_once() {
 }
 
 #[test]
-fn a_snapshot_is_the_state() {
+fn a_snapshot_restores_the_state() {
     let mut story = Story::begin();
     for i in 0..7 {
         story.produce(0, batch(Some((i % 3, 1, 0)), 1)).ok();

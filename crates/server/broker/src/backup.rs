@@ -132,7 +132,7 @@ impl Caller {
         let image = self.broker.parts.image.load();
         if image.restoring_backup() == Some(backup) {
             Ok(())
-        } else if image.restored() == Some(backup) {
+        } else if image.restored_backup() == Some(backup) {
             Err(Failure::fatal("another run has finished this restore"))
         } else {
             // A follower may not have heard of it yet.

@@ -1,10 +1,10 @@
-//! A controller looks at its cluster once a second, while brokers come and load changes.
+//! Tests of the balancer, with a controller that runs one round each second while brokers join and the load changes.
 
 use std::time::Duration;
 
 use klamm_model::{BrokerId, ShardId};
 
-use super::Story;
+use super::Harness;
 use crate::{
     Command,
     balancing::{Balancer, Policy, CounterReading},
@@ -14,36 +14,36 @@ const SHARDS: [ShardId; 3] = [ShardId(1), ShardId(4), ShardId(5)];
 const BUSY: u64 = 10 << 20;
 
 struct Controller {
-    story: Story,
+    harness: Harness,
     balancer: Balancer,
     policy: Policy,
     now: Duration,
     counters: [u64; 3],
-    /// A broker whose reports do not arrive.
-    silent: Option<BrokerId>,
+    /// A broker whose load reports never arrive.
+    silent_broker: Option<BrokerId>,
 }
 
 impl Controller {
-    /// Broker 1 had all three shards, and broker 2 has joined.
-    fn of_two() -> Self {
-        let (balancer, policy, now, counters, silent) = Default::default();
+    /// Creates a cluster in which broker 1 owned all three shards, and broker 2 has joined and received one.
+    fn with_two_brokers() -> Self {
+        let (balancer, policy, now, counters, silent_broker) = Default::default();
         let mut controller =
-            Self { story: Story::with_three_shards(), balancer, policy, now, counters, silent };
+            Self { harness: Harness::with_three_shards(), balancer, policy, now, counters, silent_broker };
         assert_eq!(controller.run(5, [0; 3]), [1, 1, 1]);
-        controller.story.join(2);
+        controller.harness.join(2);
         assert_eq!(controller.run(5, [0; 3]), [2, 1, 1]);
         controller
     }
 
-    /// Time passes, in which the shards are written to at these rates. Returns their owners afterwards.
+    /// Simulates `seconds` of writes to the shards at these rates. Returns the shards' owners afterwards.
     fn run(&mut self, seconds: u64, rates: [u64; 3]) -> [BrokerId; 3] {
         for _ in 0..seconds {
             self.now += Duration::from_secs(1);
-            let cluster = &self.story.0;
+            let cluster = &self.harness.0;
             for ((shard, counter), rate) in SHARDS.into_iter().zip(&mut self.counters).zip(rates) {
                 *counter += rate;
                 let (owner, epoch) = cluster.owner(shard).expect("it is served");
-                if self.silent != Some(owner) {
+                if self.silent_broker != Some(owner) {
                     self.balancer.report(
                         cluster,
                         owner,
@@ -56,23 +56,23 @@ impl Controller {
             if changes.is_empty() {
                 changes = self.balancer.plan_load_moves(cluster, &self.policy, self.now);
             }
-            self.story.hand_over(&changes);
+            self.harness.hand_over(&changes);
         }
-        SHARDS.map(|shard| self.story.0.owner(shard).expect("it is served").0)
+        SHARDS.map(|shard| self.harness.0.owner(shard).expect("it is served").0)
     }
 }
 
 #[test]
 fn new_brokers_get_their_share_at_once() {
-    let mut controller = Controller::of_two();
-    controller.story.join(3);
+    let mut controller = Controller::with_two_brokers();
+    controller.harness.join(3);
     assert_eq!(controller.run(1, [0; 3]), [2, 3, 1]);
     assert_eq!(controller.run(600, [BUSY, 0, 0]), [2, 3, 1]);
 }
 
 #[test]
 fn lasting_load_moves_a_shard_and_nothing_moves_it_back() {
-    let mut controller = Controller::of_two();
+    let mut controller = Controller::with_two_brokers();
     assert_eq!(controller.run(600, [0, 1 << 20, 1 << 20]), [2, 1, 1], "little load");
     assert_eq!(controller.run(60, [0, BUSY, BUSY]), [2, 1, 1], "not yet");
     assert_eq!(controller.run(120, [0, BUSY, BUSY]), [2, 2, 1]);
@@ -82,23 +82,23 @@ fn lasting_load_moves_a_shard_and_nothing_moves_it_back() {
 }
 
 #[test]
-fn the_switch_a_pin_or_a_missing_report_holds_shards() {
+fn shards_stay_if_balancing_is_off_they_are_pinned_or_reports_are_missing() {
     let held = |change: fn(&mut Controller)| {
-        let mut controller = Controller::of_two();
+        let mut controller = Controller::with_two_brokers();
         change(&mut controller);
         controller.run(600, [0, BUSY, BUSY]) == [2, 1, 1]
     };
     assert!(!held(|_| {}));
     assert!(held(|controller| controller.policy.is_enabled = false));
-    assert!(held(|controller| controller.silent = Some(2)));
+    assert!(held(|controller| controller.silent_broker = Some(2)));
     assert!(held(|controller| {
-        controller.story.tell(Command::PinShards(vec![(ShardId(4), 1), (ShardId(5), 1)]));
+        controller.harness.submit(Command::PinShards(vec![(ShardId(4), 1), (ShardId(5), 1)]));
     }));
 }
 
 #[test]
 fn a_pinned_shard_goes_to_its_broker() {
-    let mut controller = Controller::of_two();
-    controller.story.tell(Command::PinShards(vec![(ShardId(5), 2)]));
+    let mut controller = Controller::with_two_brokers();
+    controller.harness.submit(Command::PinShards(vec![(ShardId(5), 2)]));
     assert_eq!(controller.run(600, [0; 3]), [2, 1, 2]);
 }

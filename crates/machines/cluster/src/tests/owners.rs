@@ -1,69 +1,69 @@
-//! What is configured for brokers and groups.
+//! Tests of the dynamic configurations of brokers, groups and features.
 
 use klamm_machine::Machine as _;
 use klamm_model::FormatLevel;
 
-use super::Story;
+use super::Harness;
 use crate::{
     Cluster, Command, ConfigChange, ConfigError, ConfigOwner, ConfigsChange, Reply, topic_config::Configs,
 };
 
 #[test]
 fn brokers_are_configured() {
-    let mut story = Story::begin();
-    let mut tell = |owner: &ConfigOwner, changes: &[(&str, Option<&str>)]| {
+    let mut harness = Harness::initialized();
+    let mut alter = |owner: &ConfigOwner, changes: &[(&str, Option<&str>)]| {
         let change = |value: Option<&str>| {
             value.map_or(ConfigChange::Delete, |value| ConfigChange::Set(value.to_owned()))
         };
         let changes = changes.iter().map(|(name, value)| ((*name).to_owned(), change(*value))).collect();
-        story.tell(Command::Configure { owner: owner.clone(), change: ConfigsChange::Incremental(changes) });
+        harness.submit(Command::Configure { owner: owner.clone(), change: ConfigsChange::Incremental(changes) });
     };
     let (all, one) = (ConfigOwner::Brokers, ConfigOwner::Broker(1));
-    tell(&all, &[("a", Some("1")), ("b", Some("2"))]);
-    tell(&one, &[("a", Some("3"))]);
-    tell(&all, &[("a", None)]);
-    let mut again = Cluster::default();
-    story.0.snapshot().into_iter().for_each(|(key, value)| again.restore(key, value).unwrap());
-    assert_eq!(again, story.0);
-    let told = |owner| format!("{:?}", again.configs_of(owner));
-    assert_eq!([told(&all), told(&one)], [r#"{"b": "2"}"#, r#"{"a": "3"}"#]);
+    alter(&all, &[("a", Some("1")), ("b", Some("2"))]);
+    alter(&one, &[("a", Some("3"))]);
+    alter(&all, &[("a", None)]);
+    let mut restored = Cluster::default();
+    harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert_eq!(restored, harness.0);
+    let describe = |owner| format!("{:?}", restored.configs_of(owner));
+    assert_eq!([describe(&all), describe(&one)], [r#"{"b": "2"}"#, r#"{"a": "3"}"#]);
 }
 
 #[test]
-fn a_group_configuration_demands_its_level() {
-    let mut story = Story::begin();
+fn a_group_configuration_requires_its_format_level() {
+    let mut harness = Harness::initialized();
     let owner = ConfigOwner::Group("billing".to_owned());
     let configs = Configs::from([("a".to_owned(), "1".to_owned())]);
     let configure =
         || Command::Configure { owner: owner.clone(), change: ConfigsChange::Replace(configs.clone()) };
-    let why = "a group configuration needs format level 2, and the cluster is at 1; upgrade all brokers, then run \
+    let expected = "a group configuration needs format level 2, and the cluster is at 1; upgrade all brokers, then run \
                `klamm cluster upgrade`";
-    let Reply::Configured(Err(ConfigError::Invalid(error))) = story.tell(configure()) else {
+    let Reply::Configured(Err(ConfigError::Invalid(error))) = harness.submit(configure()) else {
         panic!("the change was not rejected as invalid")
     };
-    assert_eq!(error.to_string(), why);
-    assert!(story.0.configs_of(&owner).is_empty());
+    assert_eq!(error.to_string(), expected);
+    assert!(harness.0.configs_of(&owner).is_empty());
 
-    story.tell(Command::RaiseFormatLevel(FormatLevel::CONSUMER_GROUPS));
-    assert_eq!(story.tell(configure()), Reply::Configured(Ok(())));
+    harness.submit(Command::RaiseFormatLevel(FormatLevel::CONSUMER_GROUPS));
+    assert_eq!(harness.submit(configure()), Reply::Configured(Ok(())));
     let mut restored = Cluster::default();
-    story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
     assert_eq!(*restored.configs_of(&owner), configs);
     assert!(restored.configs_of(&ConfigOwner::ClientMetrics("billing".to_owned())).is_empty());
 }
 
 #[test]
 fn only_new_clusters_get_the_audience_check() {
-    let existing = Story::begin().0;
+    let existing = Harness::initialized().0;
     assert!(existing.predates_audience_check());
     assert!(existing.initial_features().is_none());
 
-    let mut story = Story::default();
+    let mut harness = Harness::default();
     let begin = Command::Initialize { id: [1; 16], classes: Vec::new(), groups: 1 };
-    for command in [story.0.initial_features().unwrap(), begin] {
-        story.tell(command);
+    for command in [harness.0.initial_features().unwrap(), begin] {
+        harness.submit(command);
         let mut restored = Cluster::default();
-        story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+        harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
         assert!(!restored.predates_audience_check());
     }
 }

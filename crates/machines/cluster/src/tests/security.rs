@@ -1,4 +1,4 @@
-//! Access control lists and passwords survive in records and snapshots.
+//! Tests that ACLs, credentials, quotas, roles and ended sessions survive in records and snapshots.
 
 use klamm_machine::Machine as _;
 use klamm_model::FormatLevel;
@@ -7,7 +7,7 @@ use klamm_security::{
     ResourceType, session::SessionId,
 };
 
-use super::Story;
+use super::Harness;
 use crate::{Cluster, Command, Reply, SecurityChange};
 
 fn acl(name: &str) -> Acl {
@@ -29,10 +29,10 @@ fn password(user: &str, text: &str) -> SecurityChange {
 }
 
 #[test]
-fn users_and_rules_come_and_go() {
+fn adds_and_removes_acls_credentials_and_quotas() {
     use SecurityChange::{AddAcl, RemoveAcl, RemoveCredential};
-    let mut story = Story::begin();
-    story.tell(Command::AlterSecurity(vec![
+    let mut harness = Harness::initialized();
+    harness.submit(Command::AlterSecurity(vec![
         AddAcl(acl("a")),
         AddAcl(acl("b")),
         password("u", "1"),
@@ -44,26 +44,26 @@ fn users_and_rules_come_and_go() {
         address: None,
     };
     let quota = |quota, rate| SecurityChange::SetQuota { owner: owner.clone(), quota, rate: Rate::new(rate) };
-    story.tell(Command::AlterSecurity(vec![quota(Quota::Produce, 5.0), quota(Quota::Requests, 0.5)]));
-    let gone = RemoveCredential { user: "v".to_owned(), mechanism: Mechanism::Sha256 };
-    story.tell(Command::AlterSecurity(vec![RemoveAcl(acl("b")), gone]));
-    let mut again = Cluster::default();
-    story.0.snapshot().into_iter().for_each(|(key, value)| again.restore(key, value).unwrap());
-    assert_eq!(again, story.0);
-    assert!(again.acls().iter().eq([&acl("a")]));
-    assert!(again.credential("u", Mechanism::Sha256).unwrap().accepts(Mechanism::Sha256, "1"));
-    assert_eq!(again.credentials().count(), 1);
-    assert_eq!(again.quotas().find(Quota::Requests, "u", "c").map(|found| found.rate.get()), Some(0.5));
+    harness.submit(Command::AlterSecurity(vec![quota(Quota::Produce, 5.0), quota(Quota::Requests, 0.5)]));
+    let removal = RemoveCredential { user: "v".to_owned(), mechanism: Mechanism::Sha256 };
+    harness.submit(Command::AlterSecurity(vec![RemoveAcl(acl("b")), removal]));
+    let mut restored = Cluster::default();
+    harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert_eq!(restored, harness.0);
+    assert!(restored.acls().iter().eq([&acl("a")]));
+    assert!(restored.credential("u", Mechanism::Sha256).unwrap().accepts(Mechanism::Sha256, "1"));
+    assert_eq!(restored.credentials().count(), 1);
+    assert_eq!(restored.quotas().find(Quota::Requests, "u", "c").map(|found| found.rate.get()), Some(0.5));
 }
 
 #[test]
-fn the_first_user_is_made_once() {
-    let mut story = Story::begin();
+fn the_first_user_is_created_only_once() {
+    let mut harness = Harness::initialized();
     for text in ["first", "second"] {
-        story.tell(Command::AddFirstUser(vec![password("admin", text)]));
+        harness.submit(Command::AddFirstUser(vec![password("admin", text)]));
     }
-    let kept = story.0.credential("admin", Mechanism::Sha256).unwrap();
-    assert!(kept.accepts(Mechanism::Sha256, "first"));
+    let credential = harness.0.credential("admin", Mechanism::Sha256).unwrap();
+    assert!(credential.accepts(Mechanism::Sha256, "first"));
 }
 
 #[test]
@@ -76,16 +76,16 @@ fn roles_and_ended_sessions_need_level_3_and_survive_snapshots() {
         SecurityChange::RemoveMember(member("User:a")),
         SecurityChange::EndSession { user: "User:a".to_owned(), id, expired_before_ms: 0 },
     ];
-    let mut story = Story::begin();
-    story.tell(Command::RaiseFormatLevel(FormatLevel(2)));
+    let mut harness = Harness::initialized();
+    harness.submit(Command::RaiseFormatLevel(FormatLevel(2)));
     for change in &changes {
-        assert!(matches!(story.tell(Command::AlterSecurity(vec![change.clone()])), Reply::LevelTooLow(_)));
+        assert!(matches!(harness.submit(Command::AlterSecurity(vec![change.clone()])), Reply::LevelTooLow(_)));
     }
-    story.tell(Command::RaiseFormatLevel(FormatLevel::ROLES));
-    assert_eq!(story.tell(Command::AlterSecurity(changes)), Reply::Done);
+    harness.submit(Command::RaiseFormatLevel(FormatLevel::ROLES));
+    assert_eq!(harness.submit(Command::AlterSecurity(changes)), Reply::Done);
     let mut restored = Cluster::default();
-    story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
-    assert_eq!(restored, story.0);
+    harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert_eq!(restored, harness.0);
     assert!(restored.roles().iter().eq([member("Group:g")]));
     assert!(restored.ended_sessions().contains("User:a", id));
 }

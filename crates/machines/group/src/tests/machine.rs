@@ -206,7 +206,7 @@ fn the_format_is_what_it_was() {
 }
 
 #[test]
-fn a_snapshot_is_the_state() {
+fn a_snapshot_restores_the_state() {
     let mut story = Story::new(GroupConfig::default());
     completed(&mut story, generation(3, &["a", "i1"]));
     ask(&mut story, commit(Committer::Member(3), vec![offset("t", 1, 0, 5), offset("u", 2, 1, 6)]));

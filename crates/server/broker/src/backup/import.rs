@@ -167,7 +167,7 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
     }
     let (image, mut offsets) = (caller.broker.parts.image.load(), Vec::new());
     for one in wanted {
-        let topic = image.topic_named(&one.topic).filter(|topic| topic.has(one.partition));
+        let topic = image.topic_named(&one.topic).filter(|topic| topic.has_partition(one.partition));
         let topic =
             topic.ok_or_else(|| Failure::retriable(format!("this broker lacks topic {}", one.topic)))?;
         offsets.push(NewOffset {

@@ -137,7 +137,7 @@ fn check_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Resu
         )));
     }
     // Also if their topics were deleted since: segments may still hold batches under the same ids.
-    if let Some(earlier) = image.restored() {
+    if let Some(earlier) = image.restored_backup() {
         return Err(not_empty(&format!("been restored from backup {earlier} completely")));
     }
     if cluster_id(image) == catalog.cluster_id {
@@ -293,7 +293,7 @@ pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec
 pub(super) async fn finish(caller: &Caller, request: api::Finish) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
     let image = broker.parts.image.load();
-    if image.restoring_backup().is_none() && image.restored() == Some(request.backup.as_str()) {
+    if image.restoring_backup().is_none() && image.restored_backup() == Some(request.backup.as_str()) {
         return Ok(api::Notes::default());
     }
     caller.require_restoring(&request.backup)?;

@@ -51,7 +51,7 @@ impl Parts {
             partitions.map(|partition| Command::Move(Move { partition, number, step: step() })).collect()
         };
         let commands = match &effect.kind {
-            EffectKind::ForgetOffsets(name) => {
+            EffectKind::DeleteOffsets(name) => {
                 let (id, mut requests) = (effect.topic, Vec::new());
                 // First, so that no transaction commits them in between.
                 if self.image.load().format_level() >= FormatLevel::FORGET_PENDING_OFFSETS {
@@ -79,9 +79,9 @@ impl Parts {
                 };
                 partitions.iter().map(fork).map(Command::Fork).collect()
             }
-            EffectKind::Forget(partitions) => step(partitions, || Step::Forget),
-            EffectKind::Stay(partitions) => step(partitions, || Step::Stay),
-            EffectKind::Drop => vec![Command::Drop { topic: effect.topic }],
+            EffectKind::DropPartitions(partitions) => step(partitions, || Step::Forget),
+            EffectKind::CancelMoves(partitions) => step(partitions, || Step::Stay),
+            EffectKind::DropTopic => vec![Command::Drop { topic: effect.topic }],
         };
         self.tell(effect.shard, commands).await
     }

@@ -41,7 +41,7 @@ const WAITING_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(50));
 /// Whether an effect only frees space in a homed shard whose brokers are down. That may last for days, so nothing waits for it.
 fn is_deferred(image: &Cluster, effect: &Effect) -> bool {
     // A partition that has come back to the shard meanwhile refuses a late Forget by its number.
-    let frees_space = matches!(effect.kind, EffectKind::Drop | EffectKind::Forget(_));
+    let frees_space = matches!(effect.kind, EffectKind::DropTopic | EffectKind::DropPartitions(_));
     frees_space && effect.shard.is_homed() && image.lacks_quorum(effect.shard)
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn requested_partitions(
         let name: Arc<str> = Arc::from(&*topic.topic);
         let known = incoming.topic(Operation::Read, &topic.topic, topic.topic_id);
         for partition in &topic.partitions {
-            if !known.as_ref().is_ok_and(|topic| topic.has(partition.partition)) {
+            if !known.as_ref().is_ok_and(|topic| topic.has_partition(partition.partition)) {
                 unknown.one()?;
             }
             let key =

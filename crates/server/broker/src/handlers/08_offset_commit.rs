@@ -33,7 +33,7 @@ pub(crate) async fn handle<'a>(
         let mut partitions = Vec::with_capacity(asked.partitions.len());
         for partition in asked.partitions {
             let known = topic.as_ref().map_err(|error| *error).and_then(|topic| {
-                let there = topic.has(partition.partition_index);
+                let there = topic.has_partition(partition.partition_index);
                 if there { Ok(topic) } else { Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) }
             });
             let error_code = match known {

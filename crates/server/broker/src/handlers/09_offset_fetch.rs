@@ -167,7 +167,7 @@ fn wanted<'a>(
     };
     let partition = |index: &i32| {
         let known = topic.as_ref().ok().and_then(Option::as_ref);
-        if !known.is_some_and(|topic| topic.has(*index)) {
+        if !known.is_some_and(|topic| topic.has_partition(*index)) {
             told.unknown.one()?;
         }
         let (name, id) = known.map_or((&*asked.name, TopicId::ZERO), |topic| (topic.name.as_str(), topic.id));

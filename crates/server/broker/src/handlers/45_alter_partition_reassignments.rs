@@ -122,7 +122,7 @@ async fn reassign<'a>(
     let topic = topic.map_err(|_| unknown(format!("a topic named {}", asked.name.escape_debug())));
     let place = |partition: &ReassignablePartition| {
         let topic = topic.as_deref().map_err(TopicError::clone)?;
-        if !topic.has(partition.partition_index) {
+        if !topic.has_partition(partition.partition_index) {
             return Err(unknown(format!("partition {}:{}", topic.name, partition.partition_index)));
         }
         place(incoming, seats, topic, partition)

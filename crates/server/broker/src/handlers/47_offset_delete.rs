@@ -32,7 +32,7 @@ pub(crate) async fn handle<'a>(
             let index = partition.partition_index;
             let error_code = match &topic {
                 Err(error_code) => *error_code,
-                Ok(topic) if topic.has(index) => {
+                Ok(topic) if topic.has_partition(index) => {
                     places.push((topics.len(), answers.len()));
                     partitions.push((topic.name.clone(), index));
                     ErrorCode::NONE

@@ -30,7 +30,7 @@ pub(crate) async fn handle<'a>(
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         let found = find(incoming, &topic.name);
         for partition_index in topic.partition_indexes {
-            if !found.as_ref().is_ok_and(|topic| topic.has(partition_index)) {
+            if !found.as_ref().is_ok_and(|topic| topic.has_partition(partition_index)) {
                 unknown.one()?;
             }
             let found = match &found {
@@ -74,7 +74,7 @@ async fn producers(
     topic: &Arc<Topic>,
     index: i32,
 ) -> Result<(PartitionId, Vec<ProducerState>), ErrorCode> {
-    if topic.id == offsets_topic::ID && topic.has(index) {
+    if topic.id == offsets_topic::ID && topic.has_partition(index) {
         return Ok((PartitionId { topic: topic.id, index }, Vec::new()));
     }
     let located = incoming.broker.locate(Arc::clone(topic), index)?;

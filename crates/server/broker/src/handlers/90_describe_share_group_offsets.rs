@@ -100,7 +100,7 @@ fn topic<'a>(
     let found = incoming.find(Operation::Describe, &topic_name, Uuid::ZERO);
     let topic = found.as_ref().map_or(TopicId::ZERO, |topic| topic.id);
     for &index in indexes {
-        match found.as_ref().is_ok_and(|known| known.has(index)) {
+        match found.as_ref().is_ok_and(|known| known.has_partition(index)) {
             true => repeats.tell(PartitionId { topic, index }, size_of::<Partition<'_>>())?,
             false => unknown.one()?,
         }

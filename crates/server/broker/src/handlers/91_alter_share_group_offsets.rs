@@ -46,7 +46,7 @@ async fn alter<'a>(
             let index = partition.partition_index;
             let error_code = match &found {
                 Err(code) => *code,
-                Ok(known) if !known.has(index) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                Ok(known) if !known.has_partition(index) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 Ok(_) if partition.start_offset < 0 => ErrorCode::OFFSET_OUT_OF_RANGE,
                 Ok(_) => {
                     offsets.insert(PartitionId { topic, index }, partition.start_offset);

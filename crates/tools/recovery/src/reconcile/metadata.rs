@@ -34,7 +34,7 @@ pub(super) fn catch_up(shards: &mut Shards, class: StorageClass, owner: &Owner, 
 /// Adds the topics and partitions that only their shards know.
 fn adopt(shards: &mut Shards, owner: &Owner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
-    let dropped = cluster.outbox().filter(|(_, effect)| effect.kind == EffectKind::Drop);
+    let dropped = cluster.outbox().filter(|(_, effect)| effect.kind == EffectKind::DropTopic);
     let dropped: BTreeSet<TopicId> = dropped.map(|(_, effect)| effect.topic).collect();
     let (mut unknown, mut with_records) =
         (BTreeMap::<TopicId, BTreeMap<i32, ShardId>>::new(), BTreeSet::new());

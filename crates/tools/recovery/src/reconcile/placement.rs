@@ -178,7 +178,7 @@ fn remove_strays(shards: &mut Shards, owner: &Owner, report: &mut Report) {
         }
     }
     for (sequence, effect) in cluster.outbox() {
-        if matches!(effect.kind, EffectKind::Forget(_) | EffectKind::Stay(_)) {
+        if matches!(effect.kind, EffectKind::DropPartitions(_) | EffectKind::CancelMoves(_)) {
             shards.metadata.amend(&ClusterRecord::EffectDone { sequence }, owner);
         }
     }
