@@ -6,7 +6,7 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
-use klamm_store_remote::{Failure, retry, within};
+use klamm_store_remote::{Failure, retry, with_deadline};
 use tokio_postgres::types::Type;
 
 use crate::{server::Server, session::Arguments};
@@ -33,7 +33,7 @@ pub(crate) struct PostgresBlobs(pub(crate) Arc<Server>);
 impl PostgresBlobs {
     async fn put_once(&self, name: &str, value: &[u8]) -> Result<(), Failure> {
         let mut client = self.0.client().await?;
-        let put = within(value.len() as u64, async {
+        let put = with_deadline(value.len() as u64, async {
             let transaction = client.transaction().await?;
             let (bytes, mut part, mut rest) = (value.len() as i64, 0_i64, value);
             // An empty value has one part, too.

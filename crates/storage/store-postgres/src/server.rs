@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use deadpool::managed::{Object, Pool, PoolError};
-use klamm_store_remote::{Failure, Lines, connected, within};
+use klamm_store_remote::{Failure, RoundRobinPool, connect_with_retry, with_deadline};
 use tokio_postgres::{Error, Row};
 
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 /// behind large blobs.
 pub(crate) struct Server {
     pool: Pool<Connector>,
-    appends: Lines<Arc<Session>>,
+    appends: RoundRobinPool<Arc<Session>>,
     pub(crate) schema: String,
     display_url: String,
 }
@@ -30,12 +30,12 @@ impl Server {
         let pool = Pool::<Connector>::builder(Connector::new(address)).max_size(connections - for_appends);
         // Klamm applies its own deadlines, so the pool has no timeouts and needs no runtime.
         let pool = pool.build().expect("a pool without time limits");
-        Self { pool, appends: Lines::new(for_appends), schema, display_url }
+        Self { pool, appends: RoundRobinPool::new(for_appends), schema, display_url }
     }
 
     /// Makes one attempt to get a connection from the pool.
     pub(crate) async fn connect(&self) -> Result<Object<Connector>, Failure> {
-        match within(0, self.pool.get()).await {
+        match with_deadline(0, self.pool.get()).await {
             Some(Ok(client)) => Ok(client),
             Some(Err(PoolError::Backend(failure))) => Err(failure),
             Some(Err(error)) => Err(Failure { text: format!("{}: {error:?}", self.display_url), refused: false }),
@@ -45,7 +45,7 @@ impl Server {
 
     /// Gets a connection from the pool, retrying while the server is unreachable.
     pub(crate) async fn client(&self) -> Result<Object<Connector>, Failure> {
-        connected(|| self.timeout_error(), || self.connect()).await
+        connect_with_retry(|| self.timeout_error(), || self.connect()).await
     }
 
     /// Runs a statement on a pooled connection. `bytes` is the size of the transfer, and extends the deadline.
@@ -56,7 +56,7 @@ impl Server {
         arguments: &Arguments<'_>,
     ) -> Result<Vec<Row>, Failure> {
         let client = self.client().await?;
-        let rows = within(bytes, Box::pin(client.query(sql, arguments))).await;
+        let rows = with_deadline(bytes, Box::pin(client.query(sql, arguments))).await;
         self.finish_call(client, rows)
     }
 
@@ -74,10 +74,10 @@ impl Server {
                 break line;
             }
             // After a server restart, all connections are closed. Discard them here, so that they don't use up the caller's attempts.
-            line.give_up();
+            line.mark_broken();
         };
-        let rows = within(bytes, Box::pin(line.connection.query(sql, arguments))).await;
-        self.call_result(rows).inspect_err(|_| line.give_up())
+        let rows = with_deadline(bytes, Box::pin(line.connection.query(sql, arguments))).await;
+        self.call_result(rows).inspect_err(|_| line.mark_broken())
     }
 
     /// Converts the result of a call, which is None after a timeout. The connection goes back to the pool only if the call succeeded.

@@ -1,6 +1,6 @@
 //! Creates the tables if they are missing.
 
-use klamm_store_remote::{Failure, within};
+use klamm_store_remote::{Failure, with_deadline};
 
 use crate::server::Server;
 
@@ -28,7 +28,7 @@ ALTER TABLE blobs ALTER value SET STORAGE EXTERNAL;
 /// Creates the tables unless they exist. A user without permission to create them can use tables that another user created.
 pub(crate) async fn create(server: &Server) -> Result<(), Failure> {
     let mut client = server.connect().await?;
-    let created = within(0, async {
+    let created = with_deadline(0, async {
         let transaction = client.transaction().await?;
         let exist = transaction.query_typed_one(EXIST, &[]).await?;
         if !exist.get::<_, bool>(0) {

@@ -8,7 +8,7 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
-use klamm_store_remote::{Failure, Line, retry, within};
+use klamm_store_remote::{Failure, SharedConnection, retry, with_deadline};
 use redis::{Cmd, FromRedisValue, Pipeline, aio::MultiplexedConnection, cmd, pipe};
 
 use crate::server::{Server, Use};
@@ -29,7 +29,7 @@ pub(crate) struct RedisBlobs(pub(crate) Arc<Server>);
 impl RedisBlobs {
     async fn ask<T: FromRedisValue>(&self, question: &Cmd) -> Result<T, Failure> {
         let mut line = self.0.line(Use::Others).await?;
-        let answer = within(PIECE_BYTES as u64, question.query_async(&mut line.connection)).await;
+        let answer = with_deadline(PIECE_BYTES as u64, question.query_async(&mut line.connection)).await;
         self.0.done(&line, answer)
     }
 
@@ -41,10 +41,10 @@ impl RedisBlobs {
 
     async fn ask_on<T: FromRedisValue>(
         &self,
-        line: &mut Line<MultiplexedConnection>,
+        line: &mut SharedConnection<MultiplexedConnection>,
         questions: &Pipeline,
     ) -> Result<T, Failure> {
-        let answer = within(PIECE_BYTES as u64, questions.query_async(&mut line.connection)).await;
+        let answer = with_deadline(PIECE_BYTES as u64, questions.query_async(&mut line.connection)).await;
         self.0.done(line, answer)
     }
 
@@ -66,7 +66,7 @@ impl RedisBlobs {
 
     async fn write(
         &self,
-        line: &mut Line<MultiplexedConnection>,
+        line: &mut SharedConnection<MultiplexedConnection>,
         name: &str,
         value: &[u8],
     ) -> Result<(), Failure> {

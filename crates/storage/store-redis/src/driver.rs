@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
-use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry, within};
+use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry, with_deadline};
 use redis::{Cmd, FromRedisValue, cmd};
 
 use crate::server::{Server, Use};
@@ -35,14 +35,14 @@ impl RedisDriver {
 
     async fn ask<T: FromRedisValue>(&self, bytes: u64, question: &Cmd) -> Result<T, Failure> {
         let mut line = self.server.line(Use::Others).await?;
-        let answer = within(bytes, question.query_async(&mut line.connection)).await;
+        let answer = with_deadline(bytes, question.query_async(&mut line.connection)).await;
         self.server.done(&line, answer)
     }
 
     /// Runs a command that returns whether it wrote, and waits until the write is durable.
     async fn write(&self, bytes: u64, command: &Cmd) -> Result<bool, Failure> {
         let mut line = self.server.line(Use::Appends).await?;
-        let answer = within(bytes, command.query_async(&mut line.connection)).await;
+        let answer = with_deadline(bytes, command.query_async(&mut line.connection)).await;
         let wrote: bool = self.server.done(&line, answer)?;
         if wrote {
             self.server.replicated(&mut line).await?;

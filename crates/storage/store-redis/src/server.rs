@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, error::Error, io, sync::Arc};
 
-use klamm_store_remote::{Failure, Line, Lines, within};
+use klamm_store_remote::{Failure, SharedConnection, RoundRobinPool, with_deadline};
 use redis::{
     AsyncConnectionConfig, Client, ErrorKind, RedisError, RedisResult, ServerErrorKind,
     aio::MultiplexedConnection, cmd,
@@ -24,8 +24,8 @@ pub(crate) struct Server {
     replicas: u16,
     place: String,
     pub(crate) prefix: String,
-    appends: Lines<MultiplexedConnection>,
-    others: Lines<MultiplexedConnection>,
+    appends: RoundRobinPool<MultiplexedConnection>,
+    others: RoundRobinPool<MultiplexedConnection>,
 }
 
 /// What a connection is for.
@@ -38,7 +38,7 @@ pub(crate) enum Use {
 impl Server {
     pub(crate) fn new(address: Address) -> Self {
         let Address { client, prefix, relaxed, replicas, place } = address;
-        let [appends, others] = [APPEND_LINES, OTHER_LINES].map(Lines::new);
+        let [appends, others] = [APPEND_LINES, OTHER_LINES].map(RoundRobinPool::new);
         Self { client, relaxed, replicas, place, prefix, appends, others }
     }
 
@@ -50,7 +50,7 @@ impl Server {
     async fn connect(&self) -> Result<MultiplexedConnection, Failure> {
         // Deadlines are ours.
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        let asked = within(0, async {
+        let asked = with_deadline(0, async {
             let mut connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
             let mut info: String = cmd("INFO").query_async(&mut connection).await?;
             // An error where there is no cluster.
@@ -75,7 +75,7 @@ impl Server {
     }
 
     /// A connection for a use.
-    pub(crate) async fn line(&self, of: Use) -> Result<Line<MultiplexedConnection>, Failure> {
+    pub(crate) async fn line(&self, of: Use) -> Result<SharedConnection<MultiplexedConnection>, Failure> {
         let lines = match of {
             Use::Appends => &self.appends,
             Use::Others => &self.others,
@@ -84,19 +84,19 @@ impl Server {
     }
 
     /// Waits until the replicas have the writes that were made on this connection: WAIT knows no others.
-    pub(crate) async fn replicated(&self, line: &mut Line<MultiplexedConnection>) -> Result<(), Failure> {
+    pub(crate) async fn replicated(&self, line: &mut SharedConnection<MultiplexedConnection>) -> Result<(), Failure> {
         if self.replicas == 0 {
             return Ok(());
         }
         let mut wait = cmd("WAIT");
         wait.arg(self.replicas).arg(WAIT_MS_MAX);
-        let answer = within(0, wait.query_async(&mut line.connection)).await;
+        let answer = with_deadline(0, wait.query_async(&mut line.connection)).await;
         let reached: u16 = self.done(line, answer)?;
         if reached >= self.replicas {
             return Ok(());
         }
         // The replicas may follow a new master, to which the name in the URL leads.
-        line.give_up();
+        line.mark_broken();
         let (place, wanted) = (&self.place, self.replicas);
         let text = format!(
             "{place}: {reached} of {wanted} replicas have the write; start them, or lower replicas in the URL"
@@ -107,17 +107,17 @@ impl Server {
     /// What came of a call.
     pub(crate) fn done<T>(
         &self,
-        line: &Line<MultiplexedConnection>,
+        line: &SharedConnection<MultiplexedConnection>,
         answer: Option<RedisResult<T>>,
     ) -> Result<T, Failure> {
         let Some(answer) = answer else {
-            line.give_up();
+            line.mark_broken();
             return Err(self.late());
         };
         answer.map_err(|error| {
             // A server that became a replica has a successor, to which the name in the URL may lead.
             if error.is_io_error() || error.kind() == ErrorKind::Server(ServerErrorKind::ReadOnly) {
-                line.give_up();
+                line.mark_broken();
             }
             self.failure(&error)
         })

@@ -9,25 +9,26 @@ use klamm_env::Backoff;
 use klamm_store::{BlobError, ConnectError, DriverError, PutError};
 use tokio::time::{sleep, timeout};
 
-pub use lines::{Line, Lines};
+pub use lines::{SharedConnection, RoundRobinPool};
 
-/// How long a call may take, apart from the time that its bytes need.
+/// The base deadline of a call. The transfer time for the call's bytes is added to it.
 pub const DEADLINE: Duration = Duration::from_secs(10);
-/// How many gets of journal entries are under way at a time: each is small and takes a round trip.
+/// The number of journal entries that are fetched concurrently. Each get is small, so its cost is mostly the round trip.
 pub const GETS_AHEAD: usize = 16;
-/// How long an append may take in all, apart from the time that its bytes need. Then its owner is told, and begins again with a scan.
+/// The base deadline of an append with all its retries, excluding transfer time. When it expires, the shard's owner is notified and
+/// restarts with a scan.
 const APPEND_MAX: Duration = Duration::from_secs(60);
-/// The slowest transfer that is waited for: 4 MiB/s.
+/// The slowest transfer rate that deadlines allow for: 4 MiB/s.
 const BYTES_PER_MS_MIN: u64 = 4 << 10;
-/// How often a call is made before its failure counts.
-const TRIES: u32 = 5;
+/// The maximum number of attempts for one call.
+const ATTEMPTS_MAX: u32 = 5;
 
-/// Why a call failed. The text is one line, names the server, and holds no secrets.
+/// The error of a call to a storage server. Its text is one line, names the server, and contains no secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// What happened, and what to do.
+    /// A description of the problem, with advice for the operator.
     pub text: String,
-    /// Whether the server will say the same again. Otherwise it may have done what it was asked.
+    /// True if the server rejected the call, so a retry would fail too. If false, the call may have taken effect.
     pub refused: bool,
 }
 
@@ -55,15 +56,15 @@ impl From<Failure> for BlobError {
     }
 }
 
-/// Waits for a call that moves so many bytes; None if it takes too long.
-pub async fn within<T>(bytes: u64, call: impl Future<Output = T>) -> Option<T> {
-    timeout(DEADLINE + transfer(bytes), call).await.ok()
+/// Awaits a call that transfers `bytes` bytes. Returns `None` if it exceeds `DEADLINE` plus the transfer time.
+pub async fn with_deadline<T>(bytes: u64, call: impl Future<Output = T>) -> Option<T> {
+    timeout(DEADLINE + transfer_time(bytes), call).await.ok()
 }
 
-/// The time that an append of so many bytes may take with all its tries.
+/// Returns the deadline for an append of `bytes` bytes, including all its retries.
 pub fn append_max(bytes: usize) -> Duration {
-    // Its bytes go there, and come back when they are looked at.
-    APPEND_MAX + 2 * transfer(bytes as u64)
+    // The bytes may be transferred twice: once to write them, and once to read them back for a check.
+    APPEND_MAX + 2 * transfer_time(bytes as u64)
 }
 
 /// Sleeps for the delay that follows `failures` consecutive failures.
@@ -76,41 +77,42 @@ pub async fn retry<T, F>(call: impl Fn() -> F + Send) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>> + Send,
 {
-    let mut failed = 0;
+    let mut failures = 0;
     loop {
         match call().await {
-            Err(failure) if !failure.refused && failed + 1 < TRIES => {
-                failed += 1;
-                backoff(failed).await;
+            Err(failure) if !failure.refused && failures + 1 < ATTEMPTS_MAX => {
+                failures += 1;
+                backoff(failures).await;
             }
             result => return result,
         }
     }
 }
 
-/// Connects, and waits while the server restarts: nothing was asked of it yet. If nothing else is known, the failure is `late`.
-pub async fn connected<T, F>(late: impl Fn() -> Failure, connect: impl Fn() -> F) -> Result<T, Failure>
+/// Connects to a server, and retries until `DEADLINE`, since the server may be restarting and no request has been sent yet. At the
+/// deadline, returns the last failure, or `timeout_error()` if no attempt finished.
+pub async fn connect_with_retry<T, F>(timeout_error: impl Fn() -> Failure, connect: impl Fn() -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    let mut last = None;
-    let tries = async {
-        let mut failed = 0;
+    let mut last_failure = None;
+    let attempts = async {
+        let mut failures = 0;
         loop {
             match connect().await {
-                Err(failure) if !failure.refused => last = Some(failure),
+                Err(failure) if !failure.refused => last_failure = Some(failure),
                 result => return result,
             }
-            failed += 1;
-            backoff(failed).await;
+            failures += 1;
+            backoff(failures).await;
         }
     };
-    let result = timeout(DEADLINE, tries).await;
-    result.unwrap_or_else(|_| Err(last.unwrap_or_else(late)))
+    let result = timeout(DEADLINE, attempts).await;
+    result.unwrap_or_else(|_| Err(last_failure.unwrap_or_else(timeout_error)))
 }
 
-/// The time that so many bytes need at most.
-fn transfer(bytes: u64) -> Duration {
+/// Returns the time that `bytes` bytes take at the slowest allowed transfer rate.
+fn transfer_time(bytes: u64) -> Duration {
     Duration::from_millis(bytes / BYTES_PER_MS_MIN)
 }
 
@@ -126,16 +128,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn retries_failures_but_not_refusals() {
-        for (refused, works_after, tries, backoff_ms) in
+        for (refused, succeeds_after, tries, backoff_ms) in
             [(false, 2, 3, 75), (false, 100, 5, 375), (true, 100, 1, 0)]
         {
-            let (start, made) = (Instant::now(), AtomicU32::new(0));
+            let (start, attempts) = (Instant::now(), AtomicU32::new(0));
             let result = retry(|| {
-                let works = made.fetch_add(1, Ordering::Relaxed) >= works_after;
-                async move { if works { Ok(()) } else { Err(Failure { text: "no".to_owned(), refused }) } }
+                let succeeds = attempts.fetch_add(1, Ordering::Relaxed) >= succeeds_after;
+                async move { if succeeds { Ok(()) } else { Err(Failure { text: "no".to_owned(), refused }) } }
             });
-            assert_eq!(result.await.is_ok(), works_after < 5);
-            assert_eq!(made.load(Ordering::Relaxed), tries);
+            assert_eq!(result.await.is_ok(), succeeds_after < 5);
+            assert_eq!(attempts.load(Ordering::Relaxed), tries);
             assert_eq!(start.elapsed().as_millis(), backoff_ms);
         }
     }
@@ -144,7 +146,7 @@ mod tests {
     async fn the_deadline_grows_with_the_bytes() {
         for (bytes, seconds) in [(0, 10), (40 << 20, 20)] {
             let start = Instant::now();
-            assert_eq!(within(bytes, std::future::pending::<()>()).await, None);
+            assert_eq!(with_deadline(bytes, std::future::pending::<()>()).await, None);
             assert_eq!(start.elapsed().as_secs(), seconds);
         }
     }

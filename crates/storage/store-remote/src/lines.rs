@@ -1,4 +1,4 @@
-//! Connections that many calls share, each call without waiting for the answers of the others.
+//! Multiplexed connections. Many calls share each one, without waiting for each other's responses.
 
 use std::{
     future::Future,
@@ -10,52 +10,53 @@ use std::{
 
 use tokio::sync::Mutex;
 
-use crate::{Failure, connected};
+use crate::{Failure, connect_with_retry};
 
-/// A shared connection.
+/// A connection to a storage server that concurrent calls share.
 #[derive(Debug, Clone)]
-pub struct Line<C> {
-    /// The client's handle of it.
+pub struct SharedConnection<C> {
+    /// The client library's handle for the connection.
     pub connection: C,
     is_broken: Arc<AtomicBool>,
 }
 
-impl<C> Line<C> {
-    /// No new call uses it. Those that are under way come to their end.
-    pub fn give_up(&self) {
+impl<C> SharedConnection<C> {
+    /// Marks the connection as broken, so that no new call uses it. Calls in flight run to completion.
+    pub fn mark_broken(&self) {
         self.is_broken.store(true, Ordering::Relaxed);
     }
 }
 
-/// A few shared connections, which calls take in turn.
+/// A fixed number of shared connections, which calls use in round-robin order.
 #[derive(Debug)]
-pub struct Lines<C> {
-    lines: Vec<Mutex<Option<Line<C>>>>,
+pub struct RoundRobinPool<C> {
+    slots: Vec<Mutex<Option<SharedConnection<C>>>>,
     next: AtomicUsize,
 }
 
-impl<C: Clone + Send> Lines<C> {
-    /// So many, none of them connected.
+impl<C: Clone + Send> RoundRobinPool<C> {
+    /// Creates a pool of `count` connections. Each is opened on its first use.
     pub fn new(count: usize) -> Self {
-        Self { lines: (0..count).map(|_| Mutex::default()).collect(), next: AtomicUsize::new(0) }
+        Self { slots: (0..count).map(|_| Mutex::default()).collect(), next: AtomicUsize::new(0) }
     }
 
-    /// The one whose turn it is. It is connected if it was not yet, or was given up; that is waited for, as [`connected`] does.
+    /// Returns the next connection in round-robin order. If it is not open yet or is broken, this connects first, retrying as [`connect_with_retry`]
+    /// does.
     pub async fn next<F>(
         &self,
-        late: impl Fn() -> Failure,
+        timeout_error: impl Fn() -> Failure,
         connect: impl Fn() -> F,
-    ) -> Result<Line<C>, Failure>
+    ) -> Result<SharedConnection<C>, Failure>
     where
         F: Future<Output = Result<C, Failure>>,
     {
-        let line = &self.lines[self.next.fetch_add(1, Ordering::Relaxed) % self.lines.len()];
-        connected(late, || async {
-            let mut line = line.lock().await;
-            if let Some(line) = line.as_ref().filter(|line| !line.is_broken.load(Ordering::Relaxed)) {
-                return Ok(line.clone());
+        let slot = &self.slots[self.next.fetch_add(1, Ordering::Relaxed) % self.slots.len()];
+        connect_with_retry(timeout_error, || async {
+            let mut slot = slot.lock().await;
+            if let Some(slot) = slot.as_ref().filter(|slot| !slot.is_broken.load(Ordering::Relaxed)) {
+                return Ok(slot.clone());
             }
-            Ok(line.insert(Line { connection: connect().await?, is_broken: Arc::default() }).clone())
+            Ok(slot.insert(SharedConnection { connection: connect().await?, is_broken: Arc::default() }).clone())
         })
         .await
     }
@@ -65,28 +66,28 @@ impl<C: Clone + Send> Lines<C> {
 mod tests {
     use super::*;
 
-    fn late() -> Failure {
+    fn timeout_failure() -> Failure {
         Failure { text: "the server is silent".to_owned(), refused: false }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_waits_for_a_connection_is_told_why() {
-        let lines = Lines::<()>::new(1);
-        let next = || lines.next(late, std::future::pending);
+    async fn every_waiter_gets_the_timeout_error() {
+        let pool = RoundRobinPool::<()>::new(1);
+        let next = || pool.next(timeout_failure, std::future::pending);
         let (one, other) = tokio::join!(next(), next());
-        assert_eq!([one.unwrap_err(), other.unwrap_err()], [late(), late()]);
+        assert_eq!([one.unwrap_err(), other.unwrap_err()], [timeout_failure(), timeout_failure()]);
     }
 
     #[tokio::test]
-    async fn they_are_taken_in_turn_and_replaced() {
-        let (lines, made) = (Lines::new(2), AtomicUsize::new(0));
-        let connect = || async { Ok(made.fetch_add(1, Ordering::Relaxed)) };
+    async fn rotates_connections_and_replaces_broken_ones() {
+        let (pool, connects) = (RoundRobinPool::new(2), AtomicUsize::new(0));
+        let connect = || async { Ok(connects.fetch_add(1, Ordering::Relaxed)) };
         let mut taken = Vec::new();
         for call in 0..8 {
-            let line = lines.next(late, connect).await.unwrap();
-            taken.push(line.connection);
+            let shared = pool.next(timeout_failure, connect).await.unwrap();
+            taken.push(shared.connection);
             if call == 3 {
-                line.give_up();
+                shared.mark_broken();
             }
         }
         assert_eq!(taken, [0, 1, 0, 1, 0, 2, 0, 2]);

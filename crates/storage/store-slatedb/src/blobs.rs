@@ -1,7 +1,7 @@
-//! Named values in the databases of their shards. Invariant: a value and its size are written together.
+//! Blobs, stored in the SlateDB database of their shard. Invariant: a blob and its size are written atomically.
 //!
-//! A value never changes, so one that is found is right. Before one counts as absent, and before a listing, the database looks
-//! whether somebody else wrote to it.
+//! A blob is immutable, so a value that is found is never stale. Before a blob is reported as absent, and before a listing, the database
+//! refreshes its manifest to detect another writer.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -15,7 +15,7 @@ use slatedb::{Db, WriteBatch};
 
 use crate::database::Database;
 
-/// The databases below a prefix.
+/// A blob store over the SlateDB databases under one prefix, with one database for each shard.
 pub(crate) struct SlateBlobs {
     objects: Objects,
     databases: Mutex<BTreeMap<String, Arc<Database>>>,
@@ -34,15 +34,15 @@ impl SlateBlobs {
         Self { objects, databases: Mutex::default() }
     }
 
-    /// The database of a name.
+    /// Returns the database that holds a blob. The first path component of the name selects it.
     fn database(&self, name: &str) -> Arc<Database> {
-        let word = name.split('/').next().unwrap_or_default();
+        let shard_name = name.split('/').next().unwrap_or_default();
         let create = || {
             let Objects { store, prefix, place, is_folder, .. } = &self.objects;
-            let path = prefix.clone().join("slatedb").join(word);
-            Database::new(Arc::clone(store), path, format!("slatedb+{place} ({word})"), !is_folder)
+            let path = prefix.clone().join("slatedb").join(shard_name);
+            Database::new(Arc::clone(store), path, format!("slatedb+{place} ({shard_name})"), !is_folder)
         };
-        Arc::clone(self.databases.lock().entry(word.to_owned()).or_insert_with(create))
+        Arc::clone(self.databases.lock().entry(shard_name.to_owned()).or_insert_with(create))
     }
 
     pub(crate) async fn close(&self) {
@@ -52,7 +52,7 @@ impl SlateBlobs {
         }
     }
 
-    async fn get_whole(&self, name: &str) -> Result<Option<Bytes>, Failure> {
+    async fn read_blob(&self, name: &str) -> Result<Option<Bytes>, Failure> {
         let get = |db: Arc<Db>| async move {
             if let Some(value) = db.get(value_key(name)).await? {
                 return Ok(Some(value));
@@ -60,7 +60,7 @@ impl SlateBlobs {
             db.refresh_manifest().await?;
             db.get(value_key(name)).await
         };
-        self.database(name).ask(0, get).await
+        self.database(name).execute(0, get).await
     }
 }
 
@@ -78,11 +78,11 @@ impl Blobs for SlateBlobs {
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
-        Ok(self.get_whole(name).await?)
+        Ok(self.read_blob(name).await?)
     }
 
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
-        let value = self.get_whole(name).await?;
+        let value = self.read_blob(name).await?;
         Ok(value.map(|value| {
             let [start, end] = [range.start, range.end].map(|at| at.min(value.len() as u64) as usize);
             value.slice(start..end.max(start))
@@ -103,21 +103,21 @@ impl Blobs for SlateBlobs {
             }
             Ok(infos)
         };
-        Ok(self.database(folder).ask(0, list).await?)
+        Ok(self.database(folder).execute(0, list).await?)
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
-        let word = |name: &str| name.split('/').next().map(str::to_owned);
-        for alike in names.chunk_by(|one, other| word(one) == word(other)) {
+        let shard_name = |name: &str| name.split('/').next().map(str::to_owned);
+        for same_shard in names.chunk_by(|one, other| shard_name(one) == shard_name(other)) {
             let delete = || {
                 let mut batch = WriteBatch::new();
-                for name in alike {
+                for name in same_shard {
                     batch.delete(size_key(name));
                     batch.delete(value_key(name));
                 }
                 batch
             };
-            self.database(&alike[0]).write(0, delete).await?;
+            self.database(&same_shard[0]).write(0, delete).await?;
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
-//! One database. Invariant: nothing waits for durability that was not flushed, and a database that failed is not used again.
+//! Manages one SlateDB database. Invariant: every write is flushed before its durability is awaited, and a handle that failed is never
+//! reused.
 //!
-//! SlateDB looks for news all the time while a database is open. So one that nobody used for a while is closed, and costs nothing
-//! until its next use.
+//! SlateDB polls the object store continuously while a database is open. So an idle database is closed, and costs no requests until its
+//! next use.
 
 use std::{
     sync::{
@@ -11,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_store_remote::{Failure, retry, within};
+use klamm_store_remote::{Failure, retry, with_deadline};
 use slatedb::{
     CloseReason, Db, Error, ErrorKind, Settings, WriteBatch,
     admin::AdminBuilder,
@@ -26,48 +27,50 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// After so long without a call, or twice that, a database is closed. While it is used, its old files are deleted as often.
-const IDLE: Duration = Duration::from_secs(5 * 60);
-/// How long files may be deleted at once.
-const SWEEP_MAX: Duration = Duration::from_secs(10 * 60);
-/// How often an open database looks whether files are to be merged, and whether somebody else writes. Both are also found out when
-/// it matters.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// Files that may still be read by somebody are kept for so long after they were replaced.
-const KEPT: Duration = Duration::from_secs(15 * 60);
-/// An old writer that stands still for longer than this may lose what it writes then. That is no harm: it was replaced.
-const FENCES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
-/// What is written is also kept in memory, until it is so much.
-const MEMORY_BYTES: usize = 16 << 20;
-const UNWRITTEN_BYTES_MAX: usize = 8 * MEMORY_BYTES;
-/// Whoever opens a database after a crash reads what is in the log only, one object for each write. After so many writes they go
-/// to a file together.
-const IN_LOG_MAX: u32 = 128;
-/// Merging may take three looks. Meanwhile there is room for so many files, which is 8,000 writes.
-const FILES_MAX: usize = 64;
+/// A database is closed after one to two of these intervals without a call. While it is in use, its garbage is collected once per interval.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// The time limit for one garbage collection run.
+const GC_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// The interval at which an open database polls for compaction work and for another writer. Both are also detected on demand.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a replaced file is retained, because a reader may still be using it.
+const OBSOLETE_FILE_RETENTION: Duration = Duration::from_secs(15 * 60);
+/// How long fence files in the WAL are retained. An old writer that stalls for longer may lose its next writes, which is harmless because
+/// it has been replaced.
+const FENCE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+/// The size at which SlateDB flushes its memtable to a level-0 file.
+const MEMTABLE_BYTES: usize = 16 << 20;
+const UNFLUSHED_BYTES_MAX: usize = 8 * MEMTABLE_BYTES;
+/// The number of writes after which the memtable is flushed. This bounds crash recovery, which reads one WAL object for each unflushed
+/// write.
+const WAL_WRITES_MAX: u32 = 128;
+/// The maximum number of level-0 files. A compaction may take three poll intervals, and this leaves capacity for about 8,000 writes in the
+/// meantime.
+const L0_FILES_MAX: usize = 64;
 const RETRIES: u32 = 5;
 
 pub(crate) struct Database {
     store: Arc<dyn ObjectStore>,
     path: Path,
-    /// For people.
-    place: String,
-    /// Whether the store can replace an object only if it is still the same. A folder can't.
-    replaces: bool,
-    /// Calls read, so that it is closed when none is under way.
+    /// The database's location, for error messages.
+    display_url: String,
+    /// True if the object store supports compare-and-swap updates. A local directory does not.
+    has_conditional_updates: bool,
+    /// The SlateDB handle, while the database is open. Each call holds the read lock, so that the database closes only when no call is in
+    /// flight.
     open: RwLock<Option<Arc<Db>>>,
     used: AtomicBool,
     writes: AtomicU32,
 }
 
 impl Database {
-    pub(crate) fn new(store: Arc<dyn ObjectStore>, path: Path, place: String, replaces: bool) -> Arc<Self> {
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, path: Path, display_url: String, has_conditional_updates: bool) -> Arc<Self> {
         let (open, used, writes) = Default::default();
-        Arc::new(Self { store, path, place, replaces, open, used, writes })
+        Arc::new(Self { store, path, display_url, has_conditional_updates, open, used, writes })
     }
 
-    /// Makes a call that moves so many bytes, and makes it again if it fails: on a new writer, if somebody else wrote meanwhile.
-    pub(crate) async fn ask<T, F>(
+    /// Runs a call that transfers `bytes` bytes, with retries. A retry reopens the database, which takes it back from any other writer.
+    pub(crate) async fn execute<T, F>(
         self: &Arc<Self>,
         bytes: u64,
         call: impl Fn(Arc<Db>) -> F + Send + Sync,
@@ -76,10 +79,10 @@ impl Database {
         T: Send,
         F: Future<Output = Result<T, Error>> + Send,
     {
-        retry(|| self.ask_once(bytes, &call)).await
+        retry(|| self.execute_once(bytes, &call)).await
     }
 
-    /// Writes a batch that moves so many bytes. It is durable then.
+    /// Writes a batch of `bytes` bytes, and returns once it is durable.
     pub(crate) async fn write(
         self: &Arc<Self>,
         bytes: u64,
@@ -93,18 +96,18 @@ impl Database {
                 written.await_durable().await
             }
         };
-        self.ask(bytes, write).await?;
-        if self.writes.fetch_add(1, Ordering::Relaxed) % IN_LOG_MAX == IN_LOG_MAX - 1 {
+        self.execute(bytes, write).await?;
+        if self.writes.fetch_add(1, Ordering::Relaxed) % WAL_WRITES_MAX == WAL_WRITES_MAX - 1 {
             let flush = |db: Arc<Db>| async move {
                 db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await
             };
-            // The batch is durable without that.
-            let _ = self.ask_once(MEMORY_BYTES as u64, flush).await;
+            // Ignore a failure of the memtable flush: the batch is already durable in the WAL.
+            let _ = self.execute_once(MEMTABLE_BYTES as u64, flush).await;
         }
         Ok(())
     }
 
-    async fn ask_once<T, F>(self: &Arc<Self>, bytes: u64, call: impl Fn(Arc<Db>) -> F) -> Result<T, Failure>
+    async fn execute_once<T, F>(self: &Arc<Self>, bytes: u64, call: impl Fn(Arc<Db>) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -118,13 +121,13 @@ impl Database {
             self.open().await?;
         };
         let db = open.clone().expect("it is open");
-        let answer = within(bytes, call(Arc::clone(&db))).await;
+        let response = with_deadline(bytes, call(Arc::clone(&db))).await;
         drop(open);
-        match answer {
-            Some(Ok(answer)) => Ok(answer),
+        match response {
+            Some(Ok(response)) => Ok(response),
             failed => {
-                self.give_up(&db).await;
-                Err(failed.and_then(Result::err).map_or_else(|| self.late(), |error| self.failure(&error)))
+                self.discard_handle(&db).await;
+                Err(failed.and_then(Result::err).map_or_else(|| self.timeout_error(), |error| self.failure(&error)))
             }
         }
     }
@@ -135,61 +138,61 @@ impl Database {
             return Ok(());
         }
         let builder = Db::builder(self.path.clone(), Arc::clone(&self.store)).with_settings(settings());
-        let opened = within(UNWRITTEN_BYTES_MAX as u64, Box::pin(builder.build())).await;
-        let opened = opened.ok_or_else(|| self.late())?;
+        let opened = with_deadline(UNFLUSHED_BYTES_MAX as u64, Box::pin(builder.build())).await;
+        let opened = opened.ok_or_else(|| self.timeout_error())?;
         let db = Arc::new(opened.map_err(|error| self.failure(&error))?);
-        tokio::spawn(tidy(Arc::downgrade(self), Arc::downgrade(&db)));
+        tokio::spawn(run_maintenance(Arc::downgrade(self), Arc::downgrade(&db)));
         *open = Some(db);
         Ok(())
     }
 
-    /// Leaves a database that failed, unless that was done already.
-    async fn give_up(&self, failed: &Arc<Db>) {
+    /// Closes a handle that failed, unless it has already been closed or replaced.
+    async fn discard_handle(&self, failed: &Arc<Db>) {
         let mut open = self.open.write().await;
         if let Some(db) = open.take_if(|db| Arc::ptr_eq(db, failed)) {
-            // All that was acknowledged is durable.
-            let _ = within(0, db.close_with_options(CloseOptions::default().with_flush_type(None))).await;
+            // Skip the flush, because all acknowledged writes are already durable.
+            let _ = with_deadline(0, db.close_with_options(CloseOptions::default().with_flush_type(None))).await;
         }
     }
 
-    /// Closes it, so that the next one to open it has nothing to replay.
+    /// Flushes and closes the database, so that the next open has no WAL to replay.
     pub(crate) async fn close(&self) {
         if let Some(db) = self.open.write().await.take() {
-            let _ = within(MEMORY_BYTES as u64, db.close()).await;
+            let _ = with_deadline(MEMTABLE_BYTES as u64, db.close()).await;
         }
     }
 
-    /// Deletes files that were replaced so long ago that nobody reads them any more.
-    async fn sweep(&self, after: Duration) {
+    /// Deletes obsolete files that are older than `min_age`, by when no reader uses them any more.
+    async fn collect_garbage(&self, min_age: Duration) {
         let admin = AdminBuilder::new(self.path.clone(), Arc::clone(&self.store)).build();
-        // What it can't delete now it finds again; it says in the log why.
-        let _ = timeout(SWEEP_MAX, admin.run_gc_once(unneeded(self.replaces, after))).await;
+        // Ignore failures: SlateDB logs them, and the next run finds the remaining files again.
+        let _ = timeout(GC_TIMEOUT, admin.run_gc_once(gc_options(self.has_conditional_updates, min_age))).await;
     }
 
     fn failure(&self, error: &Error) -> Failure {
-        let what = match error.kind() {
+        let message = match error.kind() {
             ErrorKind::Closed(CloseReason::Fenced) => "another writer has opened it".to_owned(),
             _ => error.to_string().replace(['\r', '\n'], " "),
         };
-        Failure { text: format!("{}: {what}", self.place), refused: false }
+        Failure { text: format!("{}: {message}", self.display_url), refused: false }
     }
 
-    fn late(&self) -> Failure {
-        let text = format!("{}: no response in time; check the store and the network", self.place);
+    fn timeout_error(&self) -> Failure {
+        let text = format!("{}: no response in time; check the store and the network", self.display_url);
         Failure { text, refused: false }
     }
 }
 
-/// Sweeps a database while it is used, and closes it when it is not. Ends when `open` is not in use any more.
-async fn tidy(database: Weak<Database>, open: Weak<Db>) {
+/// Periodically collects a database's garbage, and closes the database when it is idle. Exits once the handle `open` has been dropped.
+async fn run_maintenance(database: Weak<Database>, open: Weak<Db>) {
     loop {
-        sleep(IDLE).await;
+        sleep(IDLE_INTERVAL).await;
         let Some(database) = database.upgrade().filter(|_| open.strong_count() > 0) else { return };
         let is_used = database.used.swap(false, Ordering::Relaxed);
         if !is_used {
             database.close().await;
         }
-        database.sweep(KEPT).await;
+        database.collect_garbage(OBSOLETE_FILE_RETENTION).await;
         if !is_used {
             return;
         }
@@ -198,18 +201,18 @@ async fn tidy(database: Weak<Database>, open: Weak<Db>) {
 
 fn settings() -> Settings {
     Settings {
-        // Whoever writes flushes.
+        // `Database::write` flushes each write explicitly.
         flush_interval: None,
-        manifest_poll_interval: LOOK_EVERY,
-        l0_sst_size_bytes: MEMORY_BYTES,
-        max_unflushed_bytes: UNWRITTEN_BYTES_MAX,
-        l0_max_ssts: FILES_MAX,
-        l0_max_ssts_per_key: FILES_MAX,
+        manifest_poll_interval: POLL_INTERVAL,
+        l0_sst_size_bytes: MEMTABLE_BYTES,
+        max_unflushed_bytes: UNFLUSHED_BYTES_MAX,
+        l0_max_ssts: L0_FILES_MAX,
+        l0_max_ssts_per_key: L0_FILES_MAX,
         compactor_options: Some(CompactorOptions {
-            poll_interval: LOOK_EVERY,
-            commit_compacted_interval: LOOK_EVERY,
+            poll_interval: POLL_INTERVAL,
+            commit_compacted_interval: POLL_INTERVAL,
             worker: Some(CompactionWorkerOptions {
-                compactions_poll_interval: LOOK_EVERY,
+                compactions_poll_interval: POLL_INTERVAL,
                 ..CompactionWorkerOptions::default()
             }),
             object_store_max_retries: Some(RETRIES),
@@ -221,14 +224,14 @@ fn settings() -> Settings {
     }
 }
 
-fn unneeded(boundary_files_enabled: bool, kept: Duration) -> GarbageCollectorOptions {
-    let after = |min_age| Some(GarbageCollectorDirectoryOptions { min_age, ..Default::default() });
+fn gc_options(boundary_files_enabled: bool, retention: Duration) -> GarbageCollectorOptions {
+    let older_than = |min_age| Some(GarbageCollectorDirectoryOptions { min_age, ..Default::default() });
     GarbageCollectorOptions {
-        manifest_options: after(kept),
-        wal_options: after(kept),
-        wal_fence_options: after(FENCES_KEPT),
-        compacted_options: after(kept),
-        compactions_options: after(kept),
+        manifest_options: older_than(retention),
+        wal_options: older_than(retention),
+        wal_fence_options: older_than(FENCE_RETENTION),
+        compacted_options: older_than(retention),
+        compactions_options: older_than(retention),
         detach_options: None,
         boundary_files_enabled,
         object_store_max_retries: Some(RETRIES),
@@ -259,39 +262,39 @@ mod tests {
 
     async fn read(database: &Arc<Database>) -> u8 {
         let read = |db: Arc<Db>| async move { db.get("key").await };
-        database.ask(0, read).await.unwrap().expect("it is there")[0]
+        database.execute(0, read).await.unwrap().expect("it is there")[0]
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_nobody_uses_is_closed_until_somebody_does() {
+    async fn idle_database_closes_and_reopens_on_use() {
         let database = Database::new(Arc::new(InMemory::new()), "a".into(), "here".to_owned(), true);
         let is_open = async || database.open.read().await.is_some();
         for round in 0..3 {
             write(&database, round).await;
-            sleep(IDLE + LOOK_EVERY).await;
+            sleep(IDLE_INTERVAL + POLL_INTERVAL).await;
             assert!(is_open().await, "it was used");
-            sleep(IDLE).await;
+            sleep(IDLE_INTERVAL).await;
             assert!(!is_open().await);
             assert_eq!(read(&database).await, round);
         }
     }
 
-    /// What is left of old files after many changes; the value is there.
-    async fn swept(url: &str) {
+    /// Checks that garbage collection removes old manifests and compaction files after repeated writes, and that the value survives.
+    async fn check_garbage_collection(url: &str) {
         let objects = objects(url, &environment()).unwrap();
         let store = Arc::clone(&objects.store);
         let database = Database::new(objects.store, "a".into(), url.to_owned(), !objects.is_folder);
         for round in 0..5 {
             write(&database, round).await;
             database.close().await;
-            database.sweep(Duration::ZERO).await;
+            database.collect_garbage(Duration::ZERO).await;
             assert_eq!(read(&database).await, round);
         }
         database.close().await;
-        // A file of this very moment is not old yet, and a compaction's checkpoint keeps its manifest.
+        // A file that was just written is not old enough yet, and a compaction's checkpoint pins its manifest, so retry.
         let admin = AdminBuilder::new(Path::from("a"), Arc::clone(&store)).build();
         for _ in 0..1000 {
-            database.sweep(Duration::ZERO).await;
+            database.collect_garbage(Duration::ZERO).await;
             let left = async |folder| store.list(Some(&Path::from("a").join(folder))).count().await;
             let checkpoints = admin.list_checkpoints(None).await.unwrap().len();
             if left("manifest").await <= 1 + checkpoints && left("compactions").await <= 1 {
@@ -305,10 +308,10 @@ mod tests {
     #[tokio::test]
     async fn old_files_are_deleted() {
         let folder = TempDir::new();
-        swept(&format!("file://{}", folder.file("").display())).await;
+        check_garbage_collection(&format!("file://{}", folder.file("").display())).await;
         match Server::s3() {
-            Ok(server) => swept(&server.url()).await,
-            Err(why) => not_run(&why),
+            Ok(server) => check_garbage_collection(&server.url()).await,
+            Err(reason) => not_run(&reason),
         }
     }
 }

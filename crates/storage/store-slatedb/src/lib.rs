@@ -1,18 +1,18 @@
-//! Indexes and snapshots in SlateDB, a database whose files are in an object store. Many small values share one object there, and
-//! a listing asks for one object, not for a page of names each time.
+//! Stores indexes and snapshots in SlateDB, a database whose files are in an object store. Many small blobs share one object there, and a
+//! listing reads one object instead of paging through object names.
 //!
-//! There is one database for each shard: the first word of a name chooses it. A database has one writer. Whoever opens it becomes
-//! that writer, and the one before fails when it writes next, or looks for what it does not know. Then it opens the database
-//! again. So several processes can use a shard's database, if slowly, and none of them sees old listings. Who *owns* the shard is
-//! for its journal to decide, as with every other store (`docs/adr/0002`): an owner that was replaced may still write values here,
-//! and ends when it appends the checkpoint that names them.
+//! Each shard has one database, which the first path component of a blob's name selects. A database has a single writer. Opening it fences
+//! the previous writer, which fails on its next write or its next lookup of an unknown key, and then reopens the database. So several
+//! processes can use a shard's database, although slowly, and none of them sees a stale listing. As with every other store, only the
+//! journal decides who *owns* the shard (`docs/adr/0002`): a replaced owner may still write blobs here, and stops when it tries to append
+//! the checkpoint that refers to them.
 //!
 //! ```text
-//! <prefix>/slatedb/<first word of the name>/…      the files of a database
-//!     size/<name>      the size of a value, so that listings read no values
-//!     value/<name>     the value
+//! <prefix>/slatedb/<first component of the name>/…      the files of a database
+//!     size/<name>      the size of a blob, so that listings read no blobs
+//!     value/<name>     the blob
 //! ```
-//! Code map: `database` opens and closes one; `blobs` are the named values in them.
+//! Code map: `database` opens and closes one database; `blobs` stores blobs in the databases.
 
 mod blobs;
 mod database;
@@ -25,24 +25,24 @@ use klamm_store::{Backend, Blobs, ConnectError, Driver, Pace, Usage};
 
 use crate::blobs::SlateBlobs;
 
-/// What stands before the URL of an object store.
+/// The prefix of an object store's URL that selects SlateDB.
 const SCHEME: &str = "slatedb+";
 
-/// The store that a URL names: `slatedb+` and the URL of any object store, with `options` as for that store. Nothing is opened
-/// before the first call.
+/// Creates the backend for a URL that consists of `slatedb+` and the URL of any object store. `options` are passed to that store. No
+/// database is opened before the first call.
 pub fn open(url: &str, options: &BTreeMap<String, String>) -> Result<Arc<dyn Backend>, ConnectError> {
     let objects = klamm_store_object::objects(url.strip_prefix(SCHEME).unwrap_or(url), options)?;
-    Ok(Arc::new(Slate { objects: Arc::clone(&objects.backend), blobs: Arc::new(SlateBlobs::new(objects)) }))
+    Ok(Arc::new(SlateBackend { objects: Arc::clone(&objects.backend), blobs: Arc::new(SlateBlobs::new(objects)) }))
 }
 
-/// Journals would lie beside the databases, as they do without them.
-struct Slate {
+/// A backend that stores blobs in SlateDB. Journals bypass SlateDB, and go directly to the underlying object store.
+struct SlateBackend {
     objects: Arc<dyn Backend>,
     blobs: Arc<SlateBlobs>,
 }
 
 #[async_trait]
-impl Backend for Slate {
+impl Backend for SlateBackend {
     async fn check(&self) -> Result<(), ConnectError> {
         self.objects.check().await
     }

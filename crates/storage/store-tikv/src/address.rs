@@ -1,14 +1,14 @@
-//! The URL: the addresses of PD, what all keys begin with, and the files for TLS.
+//! Parses a `tikv://` URL into the PD addresses, the key prefix and the TLS files.
 
 use std::path::PathBuf;
 
 use klamm_store::ConnectError;
 use url::form_urlencoded;
 
-const PREFIX: &str = "klamm";
-const PORT: &str = "2379";
+const DEFAULT_PREFIX: &str = "klamm";
+const DEFAULT_PORT: &str = "2379";
 
-/// Where the store is.
+/// The connection settings from a `tikv://` URL.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     /// `host:port` of each PD.
@@ -17,12 +17,12 @@ pub(crate) struct Address {
     pub(crate) tls: Option<Tls>,
 }
 
-/// The files for TLS, in the PEM format. The cluster wants to know its clients, too.
+/// The paths of the PEM files for TLS. TiKV also requires a client certificate.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Tls {
-    /// The certificate of the cluster's authority.
+    /// The certificate of the cluster's CA.
     pub(crate) ca: PathBuf,
-    /// Our own certificate and its key.
+    /// The broker's client certificate, whose private key is in `key`.
     pub(crate) cert: PathBuf,
     pub(crate) key: PathBuf,
 }
@@ -33,42 +33,42 @@ impl Tls {
         for (name, value) in form_urlencoded::parse(options.as_bytes()) {
             let known = names.iter().position(|known| *known == name);
             let at = known
-                .ok_or_else(|| refused(&format!("there is no option {name}; there are ca, cert and key")))?;
+                .ok_or_else(|| invalid_url(&format!("there is no option {name}; there are ca, cert and key")))?;
             files[at] = Some(PathBuf::from(&*value));
         }
         match files {
             [None, None, None] => Ok(None),
             [Some(ca), Some(cert), Some(key)] => Ok(Some(Self { ca, cert, key })),
-            _ => Err(refused("for TLS, name all of ca, cert and key")),
+            _ => Err(invalid_url("for TLS, name all of ca, cert and key")),
         }
     }
 }
 
-fn refused(what: &str) -> ConnectError {
-    ConnectError::Refused(format!("the URL of TiKV: {what}"))
+fn invalid_url(problem: &str) -> ConnectError {
+    ConnectError::Refused(format!("the URL of TiKV: {problem}"))
 }
 
 impl Address {
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
-        let malformed = || refused("it can't be read; it looks like tikv://pd1:2379,pd2:2379/prefix");
+        let malformed = || invalid_url("it can't be read; it looks like tikv://pd1:2379,pd2:2379/prefix");
         let rest = url.strip_prefix("tikv://").ok_or_else(malformed)?;
         if rest.contains('@') {
-            return Err(refused("TiKV knows no users and passwords; leave out what stands before the @"));
+            return Err(invalid_url("TiKV knows no users and passwords; leave out what stands before the @"));
         }
         let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
         let (hosts, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let pds = hosts.split(',').map(|host| {
             let (name, port) = match host.rsplit_once(':') {
                 Some((name, port)) if !host.ends_with(']') => (name, port),
-                _ => (host, PORT),
+                _ => (host, DEFAULT_PORT),
             };
             let is_host = !name.is_empty() && !name.contains(char::is_whitespace);
             (is_host && port.parse::<u16>().is_ok()).then(|| format!("{name}:{port}"))
         });
         let pds = pds.collect::<Option<Vec<_>>>().ok_or_else(malformed)?;
-        let prefix = if prefix.is_empty() { PREFIX } else { prefix };
+        let prefix = if prefix.is_empty() { DEFAULT_PREFIX } else { prefix };
         if !prefix.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
-            return Err(refused("the prefix must be a word of A-Z, a-z, 0-9 and . _ -"));
+            return Err(invalid_url("the prefix must be a word of A-Z, a-z, 0-9 and . _ -"));
         }
         Ok(Self { pds, prefix: prefix.to_owned(), tls: Tls::parse(options)? })
     }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls() {
+    fn parses_urls() {
         for (url, pds, prefix) in [
             ("tikv://pd", &["pd:2379"][..], "klamm"),
             ("tikv://pd1:1,pd2:2/a.b", &["pd1:1", "pd2:2"], "a.b"),
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_problem_without_secrets() {
-        for (url, told) in [
+        for (url, expected) in [
             ("tikv://", "looks like"),
             ("tikv://a,,b", "looks like"),
             ("tikv://a:b/x", "looks like"),
@@ -104,7 +104,7 @@ mod tests {
             ("tikv://a/x/y", "prefix must be a word"),
         ] {
             let text = Address::parse(url).unwrap_err().to_string();
-            assert!(text.contains(told) && !text.contains("geheim"), "{url}: {text}");
+            assert!(text.contains(expected) && !text.contains("geheim"), "{url}: {text}");
         }
     }
 }

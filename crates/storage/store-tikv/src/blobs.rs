@@ -1,7 +1,8 @@
-//! Named values. Invariant: the key with a value's size is put when all of its parts are there, and deleted after them; without
-//! it there is no value.
+//! Blobs in TiKV. Invariant: a blob exists only if its size key does. That key is written after all the blob's parts, and deleted after
+//! them.
 //!
-//! Before the parts of a large value comes a note with the time. A broker that starts deletes what others left unfinished.
+//! Before the parts of a large blob are written, a marker records the time. At startup, a broker uses the markers to delete unfinished
+//! blobs.
 
 use std::{ops::Range, sync::Arc};
 
@@ -13,16 +14,16 @@ use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
 use klamm_store_remote::{Failure, retry};
 
 use crate::{
-    keys::{PART_BYTES, below},
+    keys::{PART_BYTES, prefix_range},
     parts,
     server::Server,
 };
 
-/// No put takes so long.
-const UNFINISHED_MS: i64 = 24 * 60 * 60 * 1000;
-const DELETES_AT_ONCE: usize = 16;
+/// The age at which an unfinished blob counts as abandoned. No put takes this long.
+const ABANDONED_AFTER_MS: i64 = 24 * 60 * 60 * 1000;
+const CONCURRENT_DELETES: usize = 16;
 
-/// The named values of a prefix.
+/// The blob store under one key prefix.
 #[derive(Clone)]
 pub(crate) struct TikvBlobs {
     pub(crate) server: Arc<Server>,
@@ -36,7 +37,7 @@ impl TikvBlobs {
 
     async fn size(&self, name: &str) -> Result<Option<u64>, Failure> {
         let size = retry(|| self.server.get(self.key("value", name))).await?;
-        Ok(size.as_deref().and_then(number))
+        Ok(size.as_deref().and_then(decode_u64))
     }
 
     async fn get_parts(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, Failure> {
@@ -45,16 +46,17 @@ impl TikvBlobs {
     }
 
     async fn put_parts(&self, name: &str, value: &Bytes) -> Result<(), Failure> {
-        let (bytes, note) = (value.len() as u64, self.key("unfinished", name));
-        // One part is soon written. A large value says its size, too: it tells how many parts there may be.
+        let (bytes, marker_key) = (value.len() as u64, self.key("unfinished", name));
+        // A single part is written quickly, and needs no marker. The marker includes the size, which bounds the number of parts to clean
+        // up.
         if bytes > PART_BYTES {
-            let began = [self.clock.wall_ms().to_be_bytes(), bytes.to_be_bytes()].concat();
-            retry(|| self.server.put(note.clone(), began.clone())).await?;
+            let marker = [self.clock.wall_ms().to_be_bytes(), bytes.to_be_bytes()].concat();
+            retry(|| self.server.put(marker_key.clone(), marker.clone())).await?;
         }
         parts::put(&self.server, &self.key("part", name), value).await?;
         retry(|| self.server.put(self.key("value", name), bytes.to_be_bytes().to_vec())).await?;
         if bytes > PART_BYTES {
-            retry(|| self.server.delete(vec![note.clone()])).await?;
+            retry(|| self.server.delete(vec![marker_key.clone()])).await?;
         }
         Ok(())
     }
@@ -66,29 +68,29 @@ impl TikvBlobs {
         retry(|| self.server.delete(vec![self.key("value", name)])).await
     }
 
-    /// Deletes what brokers left that ended while they put a value.
-    pub(crate) async fn sweep(&self) -> Result<(), Failure> {
+    /// Deletes the parts of blobs that were abandoned because a broker stopped while writing them.
+    pub(crate) async fn delete_abandoned(&self) -> Result<(), Failure> {
         let folder = self.key("unfinished", "");
-        for (note, began) in self.server.pairs(below(folder.trim_end_matches('/'))).await? {
-            let (Some(name), Some((began, bytes))) = (note.strip_prefix(&folder), began.split_at_checked(8))
+        for (marker_key, started) in self.server.pairs(prefix_range(folder.trim_end_matches('/'))).await? {
+            let (Some(name), Some((started, bytes))) = (marker_key.strip_prefix(&folder), started.split_at_checked(8))
             else {
                 continue;
             };
-            let (began, bytes) = (number(began).unwrap_or_default(), number(bytes).unwrap_or_default());
-            if began.saturating_add_signed(UNFINISHED_MS) > self.clock.wall_ms() as u64 {
+            let (started, bytes) = (decode_u64(started).unwrap_or_default(), decode_u64(bytes).unwrap_or_default());
+            if started.saturating_add_signed(ABANDONED_AFTER_MS) > self.clock.wall_ms() as u64 {
                 continue;
             }
-            // It may be finished, and only the note be left.
+            // The blob may be complete, with only its marker left behind. Its parts must then stay.
             if self.size(name).await?.is_none() {
                 parts::delete(&self.server, &self.key("part", name), bytes).await?;
             }
-            retry(|| self.server.delete(vec![note.clone()])).await?;
+            retry(|| self.server.delete(vec![marker_key.clone()])).await?;
         }
         Ok(())
     }
 }
 
-fn number(bytes: &[u8]) -> Option<u64> {
+fn decode_u64(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_be_bytes)
 }
 
@@ -108,9 +110,9 @@ impl Blobs for TikvBlobs {
 
     async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
         let values = self.key("value", "");
-        let pairs = self.server.pairs(below(&self.key("value", folder))).await?;
+        let pairs = self.server.pairs(prefix_range(&self.key("value", folder))).await?;
         let info = |(key, size): (String, Vec<u8>)| {
-            Some(BlobInfo { name: key.strip_prefix(&values)?.to_owned(), bytes: number(&size)? })
+            Some(BlobInfo { name: key.strip_prefix(&values)?.to_owned(), bytes: decode_u64(&size)? })
         };
         Ok(pairs.into_iter().filter_map(info).collect())
     }
@@ -118,6 +120,6 @@ impl Blobs for TikvBlobs {
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
         let delete = |name: String| async move { self.delete_one(&name).await };
         let deletes = stream::iter(names.to_vec()).map(delete);
-        Ok(deletes.buffer_unordered(DELETES_AT_ONCE).try_collect().await?)
+        Ok(deletes.buffer_unordered(CONCURRENT_DELETES).try_collect().await?)
     }
 }

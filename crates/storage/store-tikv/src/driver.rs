@@ -1,7 +1,8 @@
-//! The journal of a shard. Invariant: Ok only after the cluster's own answer, which comes when most copies have the entry.
+//! The journal of a shard in TiKV. Invariant: a put returns `Ok` only after TiKV's response, which is sent once a majority of replicas has
+//! the entry.
 //!
-//! TiKV takes 8 MiB in one key unless it is told otherwise, so a larger entry is in parts. Its key is put when all of them are
-//! there. Parts are deleted before their key: what is left of a deletion that was cut short reads as absent.
+//! By default TiKV limits a value to 8 MiB, so a large entry is split into parts. The entry's key is written after all its parts. Parts are
+//! deleted before the key, and an entry with missing parts reads as absent, so an interrupted deletion is harmless.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,35 +16,36 @@ use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry};
 use twox_hash::XxHash3_128;
 
 use crate::{
-    keys::{self, JournalKeys, below},
+    keys::{self, JournalKeys, prefix_range},
     parts,
     server::Server,
 };
 
-/// The largest entry that is under one key.
-const WHOLE_BYTES_MAX: usize = 4 << 20;
-/// The first byte of what is under a key: the entry itself, or the hash and the size of one in parts.
-const WHOLE: u8 = 0;
-const IN_PARTS: u8 = 1;
+/// The size of the largest entry that is stored inline under its key. Larger entries are split into parts.
+const INLINE_BYTES_MAX: usize = 4 << 20;
+/// The tag in the first byte of a stored value. `TAG_INLINE` precedes the entry itself, and `TAG_IN_PARTS` the hash and size of a split
+/// entry.
+const TAG_INLINE: u8 = 0;
+const TAG_IN_PARTS: u8 = 1;
 
-/// A shard's keys.
+/// The journal driver of one shard.
 pub(crate) struct TikvDriver {
     server: Arc<Server>,
     keys: JournalKeys,
 }
 
-/// What is under the key of an entry.
-enum Found {
-    Whole(Bytes),
+/// The decoded value under an entry's key: the entry itself, or a reference to its parts.
+enum StoredEntry {
+    Inline(Bytes),
     InParts { hash: u128, bytes: u64 },
 }
 
-fn read(found: Vec<u8>) -> Option<Found> {
-    let mut found = Bytes::from(found);
-    match found.try_get_u8().ok()? {
-        WHOLE => Some(Found::Whole(found)),
-        IN_PARTS => {
-            Some(Found::InParts { hash: found.try_get_u128().ok()?, bytes: found.try_get_u64().ok()? })
+fn decode_stored(stored: Vec<u8>) -> Option<StoredEntry> {
+    let mut stored = Bytes::from(stored);
+    match stored.try_get_u8().ok()? {
+        TAG_INLINE => Some(StoredEntry::Inline(stored)),
+        TAG_IN_PARTS => {
+            Some(StoredEntry::InParts { hash: stored.try_get_u128().ok()?, bytes: stored.try_get_u64().ok()? })
         }
         _ => None,
     }
@@ -56,49 +58,50 @@ impl TikvDriver {
     }
 
     async fn get_at_most(&self, name: Name, bytes_max: u64) -> Result<Small, Failure> {
-        let key = self.keys.of(name);
-        let Some(found) = retry(|| self.server.get(key.clone())).await? else {
+        let key = self.keys.key_for(name);
+        let Some(stored) = retry(|| self.server.get(key.clone())).await? else {
             return Ok(Small::Value(None));
         };
-        let value = match (read(found), name) {
-            (Some(Found::Whole(value)), _) if value.len() as u64 <= bytes_max => Some(value),
-            (Some(Found::InParts { hash, bytes }), Name::Entry(key)) if bytes <= bytes_max => {
-                parts::get(&self.server, &self.keys.parts_of(key, hash), bytes, 0..bytes).await?
+        let value = match (decode_stored(stored), name) {
+            (Some(StoredEntry::Inline(value)), _) if value.len() as u64 <= bytes_max => Some(value),
+            (Some(StoredEntry::InParts { hash, bytes }), Name::Entry(key)) if bytes <= bytes_max => {
+                parts::get(&self.server, &self.keys.parts_prefix(key, hash), bytes, 0..bytes).await?
             }
             (Some(_), _) => return Ok(Small::Larger),
-            // Whoever reads it finds that it is no entry.
+            // Return a value with an invalid tag as empty, so that the caller rejects it as an invalid entry.
             (None, _) => Some(Bytes::new()),
         };
         Ok(Small::Value(value.map(|value| vec![value])))
     }
 
-    /// Deletes the parts of these entries, and of earlier ones whose keys were never put because their owner ended.
+    /// Deletes the parts of these entries. Also deletes the orphaned parts of earlier entries, whose owner stopped before it wrote their
+    /// keys.
     async fn delete_parts(&self, names: &[Name]) -> Result<(), Failure> {
         let folder = self.keys.parts();
-        let parts = self.server.keys(below(&folder)).await?;
-        let last = names
+        let parts = self.server.keys(prefix_range(&folder)).await?;
+        let last_slot = names
             .iter()
             .filter_map(|name| if let Name::Entry(key) = name { Some(key.slot) } else { None })
             .max();
-        let (mut unneeded, mut seen) = (Vec::new(), None);
+        let (mut obsolete, mut previous) = (Vec::new(), None);
         for part in parts {
-            let Some(key) = keys::entry(&part, &folder).filter(|key| Some(key.slot) <= last) else {
+            let Some(key) = keys::entry(&part, &folder).filter(|key| Some(key.slot) <= last_slot) else {
                 continue;
             };
-            let is_unneeded = match seen {
-                Some((seen, is_unneeded)) if seen == key => is_unneeded,
-                _ => names.contains(&Name::Entry(key)) || !self.is_there(key).await?,
+            let is_obsolete = match previous {
+                Some((previous, is_obsolete)) if previous == key => is_obsolete,
+                _ => names.contains(&Name::Entry(key)) || !self.entry_exists(key).await?,
             };
-            seen = Some((key, is_unneeded));
-            if is_unneeded {
-                unneeded.push(part);
+            previous = Some((key, is_obsolete));
+            if is_obsolete {
+                obsolete.push(part);
             }
         }
-        self.server.delete(unneeded).await
+        self.server.delete(obsolete).await
     }
 
-    async fn is_there(&self, key: Key) -> Result<bool, Failure> {
-        Ok(retry(|| self.server.get(self.keys.of(Name::Entry(key)))).await?.is_some())
+    async fn entry_exists(&self, key: Key) -> Result<bool, Failure> {
+        Ok(retry(|| self.server.get(self.keys.key_for(Name::Entry(key)))).await?.is_some())
     }
 }
 
@@ -106,22 +109,22 @@ impl TikvDriver {
 impl Driver for TikvDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
         let bytes = value_bytes(&value);
-        let mut found = Vec::with_capacity(1 + bytes.min(WHOLE_BYTES_MAX));
+        let mut stored = Vec::with_capacity(1 + bytes.min(INLINE_BYTES_MAX));
         match name {
-            Name::Entry(key) if bytes > WHOLE_BYTES_MAX => {
+            Name::Entry(key) if bytes > INLINE_BYTES_MAX => {
                 let value = flatten(value);
                 let hash = XxHash3_128::oneshot(&value);
-                parts::put(&self.server, &self.keys.parts_of(key, hash), &value).await?;
-                found.put_u8(IN_PARTS);
-                found.put_u128(hash);
-                found.put_u64(bytes as u64);
+                parts::put(&self.server, &self.keys.parts_prefix(key, hash), &value).await?;
+                stored.put_u8(TAG_IN_PARTS);
+                stored.put_u128(hash);
+                stored.put_u64(bytes as u64);
             }
             _ => {
-                found.put_u8(WHOLE);
-                value.iter().for_each(|piece| found.put_slice(piece));
+                stored.put_u8(TAG_INLINE);
+                value.iter().for_each(|piece| stored.put_slice(piece));
             }
         }
-        if self.server.put_new(self.keys.of(name), found).await? { Ok(()) } else { Err(PutError::Exists) }
+        if self.server.put_if_absent(self.keys.key_for(name), stored).await? { Ok(()) } else { Err(PutError::Exists) }
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
@@ -138,13 +141,13 @@ impl Driver for TikvDriver {
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         if listing == Listing::Heads {
             let folder = self.keys.heads();
-            let heads = self.server.keys(below(&folder)).await?;
+            let heads = self.server.keys(prefix_range(&folder)).await?;
             return Ok(heads.iter().filter_map(|head| keys::head(head, &folder).map(Name::Head)).collect());
         }
         let folder = self.keys.entries();
-        let mut range = below(&folder);
+        let mut range = prefix_range(&folder);
         if let Listing::EntriesFrom(key) = listing {
-            range.start = self.keys.of(Name::Entry(key));
+            range.start = self.keys.key_for(Name::Entry(key));
         }
         let entries = self.server.keys(range).await?;
         let entries = entries.iter().filter_map(|entry| keys::entry(entry, &folder));
@@ -154,7 +157,7 @@ impl Driver for TikvDriver {
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         retry(|| self.delete_parts(names)).await?;
-        Ok(self.server.delete_new(names.iter().map(|name| self.keys.of(*name)).collect()).await?)
+        Ok(self.server.delete_atomic(names.iter().map(|name| self.keys.key_for(*name)).collect()).await?)
     }
 
     fn gets_ahead(&self) -> usize {

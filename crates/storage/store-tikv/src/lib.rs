@@ -1,15 +1,14 @@
-//! The TiKV carrier: journal entries and named values as keys of TiKV's raw interface.
+//! The TiKV carrier, which stores journal entries and blobs through TiKV's raw key-value API.
 //!
-//! Contract: `compare_and_swap` puts an entry if its key is free. TiKV answers when most copies of the region have the entry in
-//! their logs, and its leader serves reads, so an entry that was read back is durable. All other changes of such keys are made in
-//! the atomic mode, too, as TiKV demands. Any number of brokers may use one prefix; what they do to each other is settled by the
-//! rules of `docs/adr/0002` alone.
+//! Contract: `compare_and_swap` writes an entry only if its key is absent. TiKV responds once a majority of the region's replicas has the
+//! entry in its log, and the leader serves reads, so an entry that was read back is durable. All other changes to such keys also use the
+//! atomic mode, as TiKV requires. Any number of brokers may use one prefix; the rules of `docs/adr/0002` alone resolve their conflicts.
 //!
-//! Why not transactions: they would need two round trips for an append, and somebody who deletes old versions of keys. What they
-//! could do better, several keys at once, nothing here needs.
+//! Transactions are not used. They would need two round trips for an append, and garbage collection of old key versions. Nothing here needs
+//! their advantage, which is an atomic update of several keys.
 //!
-//! Code map: `address` reads the URL; `server` makes the calls; `keys` names the keys; `parts` keeps what is too large for one;
-//! `driver` is the journal, `blobs` the named values.
+//! Code map: `address` parses the URL; `server` makes the calls; `keys` defines the key layout; `parts` splits values that are too large
+//! for one key; `driver` implements the journal, and `blobs` the blob store.
 
 mod address;
 mod blobs;
@@ -27,8 +26,8 @@ use klamm_store::{Backend, Blobs, ConnectError, Driver};
 
 use crate::{address::Address, blobs::TikvBlobs, driver::TikvDriver, server::Server};
 
-/// The store that a URL names: `tikv://pd1:2379,pd2:2379/prefix`, with the addresses of PD, and for TLS
-/// `?ca=FILE&cert=FILE&key=FILE`. Connects when it is first used.
+/// Creates the backend for a URL such as `tikv://pd1:2379,pd2:2379/prefix`, which lists the PD addresses. For TLS, append
+/// `?ca=FILE&cert=FILE&key=FILE`. The backend connects on its first use.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
     let server = Arc::new(Server::new(Address::parse(url)?));
     Ok(Arc::new(Tikv(TikvBlobs { server, clock: Arc::new(OsClock::new()) })))
@@ -40,7 +39,7 @@ struct Tikv(TikvBlobs);
 impl Backend for Tikv {
     async fn check(&self) -> Result<(), ConnectError> {
         self.0.server.check().await?;
-        Ok(self.0.sweep().await?)
+        Ok(self.0.delete_abandoned().await?)
     }
 
     fn driver(&self, shard: ShardId) -> Arc<dyn Driver> {

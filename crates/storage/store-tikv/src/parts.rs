@@ -1,5 +1,5 @@
-//! Values that are too large for one key, in parts of 1 MiB. Whoever puts them makes them count by another key, which comes last;
-//! so a part that is not there belongs to a value that is being deleted.
+//! Stores values that are too large for one key as parts of 1 MiB. The writer commits a value with a separate key after all its parts, so a
+//! missing part means that the value is being deleted.
 
 use std::ops::Range;
 
@@ -12,26 +12,26 @@ use crate::{
     server::Server,
 };
 
-/// How many parts of a value are under way at a time.
-const AT_ONCE: usize = 4;
+/// The number of parts of one value that are transferred concurrently.
+const CONCURRENT_PARTS: usize = 4;
 
-fn count(bytes: u64) -> u64 {
+fn part_count(bytes: u64) -> u64 {
     bytes.div_ceil(PART_BYTES)
 }
 
-pub(crate) async fn put(server: &Server, of: &str, value: &Bytes) -> Result<(), Failure> {
-    let puts = (0..count(value.len() as u64)).map(|number| {
+pub(crate) async fn put(server: &Server, prefix: &str, value: &Bytes) -> Result<(), Failure> {
+    let puts = (0..part_count(value.len() as u64)).map(|number| {
         let start = (number * PART_BYTES) as usize;
         let bytes = value.slice(start..value.len().min(start + PART_BYTES as usize));
-        async move { retry(|| server.put(part(of, number), bytes.to_vec())).await }
+        async move { retry(|| server.put(part(prefix, number), bytes.to_vec())).await }
     });
-    stream::iter(puts).buffer_unordered(AT_ONCE).try_collect().await
+    stream::iter(puts).buffer_unordered(CONCURRENT_PARTS).try_collect().await
 }
 
-/// A range of a value that has so many bytes.
+/// Reads a byte range of a value whose total size is `bytes`. Returns `None` if a part is missing.
 pub(crate) async fn get(
     server: &Server,
-    of: &str,
+    prefix: &str,
     bytes: u64,
     range: Range<u64>,
 ) -> Result<Option<Bytes>, Failure> {
@@ -39,9 +39,9 @@ pub(crate) async fn get(
     if range.is_empty() {
         return Ok(Some(Bytes::new()));
     }
-    let (first, end) = (range.start / PART_BYTES, count(range.end));
-    let gets = (first..end).map(|number| async move { retry(|| server.get(part(of, number))).await });
-    let mut parts = stream::iter(gets).buffered(AT_ONCE);
+    let (first, end) = (range.start / PART_BYTES, part_count(range.end));
+    let gets = (first..end).map(|number| async move { retry(|| server.get(part(prefix, number))).await });
+    let mut parts = stream::iter(gets).buffered(CONCURRENT_PARTS);
     let (mut value, mut at) = (BytesMut::new(), first * PART_BYTES);
     while let Some(part) = parts.try_next().await? {
         let Some(part) = part else { return Ok(None) };
@@ -56,7 +56,7 @@ pub(crate) async fn get(
     Ok(Some(value.freeze()))
 }
 
-/// Deletes the parts of a value that has so many bytes.
-pub(crate) async fn delete(server: &Server, of: &str, bytes: u64) -> Result<(), Failure> {
-    server.delete((0..count(bytes)).map(|number| part(of, number)).collect()).await
+/// Deletes all parts of a value whose total size is `bytes`.
+pub(crate) async fn delete(server: &Server, prefix: &str, bytes: u64) -> Result<(), Failure> {
+    server.delete((0..part_count(bytes)).map(|number| part(prefix, number)).collect()).await
 }

@@ -1,9 +1,9 @@
-//! The calls. Invariant: a client that got no answer in time is not used again, since its connections may be dead.
+//! The calls to a TiKV cluster. Invariant: a client whose call timed out is never reused, since its connections may be dead.
 
 use std::{ops::Range, time::Duration};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use klamm_store_remote::{Failure, Line, Lines, retry, within};
+use klamm_store_remote::{Failure, SharedConnection, RoundRobinPool, retry, with_deadline};
 use tikv_client::{Config, Error, KvPair, ProtoRegionError, RawClient};
 
 use crate::{
@@ -11,129 +11,130 @@ use crate::{
     keys::PART_BYTES,
 };
 
-/// How long one store may take, before the client asks PD whether another one leads.
-const CALL_MAX: Duration = Duration::from_secs(5);
-/// The largest answer: a journal entry, or a page of a listing.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// How many keys come at a time.
-const PAGE: u32 = 1000;
-/// How many keys are deleted by one call, and how many calls for one key each are under way.
-const DELETED_AT_ONCE: usize = 256;
-const DELETES: usize = 16;
+/// The timeout of a request to one store. After it, the client queries PD for a new leader.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The size limit of a response, which may hold a journal entry or a page of a listing.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The number of keys in one page of a scan.
+const PAGE_KEYS: u32 = 1000;
+/// The number of keys in one batch delete, and the number of concurrent single-key deletes.
+const DELETE_BATCH_KEYS: usize = 256;
+const CONCURRENT_DELETES: usize = 16;
 
-/// A cluster of stores.
+/// A client of a TiKV cluster, with deadlines and error classification.
 pub(crate) struct Server {
     pds: Vec<String>,
     pub(crate) prefix: String,
-    place: String,
+    display_url: String,
     tls: Option<Tls>,
-    /// One client: it has a connection to each store, and all calls share it.
-    clients: Lines<RawClient>,
+    /// A pool of one client. That client has a connection to each store, and all calls share it.
+    clients: RoundRobinPool<RawClient>,
 }
 
 impl Server {
     pub(crate) fn new(Address { pds, prefix, tls }: Address) -> Self {
-        let place = format!("tikv://{}/{prefix}", pds.join(","));
-        Self { pds, prefix, place, tls, clients: Lines::new(1) }
+        let display_url = format!("tikv://{}/{prefix}", pds.join(","));
+        Self { pds, prefix, display_url, tls, clients: RoundRobinPool::new(1) }
     }
 
     async fn connect(&self) -> Result<RawClient, Failure> {
         let mut config =
-            Config::default().with_timeout(CALL_MAX).with_grpc_max_decoding_message_size(ANSWER_BYTES_MAX);
+            Config::default().with_timeout(STORE_TIMEOUT).with_grpc_max_decoding_message_size(RESPONSE_BYTES_MAX);
         if let Some(Tls { ca, cert, key }) = &self.tls {
             config = config.with_security(ca, cert, key);
         }
-        let connected = within(0, RawClient::new_with_config(self.pds.clone(), config)).await;
-        connected.ok_or_else(|| self.late())?.map_err(|error| self.failure(&error))
+        let connected = with_deadline(0, RawClient::new_with_config(self.pds.clone(), config)).await;
+        connected.ok_or_else(|| self.timeout_error())?.map_err(|error| self.failure(&error))
     }
 
-    /// Makes a call that moves so many bytes.
-    async fn ask<T, F>(&self, bytes: u64, call: impl FnOnce(RawClient) -> F) -> Result<T, Failure>
+    /// Runs a call that transfers `bytes` bytes, under a deadline.
+    async fn execute<T, F>(&self, bytes: u64, call: impl FnOnce(RawClient) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let line: Line<RawClient> = self.clients.next(|| self.late(), || self.connect()).await?;
-        let Some(answer) = within(bytes, call(line.connection.clone())).await else {
-            line.give_up();
-            return Err(self.late());
+        let shared: SharedConnection<RawClient> = self.clients.next(|| self.timeout_error(), || self.connect()).await?;
+        let Some(response) = with_deadline(bytes, call(shared.connection.clone())).await else {
+            shared.mark_broken();
+            return Err(self.timeout_error());
         };
-        answer.map_err(|error| self.failure(&error))
+        response.map_err(|error| self.failure(&error))
     }
 
-    /// Whether the cluster can be used now.
+    /// Checks that the cluster is usable, by writing and reading a probe key.
     pub(crate) async fn check(&self) -> Result<(), Failure> {
         let key = format!("{}/check", self.prefix);
-        // A cluster that is away is waited for once. One that is busy is asked again.
-        self.clients.next(|| self.late(), || self.connect()).await?;
-        self.put_new(key.clone(), b"klamm".to_vec()).await?;
+        // Connect outside the retry loops, so that an unreachable cluster costs only one deadline. Calls to a busy cluster are retried.
+        self.clients.next(|| self.timeout_error(), || self.connect()).await?;
+        self.put_if_absent(key.clone(), b"klamm".to_vec()).await?;
         match retry(|| self.get(key.clone())).await? {
             Some(_) => Ok(()),
             None => {
-                let text = format!("{}: it does not return a value just written", self.place);
+                let text = format!("{}: it does not return a value just written", self.display_url);
                 Err(Failure { text, refused: true })
             }
         }
     }
 
-    /// Puts a value if the key is free; false if it is taken. It is asked again where an answer was lost, so the key may be taken by
-    /// this value.
-    pub(crate) async fn put_new(&self, key: String, value: Vec<u8>) -> Result<bool, Failure> {
-        retry(|| self.put_new_once(key.clone(), value.clone())).await
+    /// Puts a value if the key is absent, and returns false if the key exists. The call is retried after a lost response, so the existing
+    /// value may be this call's own.
+    pub(crate) async fn put_if_absent(&self, key: String, value: Vec<u8>) -> Result<bool, Failure> {
+        retry(|| self.put_if_absent_once(key.clone(), value.clone())).await
     }
 
-    async fn put_new_once(&self, key: String, value: Vec<u8>) -> Result<bool, Failure> {
+    async fn put_if_absent_once(&self, key: String, value: Vec<u8>) -> Result<bool, Failure> {
         let bytes = value.len() as u64;
         let put = |client: RawClient| async move {
             client.with_atomic_for_cas().compare_and_swap(key, None, value).await
         };
-        self.ask(bytes, put).await.map(|(_, is_new)| is_new)
+        self.execute(bytes, put).await.map(|(_, is_new)| is_new)
     }
 
-    /// Puts a value under a key that never has another one.
+    /// Puts a value unconditionally. Use it only for keys whose value never changes.
     pub(crate) async fn put(&self, key: String, value: Vec<u8>) -> Result<(), Failure> {
         let bytes = value.len() as u64;
-        self.ask(bytes, |client| async move { client.put(key, value).await }).await
+        self.execute(bytes, |client| async move { client.put(key, value).await }).await
     }
 
     pub(crate) async fn get(&self, key: String) -> Result<Option<Vec<u8>>, Failure> {
-        self.ask(PART_BYTES, |client| async move { client.get(key).await }).await
+        self.execute(PART_BYTES, |client| async move { client.get(key).await }).await
     }
 
-    /// Deletes keys that were put by `put`.
+    /// Deletes keys that were written by `put`.
     pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), Failure> {
-        for some in keys.chunks(DELETED_AT_ONCE) {
-            self.ask(0, |client| async move { client.batch_delete(some.to_vec()).await }).await?;
+        for batch in keys.chunks(DELETE_BATCH_KEYS) {
+            self.execute(0, |client| async move { client.batch_delete(batch.to_vec()).await }).await?;
         }
         Ok(())
     }
 
-    /// Deletes keys that were put by `put_new`. The atomic mode takes one at a time.
-    pub(crate) async fn delete_new(&self, keys: Vec<String>) -> Result<(), Failure> {
+    /// Deletes keys that were written by `put_if_absent`. TiKV's atomic mode deletes only one key per call.
+    pub(crate) async fn delete_atomic(&self, keys: Vec<String>) -> Result<(), Failure> {
         let delete = |key: String| async move {
             let delete =
                 |client: RawClient, key| async move { client.with_atomic_for_cas().delete(key).await };
-            retry(|| self.ask(0, |client| delete(client, key.clone()))).await
+            retry(|| self.execute(0, |client| delete(client, key.clone()))).await
         };
-        stream::iter(keys).map(delete).buffer_unordered(DELETES).try_collect().await
+        stream::iter(keys).map(delete).buffer_unordered(CONCURRENT_DELETES).try_collect().await
     }
 
-    /// All keys of a range, sorted, with their values.
+    /// Returns all keys in a range with their values, sorted by key.
     pub(crate) async fn pairs(&self, range: Range<String>) -> Result<Vec<(String, Vec<u8>)>, Failure> {
-        let scan = |client: RawClient, range| async move { client.batch_scan([range], PAGE).await };
-        self.pages(range, scan).await
+        let scan = |client: RawClient, range| async move { client.batch_scan([range], PAGE_KEYS).await };
+        self.scan_pages(range, scan).await
     }
 
-    /// All keys of a range, sorted.
+    /// Returns all keys in a range, sorted.
     pub(crate) async fn keys(&self, range: Range<String>) -> Result<Vec<String>, Failure> {
         let scan = |client: RawClient, range| async move {
-            let keys = client.batch_scan_keys([range], PAGE).await?;
+            let keys = client.batch_scan_keys([range], PAGE_KEYS).await?;
             Ok(keys.into_iter().map(|key| KvPair(key, Vec::new())).collect())
         };
-        Ok(self.pages(range, scan).await?.into_iter().map(|(key, _)| key).collect())
+        Ok(self.scan_pages(range, scan).await?.into_iter().map(|(key, _)| key).collect())
     }
 
-    /// The client's plain `scan` begins again with the first of all keys when the last region has no more.
-    async fn pages<F>(
+    /// Scans a range page by page. Callers pass a batch scan, because the client's plain `scan` wraps around to the first key when the last
+    /// region is exhausted.
+    async fn scan_pages<F>(
         &self,
         range: Range<String>,
         scan: impl Fn(RawClient, Range<String>) -> F + Sync,
@@ -143,12 +144,12 @@ impl Server {
     {
         let (mut all, mut start) = (Vec::new(), range.start);
         loop {
-            let page = || self.ask(0, |client| scan(client, start.clone()..range.end.clone()));
+            let page = || self.execute(0, |client| scan(client, start.clone()..range.end.clone()));
             let mut pairs: Vec<_> = retry(page).await?.into_iter().map(|KvPair(k, v)| (text(k), v)).collect();
             pairs.sort_unstable();
-            let is_last = pairs.len() < PAGE as usize;
-            // Each region gives so many. Behind the first ones of all, some may be missing.
-            pairs.truncate(PAGE as usize);
+            let is_last = pairs.len() < PAGE_KEYS as usize;
+            // The limit applies to each region, so keys may be missing after the first `PAGE_KEYS` of the merged result.
+            pairs.truncate(PAGE_KEYS as usize);
             all.append(&mut pairs);
             match all.last() {
                 Some((last, _)) if !is_last => start = format!("{last}\0"),
@@ -158,14 +159,14 @@ impl Server {
     }
 
     fn failure(&self, error: &Error) -> Failure {
-        let (refused, what, advice) = explain(error);
-        let what = what.replace(['\r', '\n'], " ");
-        let stop = if advice.is_empty() { "" } else { "; " };
-        Failure { text: format!("{}: {what}{stop}{advice}", self.place), refused }
+        let (refused, message, advice) = classify_error(error);
+        let message = message.replace(['\r', '\n'], " ");
+        let separator = if advice.is_empty() { "" } else { "; " };
+        Failure { text: format!("{}: {message}{separator}{advice}", self.display_url), refused }
     }
 
-    fn late(&self) -> Failure {
-        let text = format!("{}: no response in time; check the cluster's load and the network", self.place);
+    fn timeout_error(&self) -> Failure {
+        let text = format!("{}: no response in time; check the cluster's load and the network", self.display_url);
         Failure { text, refused: false }
     }
 }
@@ -177,7 +178,7 @@ fn text(key: tikv_client::Key) -> String {
 /// Classifies an error of the TiKV client. Returns whether it is permanent, its message, and advice for the user.
 ///
 /// The library has no codes for `KvError` and `InternalError`, so this function, and no other, matches their text.
-fn explain(error: &Error) -> (bool, String, &'static str) {
+fn classify_error(error: &Error) -> (bool, String, &'static str) {
     match error {
         Error::KvError { message } if message.contains("Api version in request does not match") => {
             (true, message.clone(), "name a cluster with storage.api-version = 1")
@@ -193,18 +194,18 @@ fn explain(error: &Error) -> (bool, String, &'static str) {
             (raft_entry_too_large.is_some(), message.clone(), advice)
         }
         Error::MultipleKeyErrors(errors) | Error::ExtractedErrors(errors) if !errors.is_empty() => {
-            explain(&errors[0])
+            classify_error(&errors[0])
         }
-        // It says in which file of the client it comes from.
+        // The message starts with a location in the client's source, which is removed here.
         Error::InternalError { message } => {
-            let what = message.split_once("]: ").map_or(&**message, |(_, what)| what);
-            let says = |words: [&str; 2]| words.iter().any(|words| what.contains(words));
-            // Of the files for TLS.
-            if says(["failed to open", "failed to load"]) {
-                return (true, what.to_owned(), "correct the URL");
+            let detail = message.split_once("]: ").map_or(&**message, |(_, detail)| detail);
+            let contains_any = |words: [&str; 2]| words.iter().any(|words| detail.contains(words));
+            // These errors are about the TLS files.
+            if contains_any(["failed to open", "failed to load"]) {
+                return (true, detail.to_owned(), "correct the URL");
             }
-            let is_away = says(["failed to respond", "failed to connect"]);
-            (false, what.to_owned(), if is_away { "start PD, or correct the URL" } else { "" })
+            let is_unreachable = contains_any(["failed to respond", "failed to connect"]);
+            (false, detail.to_owned(), if is_unreachable { "start PD, or correct the URL" } else { "" })
         }
         _ => (false, error.to_string(), ""),
     }

@@ -7,7 +7,7 @@ use klamm_testing::servers::Server;
 
 use super::{large_values_go_in_parts, open, started};
 
-const KEEPS: bool = false;
+const SURVIVES_KILL: bool = false;
 
 fn server(_: &[&str]) -> Option<Server> {
     started(Server::azure)

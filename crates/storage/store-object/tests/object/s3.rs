@@ -9,7 +9,7 @@ use klamm_testing::servers::Server;
 
 use super::{large_values_go_in_parts, open, started};
 
-const KEEPS: bool = true;
+const SURVIVES_KILL: bool = true;
 
 fn server(_: &[&str]) -> Option<Server> {
     started(Server::s3)

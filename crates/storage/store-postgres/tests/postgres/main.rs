@@ -18,7 +18,7 @@ mod standby;
 use klamm_store_postgres::open;
 use klamm_testing::{not_run, servers::Server};
 
-const KEEPS: bool = true;
+const SURVIVES_KILL: bool = true;
 
 /// Starts a server. If that is not possible, reports the test as not run and returns None.
 fn server(settings: &[&str]) -> Option<Server> {

@@ -16,7 +16,7 @@ mod speed;
 use klamm_store_redis::open;
 use klamm_testing::{not_run, servers::Server};
 
-const KEEPS: bool = true;
+const SURVIVES_KILL: bool = true;
 
 /// A server, or None if there can't be one: then the test is told as not run.
 fn server(settings: &[&str]) -> Option<Server> {

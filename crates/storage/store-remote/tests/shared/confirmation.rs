@@ -1,4 +1,4 @@
-//! For carriers whose server can show a value that is not durable: a confirmation holds only for the value that is there.
+//! Tests `Driver::confirm` for carriers whose server can return a value that is not durable yet. Only the stored value may be confirmed.
 
 use klamm_model::{Epoch, Slot};
 use klamm_store::{Key, Name, Written, suite};

@@ -1,4 +1,4 @@
-//! The carrier passes the suites. The server is killed where a scenario restarts its store.
+//! Runs the journal and blob test suites against the carrier. When a scenario restarts its store, the server is killed and started again.
 
 use std::sync::{
     Arc,
@@ -15,21 +15,21 @@ use klamm_testing::servers::Server;
 use tokio::sync::Mutex;
 
 use super::{
-    super::{KEEPS, open, server},
+    super::{SURVIVES_KILL, open, server},
     open_ready,
 };
 
-/// One server for all scenarios: they run one after the other.
+/// The server that all scenarios share. They run sequentially.
 static SERVER: Mutex<Option<(Server, Arc<dyn Backend>)>> = Mutex::const_new(None);
 
-/// An empty journal: that of a shard that nobody had before.
-struct Journal(ShardId);
+/// The test harness for one scenario: the empty journal of a previously unused shard.
+struct JournalHarness(ShardId);
 
 #[async_trait]
-impl Harness for Journal {
+impl Harness for JournalHarness {
     type Driver = Arc<dyn Driver>;
     const SEEDS: u64 = 4;
-    // All seeds are one scenario, and emulators of object stores are slow on busy cores.
+    // All seeds share one scenario's time limit, and object store emulators are slow on busy cores.
     const SECONDS_MAX: u64 = 300;
     const MOMENTS_EVERY: usize = 23;
 
@@ -45,14 +45,14 @@ impl Harness for Journal {
     }
 
     async fn restart(&self) -> Result<(), String> {
-        if !KEEPS {
+        if !SURVIVES_KILL {
             return Ok(());
         }
         let mut server = SERVER.lock().await;
         let (server, store) = server.as_mut().expect("the test has one");
         server.kill();
         server.start_again()?;
-        // The brokers ended, too.
+        // Reopen the store, as the brokers would after their own restart.
         *store = open(&server.url()).unwrap();
         Ok(())
     }
@@ -76,8 +76,8 @@ async fn journal() {
     let Some(server) = server(&[]) else { return };
     let store = open_ready(&server.url()).await;
     *SERVER.lock().await = Some((server, store));
-    let passed = tokio::spawn(suite::journal::<Journal>()).await;
-    // A static is never dropped, and the server ends with its value.
+    let passed = tokio::spawn(suite::journal::<JournalHarness>()).await;
+    // A static is never dropped, so clear it to stop the server.
     *SERVER.lock().await = None;
     passed.unwrap();
 }

@@ -1,6 +1,11 @@
-//! Tests that every carrier over a server passes. The tests of a carrier include this module by its path, and have beside it
-//! `server`, which starts one, `open`, and `KEEPS`: whether a killed server has what it acknowledged. Such a carrier passes
-//! `faults.rs` too. `measure.rs` is for measurements.
+//! Tests that every server-backed carrier must pass. A carrier's tests include this module with `#[path]`, and define three items next to
+//! it:
+//!
+//! - `server`, which starts a server;
+//! - `open`, which opens the store at a URL;
+//! - `SURVIVES_KILL`, which is true if a killed server retains the writes that it acknowledged. Such a carrier must also pass `faults.rs`.
+//!
+//! `measure.rs` is a helper for benchmarks.
 
 mod contract;
 
@@ -10,7 +15,7 @@ use klamm_store::Backend;
 
 use super::open;
 
-/// A store that can be used.
+/// Opens the store at `url`, and checks that it is usable.
 pub(crate) async fn open_ready(url: &str) -> Arc<dyn Backend> {
     let store = open(url).unwrap();
     store.check().await.unwrap();

@@ -1,4 +1,4 @@
-//! Named values in SlateDB over each kind of object store, and what several processes do to each other.
+//! Tests of blobs in SlateDB over each kind of object store, and of several processes that share a database.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -15,12 +15,12 @@ fn open(url: &str) -> Arc<dyn Backend> {
     klamm_store_slatedb::open(url, &environment()).unwrap()
 }
 
-/// A server, or None if there can't be one: then the test is told as not run.
-fn started(start: fn() -> Result<Server, String>) -> Option<Server> {
-    start().inspect_err(|why| not_run(why)).ok()
+/// Starts a server. If that is impossible, reports the test as not run and returns `None`.
+fn start_server(start: fn() -> Result<Server, String>) -> Option<Server> {
+    start().inspect_err(|reason| not_run(reason)).ok()
 }
 
-async fn passes(url: &str) {
+async fn run_blob_suite(url: &str) {
     let store = open(url);
     store.check().await.unwrap();
     suite::blobs(|| async { store.blobs() }).await;
@@ -28,34 +28,34 @@ async fn passes(url: &str) {
 }
 
 #[tokio::test]
-async fn over_a_folder() {
+async fn blob_suite_on_a_directory() {
     let folder = TempDir::new();
-    passes(&format!("slatedb+file://{}", folder.file("").display())).await;
+    run_blob_suite(&format!("slatedb+file://{}", folder.file("").display())).await;
 }
 
 #[tokio::test]
-async fn over_s3() {
-    let Some(server) = started(Server::s3) else { return };
-    passes(&format!("slatedb+{}", server.url())).await;
+async fn blob_suite_on_s3() {
+    let Some(server) = start_server(Server::s3) else { return };
+    run_blob_suite(&format!("slatedb+{}", server.url())).await;
 }
 
 #[tokio::test]
-async fn over_azure() {
-    let Some(server) = started(Server::azure) else { return };
-    passes(&format!("slatedb+{}", server.url())).await;
+async fn blob_suite_on_azure() {
+    let Some(server) = start_server(Server::azure) else { return };
+    run_blob_suite(&format!("slatedb+{}", server.url())).await;
 }
 
 #[tokio::test]
-async fn over_google() {
-    let Some(server) = started(Server::gcs) else { return };
-    passes(&format!("slatedb+{}", server.url())).await;
+async fn blob_suite_on_gcs() {
+    let Some(server) = start_server(Server::gcs) else { return };
+    run_blob_suite(&format!("slatedb+{}", server.url())).await;
 }
 
-/// Two processes take the database of a shard from each other. What was acknowledged is there for both, also when the other one
-/// was killed, and nobody's listing is old.
+/// Two processes alternately take over a shard's database. Both see every acknowledged write, even if the other was killed, and neither
+/// gets a stale listing.
 #[tokio::test]
 async fn writers_replace_each_other() {
-    let Some(server) = started(Server::s3) else { return };
+    let Some(server) = start_server(Server::s3) else { return };
     let url = format!("slatedb+{}", server.url());
     let stores = [open(&url), open(&url)];
     let blobs = [stores[0].blobs(), stores[1].blobs()];
@@ -67,21 +67,21 @@ async fn writers_replace_each_other() {
         assert_eq!(other.get(&name).await.unwrap().map(|value| value.len()), Some(70_000));
         assert_eq!(one.get("shard-1/none").await.unwrap(), None);
     }
-    // Neither was closed.
+    // Neither writer was closed, so this reader recovers as after a crash.
     assert_eq!(open(&url).blobs().list("shard-1").await.unwrap().len(), 6);
 }
 
 #[tokio::test]
-async fn silence_ends_each_call() {
-    let Some(mut server) = started(Server::s3) else { return };
+async fn calls_to_a_frozen_server_time_out() {
+    let Some(mut server) = start_server(Server::s3) else { return };
     let blobs = open(&format!("slatedb+{}", server.url())).blobs();
     let put = async |name: &str| blobs.put(name, vec![Bytes::from_static(b"value")]).await;
     put("shard-1/before").await.unwrap();
     server.freeze();
-    // From here on time passes when nothing else can happen.
+    // From here on, the paused clock advances whenever the runtime is idle, so deadlines expire immediately.
     tokio::time::pause();
-    let late = put("shard-1/during").await.unwrap_err();
-    assert!(late.0.contains("slatedb+s3://klamm (shard-1): no response in time"), "{late}");
+    let error = put("shard-1/during").await.unwrap_err();
+    assert!(error.0.contains("slatedb+s3://klamm (shard-1): no response in time"), "{error}");
     assert!(blobs.list("shard-1").await.is_err());
     tokio::time::resume();
     server.kill();
@@ -91,10 +91,10 @@ async fn silence_ends_each_call() {
     assert!(names.len() >= 2, "{names:?}");
 }
 
-/// However much was written, few files are read after a crash.
+/// Recovery after a crash reads only a few files, regardless of how much was written.
 #[tokio::test]
-async fn a_crash_leaves_little_to_read() {
-    let Some(server) = started(Server::s3) else { return };
+async fn crash_recovery_reads_few_files() {
+    let Some(server) = start_server(Server::s3) else { return };
     let url = format!("slatedb+{}", server.url());
     let store = open(&url);
     for number in 0..300 {
@@ -106,22 +106,22 @@ async fn a_crash_leaves_little_to_read() {
     assert!(gets < 300, "{gets} requests");
 }
 
-/// How many requests a database costs: `cargo test -p klamm-store-slatedb cost -- --ignored --nocapture`.
+/// Prints the number of object store requests that a database makes: `cargo test -p klamm-store-slatedb cost -- --ignored --nocapture`.
 #[tokio::test]
 #[ignore = "it takes minutes"]
 async fn cost() {
-    let Some(server) = started(Server::s3) else { return };
+    let Some(server) = start_server(Server::s3) else { return };
     let store = open(&format!("slatedb+{}", server.url()));
-    let tell = |what: &str| {
+    let report = |label: &str| {
         let usage = store.usage().unwrap();
         let counts = Request::ALL.map(|kind| format!("{} {}", usage.count(kind).requests, kind.name()));
-        println!("{what}: {}", counts.join(", "));
+        println!("{label}: {}", counts.join(", "));
     };
     store.check().await.unwrap();
-    tell("checked");
+    report("checked");
     let put = async |name: &str| {
         store.blobs().put(name, vec![Bytes::from_static(b"value")]).await.unwrap();
-        tell(name);
+        report(name);
     };
     put("shard-1/opens").await;
     for name in ["shard-1/1", "shard-1/2", "shard-1/3"] {
@@ -129,18 +129,18 @@ async fn cost() {
     }
     for minute in 1..=14 {
         tokio::time::sleep(std::time::Duration::from_secs(60)).await;
-        tell(&format!("{minute} minutes later"));
+        report(&format!("{minute} minutes later"));
     }
     store.blobs().get("shard-1/1").await.unwrap();
-    tell("opened again");
+    report("opened again");
     store.close().await;
-    tell("closed");
+    report("closed");
 }
 
-/// SlateDB takes a name that exists for another writer's. A 409 of S3 is no such proof.
+/// SlateDB treats an existing object name as proof of another writer. S3's 409 for a conflicting request does not prove that.
 #[tokio::test]
 async fn conflicts_do_not_fence_the_writer() {
-    let Some(server) = started(Server::s3) else { return };
+    let Some(server) = start_server(Server::s3) else { return };
     let (mut seen, mut limit, port) = (HashSet::new(), WriteLimit::default(), server.port());
     let proxy = HttpMock::new(move |request| {
         if request.is_create() && seen.insert(request.target.clone()) {

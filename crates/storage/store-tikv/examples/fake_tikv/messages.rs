@@ -1,5 +1,4 @@
-//! The messages of PD and TiKV that the client sends and reads, with the numbers of kvproto. Fields that nobody here needs are
-//! left out: the codec skips them.
+//! The PD and TiKV messages that the client uses, with kvproto's field numbers. Unused fields are omitted, and the codec skips them.
 
 use prost::Message;
 
@@ -23,7 +22,7 @@ pub(crate) struct Member {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Members {
+pub(crate) struct GetMembersResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) header: Option<ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
@@ -40,7 +39,7 @@ pub(crate) struct Epoch {
     pub(crate) version: u64,
 }
 
-/// A region's copy in a store.
+/// A replica of a region in one store.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Peer {
     #[prost(uint64, tag = "1")]
@@ -49,7 +48,7 @@ pub(crate) struct Peer {
     pub(crate) store_id: u64,
 }
 
-/// The keys from `start_key` to before `end_key`; empty where there is no bound.
+/// The key range `start_key..end_key`. An empty key means that the range is unbounded on that side.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Region {
     #[prost(uint64, tag = "1")]
@@ -64,22 +63,21 @@ pub(crate) struct Region {
     pub(crate) peers: Vec<Peer>,
 }
 
-/// GetRegion.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct OfKey {
+pub(crate) struct GetRegionRequest {
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) key: Vec<u8>,
 }
 
-/// GetRegionByID and GetStore.
+/// The request of both GetRegionByID and GetStore.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct OfId {
+pub(crate) struct GetByIdRequest {
     #[prost(uint64, tag = "2")]
     pub(crate) id: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct RegionFound {
+pub(crate) struct GetRegionResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) header: Option<ResponseHeader>,
     #[prost(message, optional, tag = "2")]
@@ -97,7 +95,7 @@ pub(crate) struct Store {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct StoreFound {
+pub(crate) struct GetStoreResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) header: Option<ResponseHeader>,
     #[prost(message, optional, tag = "2")]
@@ -118,7 +116,7 @@ pub(crate) struct EpochNotMatch {
     pub(crate) current_regions: Vec<Region>,
 }
 
-/// Why a store does not serve a region's keys.
+/// The reason why a store can't serve a request for a region.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RegionError {
     #[prost(string, tag = "1")]
@@ -137,7 +135,7 @@ pub(crate) struct RegionError {
     pub(crate) raft_entry_too_large: Option<Empty>,
 }
 
-/// What a client believes of the region that it asks.
+/// The client's cached view of the region that a request is for.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Context {
     #[prost(uint64, tag = "1")]
@@ -149,7 +147,7 @@ pub(crate) struct Context {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Pair {
+pub(crate) struct KvPair {
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) key: Vec<u8>,
     #[prost(bytes = "vec", tag = "3")]
@@ -157,7 +155,7 @@ pub(crate) struct Pair {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Get {
+pub(crate) struct RawGetRequest {
     #[prost(message, optional, tag = "1")]
     pub(crate) context: Option<Context>,
     #[prost(bytes = "vec", tag = "2")]
@@ -165,7 +163,7 @@ pub(crate) struct Get {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Got {
+pub(crate) struct RawGetResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) region_error: Option<RegionError>,
     #[prost(bytes = "vec", tag = "3")]
@@ -175,7 +173,7 @@ pub(crate) struct Got {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Put {
+pub(crate) struct RawPutRequest {
     #[prost(message, optional, tag = "1")]
     pub(crate) context: Option<Context>,
     #[prost(bytes = "vec", tag = "2")]
@@ -187,7 +185,7 @@ pub(crate) struct Put {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Delete {
+pub(crate) struct RawDeleteRequest {
     #[prost(message, optional, tag = "1")]
     pub(crate) context: Option<Context>,
     #[prost(bytes = "vec", tag = "2")]
@@ -197,7 +195,7 @@ pub(crate) struct Delete {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct BatchDelete {
+pub(crate) struct RawBatchDeleteRequest {
     #[prost(message, optional, tag = "1")]
     pub(crate) context: Option<Context>,
     #[prost(bytes = "vec", repeated, tag = "2")]
@@ -206,9 +204,9 @@ pub(crate) struct BatchDelete {
     pub(crate) for_cas: bool,
 }
 
-/// The answer to Put, Delete and BatchDelete.
+/// The response to RawPut, RawDelete and RawBatchDelete.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Done {
+pub(crate) struct RawWriteResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) region_error: Option<RegionError>,
     #[prost(string, tag = "2")]
@@ -216,7 +214,7 @@ pub(crate) struct Done {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Swap {
+pub(crate) struct RawCasRequest {
     #[prost(message, optional, tag = "1")]
     pub(crate) context: Option<Context>,
     #[prost(bytes = "vec", tag = "2")]
@@ -230,7 +228,7 @@ pub(crate) struct Swap {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Swapped {
+pub(crate) struct RawCasResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) region_error: Option<RegionError>,
     #[prost(bool, tag = "3")]
@@ -242,7 +240,7 @@ pub(crate) struct Swapped {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Scan {
+pub(crate) struct RawScanRequest {
     #[prost(message, optional, tag = "1")]
     pub(crate) context: Option<Context>,
     #[prost(bytes = "vec", tag = "2")]
@@ -256,28 +254,28 @@ pub(crate) struct Scan {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Scanned {
+pub(crate) struct RawScanResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) region_error: Option<RegionError>,
     #[prost(message, repeated, tag = "2")]
-    pub(crate) pairs: Vec<Pair>,
+    pub(crate) pairs: Vec<KvPair>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Range {
+pub(crate) struct KeyRange {
     #[prost(bytes = "vec", tag = "1")]
     pub(crate) start_key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) end_key: Vec<u8>,
 }
 
-/// Its answer is [`Scanned`].
+/// A scan of several key ranges. Its response is [`RawScanResponse`].
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct BatchScan {
+pub(crate) struct RawBatchScanRequest {
     #[prost(message, optional, tag = "1")]
     pub(crate) context: Option<Context>,
     #[prost(message, repeated, tag = "2")]
-    pub(crate) ranges: Vec<Range>,
+    pub(crate) ranges: Vec<KeyRange>,
     #[prost(uint32, tag = "3")]
     pub(crate) limit: u32,
     #[prost(bool, tag = "4")]

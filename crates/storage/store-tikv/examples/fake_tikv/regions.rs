@@ -1,29 +1,30 @@
-//! Which store serves which keys. Regions split and their leaders move while clients ask, so that clients meet every error that
-//! this brings. Invariant: the regions cover all keys, each once.
+//! Maps keys to regions, and regions to their leaders. Regions split and leaders move between requests, so that clients encounter all the
+//! resulting errors. Invariant: every key is in exactly one region.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::messages::{
-    Context, Empty, Epoch, EpochNotMatch, NotLeader, Peer, Region, RegionError, RegionFound,
+    Context, Empty, Epoch, EpochNotMatch, NotLeader, Peer, Region, RegionError, GetRegionResponse,
 };
 
-/// Two stores have a copy of each region.
+/// The ids of the two stores. Both hold a replica of every region.
 const STORES: [u64; 2] = [1, 2];
 const REGIONS_MAX: usize = 12;
-/// Of so many requests, one finds that its region was split, that its leader moved, that the store is busy. No number divides
-/// another, so that they come in every order.
+/// The number of requests between injected region splits, leader moves and busy errors. No interval divides another, so the faults occur in
+/// every order.
 const SPLIT_EVERY: u64 = 401;
 const MOVE_EVERY: u64 = 83;
 const BUSY_EVERY: u64 = 271;
 
-/// The regions by their first keys, and the stores of their leaders.
+/// All regions, sorted by start key, each with the store id of its leader.
 pub(crate) struct Regions {
     all: Vec<(Region, u64)>,
-    asked: u64,
+    request_count: u64,
 }
 
 impl Regions {
-    /// One region, as in a new cluster. Its epoch rises with each start, as it would if it outlived the process.
+    /// Creates a single region, as in a new cluster. Its epoch comes from the clock, so that it increases across restarts like a persistent
+    /// one.
     pub(crate) fn new() -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let conf_ver = since.as_millis() as u64;
@@ -34,27 +35,27 @@ impl Regions {
             epoch: Some(Epoch { conf_ver, version: 1 }),
             peers: peers(1),
         };
-        Self { all: vec![(region, STORES[0])], asked: 0 }
+        Self { all: vec![(region, STORES[0])], request_count: 0 }
     }
 
-    pub(crate) fn of_key(&self, key: &[u8]) -> RegionFound {
-        found(self.all.iter().rfind(|(region, _)| region.start_key[..] <= *key))
+    pub(crate) fn find_by_key(&self, key: &[u8]) -> GetRegionResponse {
+        region_response(self.all.iter().rfind(|(region, _)| region.start_key[..] <= *key))
     }
 
-    pub(crate) fn of_id(&self, id: u64) -> RegionFound {
-        found(self.all.iter().find(|(region, _)| region.id == id))
+    pub(crate) fn find_by_id(&self, id: u64) -> GetRegionResponse {
+        region_response(self.all.iter().find(|(region, _)| region.id == id))
     }
 
-    /// Why a request for this key is not served, if it is not.
-    pub(crate) fn refusal(&mut self, context: Option<&Context>, key: &[u8]) -> Option<RegionError> {
-        self.asked += 1;
-        let asked = self.asked;
-        if asked.is_multiple_of(SPLIT_EVERY) {
+    /// Returns the region error for a request for this key, or `None` if the request can be served. Also injects the periodic faults.
+    pub(crate) fn region_error(&mut self, context: Option<&Context>, key: &[u8]) -> Option<RegionError> {
+        self.request_count += 1;
+        let request_count = self.request_count;
+        if request_count.is_multiple_of(SPLIT_EVERY) {
             self.split(key);
         }
         let context = context.cloned().unwrap_or_default();
         let error = |message: &str| RegionError { message: message.to_owned(), ..RegionError::default() };
-        if asked.is_multiple_of(BUSY_EVERY) {
+        if request_count.is_multiple_of(BUSY_EVERY) {
             return Some(RegionError { server_is_busy: Some(Empty {}), ..error("the server is busy") });
         }
         let Some((region, leader)) = self.all.iter_mut().find(|(region, _)| region.id == context.region_id)
@@ -74,19 +75,19 @@ impl Regions {
                 ..error("not a key of the region")
             });
         }
-        if asked.is_multiple_of(MOVE_EVERY) {
+        if request_count.is_multiple_of(MOVE_EVERY) {
             *leader = if *leader == STORES[0] { STORES[1] } else { STORES[0] };
         }
         if context.peer.is_none_or(|peer| peer.store_id != *leader) {
-            // Sometimes a store does not know yet who leads.
-            let leader = (asked.is_multiple_of(2)).then(|| peer(region.id, *leader));
+            // Half of the time, simulate a store that does not know the new leader yet.
+            let leader = (request_count.is_multiple_of(2)).then(|| peer(region.id, *leader));
             let not_leader = Some(NotLeader { region_id: region.id, leader });
             return Some(RegionError { not_leader, ..error("not the leader") });
         }
         None
     }
 
-    /// Splits the region of a key there.
+    /// Splits the region that contains `key`, so that `key` starts the new region.
     fn split(&mut self, key: &[u8]) {
         let at = self.all.iter().rposition(|(region, _)| region.start_key[..] <= *key);
         let at = at.expect("the first region has no lower bound");
@@ -104,16 +105,16 @@ impl Regions {
         self.all.insert(at + 1, (right, leader));
     }
 
-    /// Where the region of a key ends, for scans.
-    pub(crate) fn end_of(&self, key: &[u8]) -> Vec<u8> {
-        self.of_key(key).region.map(|region| region.end_key).unwrap_or_default()
+    /// Returns the end key of the region that contains `key`. Scans stop there.
+    pub(crate) fn region_end_key(&self, key: &[u8]) -> Vec<u8> {
+        self.find_by_key(key).region.map(|region| region.end_key).unwrap_or_default()
     }
 }
 
-fn found(found: Option<&(Region, u64)>) -> RegionFound {
+fn region_response(found: Option<&(Region, u64)>) -> GetRegionResponse {
     let (region, leader) = found.cloned().unzip();
     let leader = region.as_ref().zip(leader).map(|(region, store)| peer(region.id, store));
-    RegionFound { header: Some(crate::header()), region, leader }
+    GetRegionResponse { header: Some(crate::header()), region, leader }
 }
 
 fn peer(region: u64, store_id: u64) -> Peer {

@@ -1,4 +1,4 @@
-//! The TiKV carrier over what stands in for a cluster (`examples/fake_tikv`). It was not tried against a real one.
+//! Tests the TiKV carrier against a fake cluster (`examples/fake_tikv`). It has not been tested against a real cluster.
 
 #[path = "../../../store-remote/tests/shared/faults.rs"]
 mod faults;
@@ -10,9 +10,9 @@ mod shared;
 use klamm_store_tikv::open;
 use klamm_testing::{not_run, servers::Server};
 
-const KEEPS: bool = true;
+const SURVIVES_KILL: bool = true;
 
-/// A server, or None if there can't be one: then the test is told as not run.
+/// Starts a fake cluster. If that is impossible, reports the test as not run and returns `None`.
 fn server(_: &[&str]) -> Option<Server> {
-    Server::fake_tikv().inspect_err(|why| not_run(why)).ok()
+    Server::fake_tikv().inspect_err(|reason| not_run(reason)).ok()
 }

@@ -1,17 +1,17 @@
-//! How it is told that a cluster can't be used: one line that names it and says what to do.
+//! Tests how an unusable cluster is reported: in one line that names the cluster and the remedy.
 
 use klamm_store::ConnectError;
 use klamm_testing::not_run;
 
 use super::{open, server};
 
-/// The stand-in's certificate is its authority, and its client's own.
+/// The fake's self-signed certificate also serves as the CA and as the client certificate.
 #[tokio::test]
-async fn tls_with_a_certificate_of_our_own() {
+async fn connects_with_a_client_certificate() {
     let Some(mut server) = server(&[]) else { return };
     let certificate = match server.secure() {
         Ok(certificate) => certificate,
-        Err(why) => return not_run(&why),
+        Err(reason) => return not_run(&reason),
     };
     assert!(matches!(open(&server.url()).unwrap().check().await, Err(ConnectError::Unreachable(_))));
     let key = certificate.with_file_name("key.pem");
@@ -22,9 +22,9 @@ async fn tls_with_a_certificate_of_our_own() {
     assert!(matches!(&missing, Err(ConnectError::Refused(text)) if text.contains("/none/")), "{missing:?}");
 }
 
-/// The stand-in is busy for one request in 271.
+/// The fake returns a busy error for one request in 271.
 #[tokio::test]
-async fn a_busy_moment_fails_no_check() {
+async fn check_retries_busy_errors() {
     let Some(server) = server(&[]) else { return };
     let store = open(&server.url()).unwrap();
     for _ in 0..500 {
@@ -33,7 +33,7 @@ async fn a_busy_moment_fails_no_check() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_away_is_waited_for() {
+async fn reports_an_unreachable_cluster_and_reconnects() {
     let Some(mut server) = server(&[]) else { return };
     let store = open(&server.url()).unwrap();
     server.kill();
