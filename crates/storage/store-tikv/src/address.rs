@@ -39,7 +39,7 @@ impl Tls {
         match files {
             [None, None, None] => Ok(None),
             [Some(ca), Some(cert), Some(key)] => Ok(Some(Self { ca, cert, key })),
-            _ => Err(invalid_url("for TLS, name all of ca, cert and key")),
+            _ => Err(invalid_url("for TLS, set all of ca, cert and key")),
         }
     }
 }
@@ -50,10 +50,10 @@ fn invalid_url(problem: &str) -> ConnectError {
 
 impl Address {
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
-        let malformed = || invalid_url("it can't be read; it looks like tikv://pd1:2379,pd2:2379/prefix");
+        let malformed = || invalid_url("it is malformed; a valid URL looks like tikv://pd1:2379,pd2:2379/prefix");
         let rest = url.strip_prefix("tikv://").ok_or_else(malformed)?;
         if rest.contains('@') {
-            return Err(invalid_url("TiKV knows no users and passwords; leave out what stands before the @"));
+            return Err(invalid_url("TiKV has no users and passwords; remove the credentials and the @"));
         }
         let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
         let (hosts, prefix) = rest.split_once('/').unwrap_or((rest, ""));

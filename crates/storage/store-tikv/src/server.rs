@@ -181,7 +181,7 @@ fn text(key: tikv_client::Key) -> String {
 fn classify_error(error: &Error) -> (bool, String, &'static str) {
     match error {
         Error::KvError { message } if message.contains("Api version in request does not match") => {
-            (true, message.clone(), "name a cluster with storage.api-version = 1")
+            (true, message.clone(), "use a cluster with storage.api-version = 1")
         }
         Error::KvError { message } => (false, message.clone(), ""),
         Error::RegionError(error) => {
