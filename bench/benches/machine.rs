@@ -2,7 +2,7 @@
 
 use divan::{AllocProfiler, Bencher, black_box, counter::ItemsCount};
 use klamm_bench::batch;
-use klamm_machine::{At, Machine as _, Now, PayloadWriter, Record as _};
+use klamm_machine::{ReplayContext, Machine as _, DecideContext, PayloadWriter, Record as _};
 use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 use klamm_partition::{Command, PartitionRecord, Partitions, Produce};
 use klamm_records::ValidBatch;
@@ -10,8 +10,8 @@ use klamm_records::ValidBatch;
 #[global_allocator]
 static ALLOC: AllocProfiler = AllocProfiler::system();
 
-const NOW: Now = Now { epoch: Epoch(1), wall_ms: 1_700_000_000_000 };
-const AT: At = At { slot: Slot(1), epoch: Epoch(1), time_ms: 1_700_000_000_000 };
+const NOW: DecideContext = DecideContext { epoch: Epoch(1), wall_ms: 1_700_000_000_000 };
+const AT: ReplayContext = ReplayContext { slot: Slot(1), epoch: Epoch(1), time_ms: 1_700_000_000_000 };
 const TOPIC: TopicId = TopicId([7; 16]);
 
 fn main() {

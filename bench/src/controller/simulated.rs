@@ -7,7 +7,7 @@ use klamm_cluster::{
     balancing::{Balancer, Policy, CounterReading},
     version_with_levels,
 };
-use klamm_machine::{At, Machine as _, Now, PayloadWriter, Record as _};
+use klamm_machine::{ReplayContext, Machine as _, DecideContext, PayloadWriter, Record as _};
 use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, StorageClass, TopicId, TopicName};
 
 use super::Size;
@@ -184,12 +184,12 @@ impl Controller {
 
     /// Decides, encodes, replays and publishes, as a shard does with an entry of one record.
     fn apply(&mut self, command: Command) -> Reply {
-        let decision = self.cluster.decide(command, Now { epoch: Epoch(1), wall_ms: 0 });
+        let decision = self.cluster.decide(command, DecideContext { epoch: Epoch(1), wall_ms: 0 });
         if let Some(record) = decision.record {
             let mut out = PayloadWriter::default();
             record.encode(&mut out);
             self.journal_bytes += out.len();
-            self.cluster.replay(&record, At { slot: Slot(0), epoch: Epoch(1), time_ms: 0 });
+            self.cluster.replay(&record, ReplayContext { slot: Slot(0), epoch: Epoch(1), time_ms: 0 });
             self.published = self.cluster.clone();
         }
         decision.reply

@@ -34,7 +34,7 @@ pub enum BadToken {
     UnknownKey,
     /// The token itself is invalid.
     #[error(transparent)]
-    Unfit(#[from] TokenDefect),
+    Invalid(#[from] TokenDefect),
 }
 
 /// The reason why a token is invalid.

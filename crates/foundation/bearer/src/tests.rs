@@ -37,7 +37,7 @@ fn accepts_only_tokens_with_a_valid_signature_and_claims() {
         (r#"{"sub":" ","iss":"me","aud":"kafka","exp":1000500}"#, "a blank user"),
         ("nothing", "it has no claims"),
     ] {
-        assert!(matches!(check(&issuer, text), Err(BadToken::Unfit(_))), "{case}");
+        assert!(matches!(check(&issuer, text), Err(BadToken::Invalid(_))), "{case}");
     }
     // Anyone can forge an unsigned token (`alg` is `none`), so it must be refused.
     let unsigned =

@@ -17,7 +17,7 @@ pub type Ref<'a, T> = MappedRwLockReadGuard<'a, T>;
 
 /// The error that a waiting receiver gets when all senders have been dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("nobody changes the value any more")]
+#[error("the watch channel is closed")]
 pub struct Closed;
 
 struct Shared<T> {

@@ -1,6 +1,6 @@
-//! The trait of a machine: a synchronous state machine without I/O, clock or randomness. `decide` turns a
-//! command into a reply and at most one record. Only `replay` changes the state. The codecs of records and
-//! snapshots are here too, so that a shard can store them without knowing their meaning.
+//! The `Machine` trait: a synchronous state machine without I/O, clock or randomness. `decide` turns a command into a reply and at most one
+//! record. Only `replay` changes the state. The codecs of records and snapshots are here too, so that a shard can store them without
+//! knowing their meaning.
 
 mod payload;
 
@@ -9,106 +9,110 @@ use klamm_model::{Epoch, Slot};
 
 pub use payload::{Corrupt, Mark, PayloadReader, PayloadWriter, SHARED_BYTES_MIN};
 
-/// What a machine may know of the moment in which it decides.
+/// The epoch and the time at which a state machine decides a command. The machine has no other access to either.
 #[derive(Debug, Clone, Copy)]
-pub struct Now {
+pub struct DecideContext {
     /// The owner's epoch.
     pub epoch: Epoch,
     /// The owner's wall clock, in milliseconds.
     pub wall_ms: i64,
 }
 
-/// What a machine may know of a record that it replays; the same at every replay.
+/// The journal position and time of a record that a state machine replays. They are the same at every replay.
 #[derive(Debug, Clone, Copy)]
-pub struct At {
-    /// The entry's slot.
+pub struct ReplayContext {
+    /// The slot of the journal entry that contains the record.
     pub slot: Slot,
-    /// The writer's epoch.
+    /// The epoch of the owner that wrote the record.
     pub epoch: Epoch,
-    /// The writer's wall clock when it decided, in milliseconds.
+    /// The owner's wall clock when it decided the command, in milliseconds.
     pub time_ms: i64,
 }
 
-/// What came of a command.
+/// The result of deciding a command: a reply, and optionally a record that changes the state.
 #[derive(Debug)]
 pub struct Decision<R, P> {
-    /// The change, if there is one.
+    /// The record to append and replay, if the command changes the state.
     pub record: Option<R>,
-    /// The answer, released once the change (and all before it) is durable.
+    /// The reply, which is released once the record and all earlier records are durable.
     pub reply: P,
-    /// The answer is wrong if another owner has taken the shard over: the journal has to take an entry first.
-    pub needs_proof: bool,
+    /// True if the reply would be invalid after a takeover by another broker. The shard then proves that it is still the owner, by
+    /// appending a journal entry before it releases the reply.
+    pub needs_ownership_proof: bool,
 }
 
 impl<R, P> Decision<R, P> {
-    /// An answer that changes nothing.
+    /// Creates a decision that only replies, and changes nothing.
     pub fn reply(reply: P) -> Self {
-        Self { record: None, reply, needs_proof: false }
+        Self { record: None, reply, needs_ownership_proof: false }
     }
 
-    /// An answer that changes nothing, and that an owner must not give on an old state.
+    /// Creates a decision that changes nothing, but whose reply must not be based on stale state. The shard releases the reply only after
+    /// it has proved that it is still the owner.
     pub fn proven(reply: P) -> Self {
-        Self { needs_proof: true, ..Self::reply(reply) }
+        Self { needs_ownership_proof: true, ..Self::reply(reply) }
     }
 
-    /// A change and its answer.
+    /// Creates a decision that appends `record`, and then replies.
     pub fn record(record: R, reply: P) -> Self {
-        Self { record: Some(record), reply, needs_proof: false }
+        Self { record: Some(record), reply, needs_ownership_proof: false }
     }
 }
 
-/// Why a record cannot be appended.
+/// The reason why a record cannot be appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NoRoom {
+pub enum SpaceError {
     /// The disk is full.
     Full,
-    /// No entry takes so large a record.
+    /// The record exceeds the maximum size of a journal entry.
     TooLarge,
 }
 
 /// A persisted change of state.
 pub trait Record: Send + Sync + Sized + 'static {
-    /// Writes the record; what it writes, [`Record::decode`] reads.
+    /// Encodes the record in the format that [`Record::decode`] reads.
     fn encode(&self, out: &mut PayloadWriter);
     /// Reads one record.
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt>;
-    /// Where, from the record's first byte on, the bytes lie that readers are served from; None if there are none.
+    /// Returns the byte range of the encoded record that is served to readers, relative to the record's first byte, or `None` if there is
+    /// none.
     fn served(&self) -> Option<std::ops::Range<usize>> {
         None
     }
 }
 
-/// The [`Machine::space_bytes`] of a command whose record depends on the state. The shard measures the record.
-pub const AS_ENCODED: u64 = u64::MAX;
+/// A special result of [`Machine::space_bytes`] for a command whose record size depends on the state. The shard then measures the encoded
+/// record.
+pub const SPACE_AS_ENCODED: u64 = u64::MAX;
 
 /// A key and its value in a snapshot.
-pub type Pair = (Bytes, Bytes);
+pub type SnapshotPair = (Bytes, Bytes);
 
 /// A state machine. Cloning it is cheap (copy on write): snapshots are taken from clones in the background.
 pub trait Machine: Clone + Default + Send + Sync + 'static {
-    /// What it holds, as the log says it.
+    /// A short name for the machine's contents, such as `partitions`, for log lines.
     const HOLDS: &'static str;
-    /// Whether its commands that take space add users' records. They are refused first when a disk fills up.
+    /// Whether the machine's space-consuming commands store users' records. Such commands are the first to be refused when a disk fills up.
     const STORES_RECORDS: bool = false;
 
-    /// What it is asked.
+    /// The input of `Machine::decide`.
     type Command: Send + 'static;
-    /// What it answers.
+    /// The reply to a command.
     type Reply: Send + 'static;
-    /// What changes it.
+    /// A persisted change of the machine's state.
     type Record: Record;
 
-    /// Turns a command into a change and an answer, on the present state.
-    fn decide(&self, command: Self::Command, now: Now) -> Decision<Self::Record, Self::Reply>;
-    /// The space that the command's record needs at most, in bytes; None if it frees space, or is owed: it may take from
-    /// what is kept for such on a full disk, as far as that goes.
+    /// Turns a command into a reply and an optional record, based on the current state. It does not change the state.
+    fn decide(&self, command: Self::Command, now: DecideContext) -> Decision<Self::Record, Self::Reply>;
+    /// Returns an upper bound of the size of the command's record, in bytes. Returns `None` if the command frees space, or completes work
+    /// that was already promised. Such a record may use the reserve of a full disk, as long as that lasts.
     fn space_bytes(command: &Self::Command) -> Option<u64>;
-    /// What becomes of the answer to a command whose record cannot be appended.
-    fn refuse(reply: Self::Reply, why: NoRoom) -> Self::Reply;
-    /// Changes the state.
-    fn replay(&mut self, record: &Self::Record, at: At);
-    /// The whole state as pairs with sorted, unique keys.
-    fn snapshot(&self) -> Vec<Pair>;
-    /// Takes a pair of a snapshot back in.
+    /// Turns the reply to a command into an error reply, because its record cannot be appended.
+    fn refuse(reply: Self::Reply, reason: SpaceError) -> Self::Reply;
+    /// Applies a record to the state. Nothing else changes the state of a running machine.
+    fn replay(&mut self, record: &Self::Record, at: ReplayContext);
+    /// Returns the complete state as key-value pairs with sorted, unique keys.
+    fn snapshot(&self) -> Vec<SnapshotPair>;
+    /// Restores one key-value pair of a snapshot.
     fn restore(&mut self, key: Bytes, value: Bytes) -> Result<(), Corrupt>;
 }

@@ -1,5 +1,5 @@
-//! Reading and writing persisted records. Writing shares large byte strings and copies small ones, so that a small
-//! batch never pins the large frame that it came in; reading slices the entry's bytes.
+//! Encoding and decoding of persisted records. The writer shares large byte strings and copies small ones, so that a small batch never pins
+//! the large frame that it arrived in. The reader returns slices of the entry's bytes.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use klamm_model::NEWER;
@@ -16,10 +16,10 @@ pub enum Corrupt {
     /// A tag, key or version is unknown. Bytes are decoded after their checksum was verified, so a later release wrote them.
     #[error("{newer}: {0}; use a newer release", newer = NEWER)]
     Unknown(&'static str),
-    /// A pair of a snapshot refers to something that no earlier pair defined.
+    /// A key-value pair of a snapshot refers to something that no earlier pair defined.
     #[error("corrupt record: {0}")]
     MissingReferent(&'static str),
-    /// A pair of a snapshot defines something that an earlier pair defined.
+    /// A key-value pair of a snapshot defines something that an earlier pair already defined.
     #[error("corrupt record: {0}")]
     Duplicate(&'static str),
 }
@@ -41,24 +41,24 @@ impl Corrupt {
     }
 }
 
-/// An entry's payload in the making.
+/// Builds the payload of a journal entry as a list of buffers. Integers are big-endian.
 #[derive(Debug, Default)]
 pub struct PayloadWriter {
     arena: BytesMut,
     pieces: Vec<Bytes>,
-    /// Bytes in `pieces`.
-    done: usize,
+    /// The total length of `pieces`.
+    pieces_bytes: usize,
 }
 
 impl PayloadWriter {
-    /// An empty payload with room for `bytes` of what is copied.
+    /// Creates an empty payload with capacity for `bytes` bytes of copied data.
     pub fn with_capacity(bytes: usize) -> Self {
         Self { arena: BytesMut::with_capacity(bytes), ..Self::default() }
     }
 
-    /// Bytes written so far.
+    /// Returns the number of bytes written so far.
     pub fn len(&self) -> usize {
-        self.done + self.arena.len()
+        self.pieces_bytes + self.arena.len()
     }
 
     /// Whether nothing was written.
@@ -66,119 +66,119 @@ impl PayloadWriter {
         self.len() == 0
     }
 
-    /// One byte.
+    /// Writes one byte.
     pub fn u8(&mut self, value: u8) {
         self.arena.put_u8(value);
     }
 
-    /// Four bytes.
+    /// Writes a big-endian `u32`.
     pub fn u32(&mut self, value: u32) {
         self.arena.put_u32(value);
     }
 
-    /// Four bytes, signed.
+    /// Writes a big-endian `i32`.
     pub fn i32(&mut self, value: i32) {
         self.arena.put_i32(value);
     }
 
-    /// Eight bytes.
+    /// Writes a big-endian `u64`.
     pub fn u64(&mut self, value: u64) {
         self.arena.put_u64(value);
     }
 
-    /// Eight bytes, signed.
+    /// Writes a big-endian `i64`.
     pub fn i64(&mut self, value: i64) {
         self.arena.put_i64(value);
     }
 
-    /// Bytes, copied, without their length.
+    /// Copies `bytes` into the payload, without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.arena.put_slice(bytes);
     }
 
-    /// A byte string with its length, copied.
+    /// Copies `bytes` into the payload, after a `u32` length prefix.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.u32(u32::try_from(bytes.len()).expect("persisted strings are below 4 GiB"));
         self.raw(bytes);
     }
 
-    /// Bytes, shared if they are large, without their length.
+    /// Appends `bytes` without a length prefix. They are shared instead of copied if they have at least `SHARED_BYTES_MIN` bytes.
     pub fn shared(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_BYTES_MIN {
             return self.raw(bytes);
         }
-        self.cut();
-        self.done += bytes.len();
+        self.seal_arena();
+        self.pieces_bytes += bytes.len();
         self.pieces.push(bytes.clone());
     }
 
-    /// Here; for [`Self::rewind`] and [`Self::copy_out`].
+    /// Returns the current write position, for [`Self::rewind`] and [`Self::unshare_since`].
     pub fn mark(&self) -> Mark {
-        Mark { pieces: self.pieces.len(), done: self.done, arena: self.arena.len() }
+        Mark { pieces: self.pieces.len(), pieces_bytes: self.pieces_bytes, arena: self.arena.len() }
     }
 
-    /// Forgets what was written since `mark`.
+    /// Discards everything that was written after `mark`.
     pub fn rewind(&mut self, mark: Mark) {
         if let Some(piece) = self.pieces.get(mark.pieces) {
-            // What stood in the arena then is the beginning of the first piece that was cut since.
+            // The arena's contents at the time of the mark are now the start of the first piece that was split off after it.
             self.arena = BytesMut::from(&piece[..mark.arena]);
             self.pieces.truncate(mark.pieces);
         } else {
             self.arena.truncate(mark.arena);
         }
-        self.done = mark.done;
+        self.pieces_bytes = mark.pieces_bytes;
     }
 
-    /// Copies what was shared since `mark`.
-    pub fn copy_out(&mut self, mark: Mark) {
+    /// Replaces the shared pieces after `mark` with copies, so that they no longer pin their source buffers.
+    pub fn unshare_since(&mut self, mark: Mark) {
         for piece in self.pieces[mark.pieces..].iter_mut().filter(|piece| piece.len() >= SHARED_BYTES_MIN) {
             *piece = Bytes::copy_from_slice(piece);
         }
     }
 
-    /// The payload.
+    /// Returns the finished payload as a list of buffers.
     pub fn finish(mut self) -> Vec<Bytes> {
-        self.cut();
+        self.seal_arena();
         self.pieces
     }
 
-    fn cut(&mut self) {
+    fn seal_arena(&mut self) {
         if !self.arena.is_empty() {
-            self.done += self.arena.len();
+            self.pieces_bytes += self.arena.len();
             self.pieces.push(self.arena.split().freeze());
         }
     }
 }
 
-/// A place in a payload in the making.
+/// A saved write position of a `PayloadWriter`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Mark {
     pieces: usize,
-    done: usize,
+    pieces_bytes: usize,
     arena: usize,
 }
 
-/// A payload being read.
+/// A cursor that decodes the values of a payload in order.
 #[derive(Debug, Clone)]
 pub struct PayloadReader(Bytes);
 
 impl PayloadReader {
-    /// Reads `bytes` from the start.
+    /// Creates a reader at the start of `bytes`.
     pub fn new(bytes: Bytes) -> Self {
         Self(bytes)
     }
 
-    /// Bytes not read yet.
+    /// Returns the number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.0.len()
     }
 
-    /// The next byte, which is left there; None at the end.
+    /// Returns the next byte without consuming it, or `None` at the end.
     pub fn peek(&self) -> Option<u8> {
         self.0.first().copied()
     }
 
-    /// The next `bytes` bytes, shared.
+    /// Reads the next `bytes` bytes without copying them.
     pub fn take(&mut self, bytes: usize) -> Result<Bytes, Corrupt> {
         if self.0.len() < bytes {
             return Err(Corrupt::Malformed("cut short"));
@@ -186,7 +186,7 @@ impl PayloadReader {
         Ok(self.0.split_to(bytes))
     }
 
-    /// The next `N` bytes.
+    /// Reads the next `N` bytes into an array.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Corrupt> {
         let mut out = [0; N];
         if self.0.len() < N {
@@ -196,43 +196,43 @@ impl PayloadReader {
         Ok(out)
     }
 
-    /// One byte.
+    /// Reads one byte.
     pub fn u8(&mut self) -> Result<u8, Corrupt> {
         self.array().map(|[byte]| byte)
     }
 
-    /// Four bytes.
+    /// Reads a big-endian `u32`.
     pub fn u32(&mut self) -> Result<u32, Corrupt> {
         self.array().map(u32::from_be_bytes)
     }
 
-    /// Four bytes, signed.
+    /// Reads a big-endian `i32`.
     pub fn i32(&mut self) -> Result<i32, Corrupt> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// Eight bytes.
+    /// Reads a big-endian `u64`.
     pub fn u64(&mut self) -> Result<u64, Corrupt> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// Eight bytes, signed.
+    /// Reads a big-endian `i64`.
     pub fn i64(&mut self) -> Result<i64, Corrupt> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// A byte string with its length.
+    /// Reads a byte string with a `u32` length prefix.
     pub fn bytes(&mut self) -> Result<Bytes, Corrupt> {
         let bytes = self.u32()? as usize;
         self.take(bytes)
     }
 
-    /// A text with its length.
+    /// Reads a UTF-8 string with a `u32` length prefix.
     pub fn text(&mut self) -> Result<String, Corrupt> {
         String::from_utf8(self.bytes()?.to_vec()).map_err(|_| Corrupt::Malformed("text that is not UTF-8"))
     }
 
-    /// A count of things that take at least `bytes_min` each; refused if they can't all be there.
+    /// Reads the count of a list whose elements take at least `bytes_min` bytes each. Fails if the remaining bytes can't hold that many.
     pub fn count(&mut self, bytes_min: usize) -> Result<usize, Corrupt> {
         let count = self.u32()? as usize;
         if count.checked_mul(bytes_min).is_none_or(|bytes| bytes > self.remaining()) {
@@ -241,7 +241,7 @@ impl PayloadReader {
         Ok(count)
     }
 
-    /// Refuses leftovers.
+    /// Checks that the whole payload has been read.
     pub fn finish(&self) -> Result<(), Corrupt> {
         if self.0.is_empty() { Ok(()) } else { Err(Corrupt::Malformed("bytes left over")) }
     }
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_taken_back_or_copied_out() {
+    fn rewind_discards_and_copy_out_unshares_bytes_after_the_mark() {
         let large = Bytes::from(vec![2; SHARED_BYTES_MIN]);
         let mut out = PayloadWriter::default();
         out.u8(1);
@@ -298,7 +298,7 @@ mod tests {
         }
         out.u8(6);
         out.shared(&large);
-        out.copy_out(mark);
+        out.unshare_since(mark);
         out.shared(&large);
         let pieces = out.finish();
         assert_eq!(pieces.concat(), [&[1][..], &large, &[3, 6], &large, &large].concat());

@@ -1,6 +1,6 @@
 //! Replays a journal from which records were lost (`docs/adr/0027`). If none were lost, the result is the same as with `replay`.
 
-use klamm_machine::{At, Machine as _};
+use klamm_machine::{ReplayContext, Machine as _};
 use klamm_model::{PartitionId, StorageClass};
 
 use crate::{Cluster, ClusterRecord, Shard, ShardRole, Topic, TopicPartition};
@@ -11,7 +11,7 @@ impl Cluster {
     ///
     /// The caller may start with a placeholder cluster, in case the record that initialized the cluster is lost. If that record appears, it
     /// replaces the placeholder.
-    pub fn replay_after_loss(&mut self, record: &ClusterRecord, at: At) {
+    pub fn replay_after_loss(&mut self, record: &ClusterRecord, at: ReplayContext) {
         let is_applicable = match record {
             ClusterRecord::Initialized { .. } if self.topics.is_empty() => {
                 self.id = None;
@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// Frees a topic's name and adds its missing shards, so that its creation can be replayed. Returns false if the topic already exists.
-    fn prepare_topic_creation(&mut self, topic: &Topic, at: At) -> bool {
+    fn prepare_topic_creation(&mut self, topic: &Topic, at: ReplayContext) -> bool {
         if self.topics.contains_key(&topic.id) {
             return false;
         }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{At, Corrupt, Decision, Machine, NoRoom, Now, Pair, PayloadWriter};
+use klamm_machine::{ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair, PayloadWriter};
 use klamm_model::{Offset, PartitionId, ShardId, StorageClass, TopicId};
 
 use crate::{
@@ -154,7 +154,7 @@ impl Machine for Cluster {
     type Reply = Reply;
     type Record = ClusterRecord;
 
-    fn decide(&self, command: Command, _: Now) -> Decided {
+    fn decide(&self, command: Command, _: DecideContext) -> Decided {
         match command {
             Command::Initialize { .. } if self.id.is_some() => Decision::reply(Reply::Done),
             Command::Initialize { id, classes, groups } => {
@@ -295,14 +295,14 @@ impl Machine for Cluster {
         }
     }
 
-    fn refuse(_: Reply, reason: NoRoom) -> Reply {
+    fn refuse(_: Reply, reason: SpaceError) -> Reply {
         match reason {
-            NoRoom::Full => Reply::Full,
-            NoRoom::TooLarge => Reply::TooLarge,
+            SpaceError::Full => Reply::Full,
+            SpaceError::TooLarge => Reply::TooLarge,
         }
     }
 
-    fn replay(&mut self, record: &ClusterRecord, _: At) {
+    fn replay(&mut self, record: &ClusterRecord, _: ReplayContext) {
         match record {
             ClusterRecord::Initialized { id, shards } => {
                 assert!(self.id.is_none(), "a cluster is initialized only once");
@@ -394,7 +394,7 @@ impl Machine for Cluster {
         }
     }
 
-    fn snapshot(&self) -> Vec<Pair> {
+    fn snapshot(&self) -> Vec<SnapshotPair> {
         snapshot::encode(self)
     }
 

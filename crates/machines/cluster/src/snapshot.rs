@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, Pair, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, SnapshotPair, PayloadReader, PayloadWriter};
 use klamm_model::{Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, TopicName, use_format_level};
 
 use crate::{
@@ -49,14 +49,14 @@ const MEMBERSHIP: u8 = 24;
 /// Since format level 3.
 const ENDED_SESSION: u8 = 25;
 
-fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> Pair {
+fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> SnapshotPair {
     let mut out = PayloadWriter::default();
     out.u8(VERSION);
     write(&mut out);
     (Bytes::from([&[kind], id].concat()), Bytes::from(out.finish().concat()))
 }
 
-pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
+pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
     let mut pairs = Vec::new();
     // The format level comes first, so that an earlier release stops before it reads any pair whose layout has changed.
     if cluster.format_level > FormatLevel::FIRST {

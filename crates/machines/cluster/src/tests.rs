@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_machine::{At, Machine, Now, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{ReplayContext, Machine, DecideContext, PayloadReader, PayloadWriter, Record};
 use klamm_model::{
     BrokerId, Epoch, FormatLevel, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName,
 };
@@ -40,14 +40,14 @@ impl Harness {
     /// Decides a command and replays its record after a round trip through the codec. Checks that the record fits in `space_bytes`.
     fn submit(&mut self, command: Command) -> Reply {
         let space = Cluster::space_bytes(&command).unwrap_or(u64::MAX);
-        let decision = self.0.decide(command, Now { epoch: Epoch(1), wall_ms: 0 });
+        let decision = self.0.decide(command, DecideContext { epoch: Epoch(1), wall_ms: 0 });
         if let Some(record) = decision.record {
             let mut out = PayloadWriter::default();
             record.encode(&mut out);
             assert!(out.len() as u64 <= space, "{} bytes for a record of {}", space, out.len());
             let decoded = ClusterRecord::decode(&mut PayloadReader::new(out.finish().concat().into())).unwrap();
             assert_eq!(decoded, record);
-            self.0.replay(&decoded, At { slot: Slot(0), epoch: Epoch(1), time_ms: 0 });
+            self.0.replay(&decoded, ReplayContext { slot: Slot(0), epoch: Epoch(1), time_ms: 0 });
         }
         decision.reply
     }

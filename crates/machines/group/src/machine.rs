@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{AS_ENCODED, At, Corrupt, Decision, Machine, NoRoom, Now, Pair};
+use klamm_machine::{SPACE_AS_ENCODED, ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair};
 use klamm_model::{Bug, TopicId, TopicName, planted};
 
 use crate::{
@@ -176,7 +176,7 @@ impl Machine for Groups {
     type Reply = Reply;
     type Record = GroupRecord;
 
-    fn decide(&self, command: Command, now: Now) -> GroupDecision {
+    fn decide(&self, command: Command, now: DecideContext) -> GroupDecision {
         if command.epoch.is_some_and(|epoch| epoch != now.epoch) {
             return Decision::reply(Reply::Fenced);
         }
@@ -270,9 +270,9 @@ impl Machine for Groups {
                 let offset = |offset: &NewOffset| 80 + offset.topic.as_str().len() + offset.metadata.len();
                 Some(512 + (group.as_str().len() + offsets.iter().map(offset).sum::<usize>()) as u64)
             }
-            Request::Consumer(request) => (!request.operation.only_removes()).then_some(AS_ENCODED),
-            Request::Share(request) => (!request.operation.only_removes()).then_some(AS_ENCODED),
-            Request::Deliver(_) => Some(AS_ENCODED),
+            Request::Consumer(request) => (!request.operation.only_removes()).then_some(SPACE_AS_ENCODED),
+            Request::Share(request) => (!request.operation.only_removes()).then_some(SPACE_AS_ENCODED),
+            Request::Deliver(_) => Some(SPACE_AS_ENCODED),
             // Ending a transaction and deleting state must be possible on a full disk.
             Request::EndTransaction { .. }
             | Request::DeleteOffsets { .. }
@@ -283,10 +283,10 @@ impl Machine for Groups {
         }
     }
 
-    fn refuse(reply: Reply, reason: NoRoom) -> Reply {
+    fn refuse(reply: Reply, reason: SpaceError) -> Reply {
         let (refusal, error) = match reason {
-            NoRoom::Full => (Reply::Full, GroupError::CoordinatorNotAvailable),
-            NoRoom::TooLarge => (Reply::TooLarge, GroupError::TooLarge),
+            SpaceError::Full => (Reply::Full, GroupError::CoordinatorNotAvailable),
+            SpaceError::TooLarge => (Reply::TooLarge, GroupError::TooLarge),
         };
         match reply {
             Reply::Consumer(reply) => Reply::Consumer(Box::new(reply.failed(error))),
@@ -295,7 +295,7 @@ impl Machine for Groups {
         }
     }
 
-    fn replay(&mut self, record: &GroupRecord, at: At) {
+    fn replay(&mut self, record: &GroupRecord, at: ReplayContext) {
         match record {
             GroupRecord::Completed { group, generation } => {
                 let leader = |id: &crate::MemberId| generation.members.iter().any(|member| member.id == *id);
@@ -365,7 +365,7 @@ impl Machine for Groups {
         }
     }
 
-    fn snapshot(&self) -> Vec<Pair> {
+    fn snapshot(&self) -> Vec<SnapshotPair> {
         snapshot::encode(self)
     }
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, Pair, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, SnapshotPair, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, PartitionId, TopicId, use_format_level};
 
 use crate::{
@@ -35,7 +35,7 @@ fn pair(
     group: &GroupId,
     rest: impl FnOnce(&mut PayloadWriter),
     write: impl FnOnce(&mut PayloadWriter),
-) -> Pair {
+) -> SnapshotPair {
     let (mut key, mut value) = (PayloadWriter::default(), PayloadWriter::default());
     key.u8(kind);
     codec::put_text(&mut key, group.as_str());
@@ -45,7 +45,7 @@ fn pair(
     (Bytes::from(key.finish().concat()), Bytes::from(value.finish().concat()))
 }
 
-pub(crate) fn encode(groups: &Groups) -> Vec<Pair> {
+pub(crate) fn encode(groups: &Groups) -> Vec<SnapshotPair> {
     let mut pairs = Vec::new();
     for (id, group) in groups.iter() {
         pairs.push(pair(
@@ -85,7 +85,7 @@ pub(crate) fn encode(groups: &Groups) -> Vec<Pair> {
     pairs
 }
 
-fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Pair>) {
+fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<SnapshotPair>) {
     use consumer::codec::{put_header, put_member, put_names, put_pattern};
     pairs.push(pair(CONSUMER, id, |_| (), |out| put_header(out, &group.header)));
     for (name, member) in group.members() {
@@ -102,7 +102,7 @@ fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Pair>) {
     }
 }
 
-fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<Pair>) {
+fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>) {
     use share::codec::{put_member, put_window};
     use_format_level(FormatLevel::SHARE_GROUPS);
     pairs.push(pair(SHARE, id, |_| (), |out| out.i32(group.epoch)));

@@ -1,13 +1,13 @@
 //! Replays a journal from which records were lost (`docs/adr/0027`). Without a loss, the result is that of `replay`.
 
-use klamm_machine::{At, Machine as _};
+use klamm_machine::{ReplayContext, Machine as _};
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
 
 use crate::{Partition, PartitionRecord, Partitions, StoredBatch};
 
 impl Partitions {
     /// Replays a record, after making up for what it presupposes. False if it contradicts the state and was skipped.
-    pub fn replay_after_loss(&mut self, record: &PartitionRecord, at: At) -> bool {
+    pub fn replay_after_loss(&mut self, record: &PartitionRecord, at: ReplayContext) -> bool {
         match record {
             PartitionRecord::Batch(batch) => {
                 let next_offset = self.get(batch.partition).map_or(0, |known| known.next_offset);

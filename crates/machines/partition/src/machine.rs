@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{At, Corrupt, Decision, Machine, NoRoom, Now, Pair, PayloadReader};
+use klamm_machine::{ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair, PayloadReader};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, TopicId, planted};
 use klamm_records::PatchedHead;
 
@@ -52,7 +52,7 @@ impl Partitions {
         assert!(old.is_none(), "a partition begins once");
     }
 
-    fn produce(&self, produce: Produce, now: Now) -> Decision<PartitionRecord, Reply> {
+    fn produce(&self, produce: Produce, now: DecideContext) -> Decision<PartitionRecord, Reply> {
         let refuse = |error| Decision::reply(Reply::Produced(Err(error)));
         let Some(partition) = self.get(produce.partition) else {
             return refuse(ProduceError::UnknownPartition);
@@ -138,7 +138,7 @@ impl Partitions {
         Decision::record(PartitionRecord::LogStartMoved { partition: id, to }, moved(Ok(to)))
     }
 
-    fn replay_batch(&mut self, batch: &StoredBatch, at: At) {
+    fn replay_batch(&mut self, batch: &StoredBatch, at: ReplayContext) {
         let header = batch.header();
         let slot = self
             .partitions
@@ -195,7 +195,7 @@ impl Machine for Partitions {
     type Reply = Reply;
     type Record = PartitionRecord;
 
-    fn decide(&self, command: Command, now: Now) -> Decision<PartitionRecord, Reply> {
+    fn decide(&self, command: Command, now: DecideContext) -> Decision<PartitionRecord, Reply> {
         match command {
             Command::Produce(produce) => self.produce(produce, now),
             Command::Create { topic, mut partitions, forgotten_below } => {
@@ -264,16 +264,16 @@ impl Machine for Partitions {
         }
     }
 
-    fn refuse(reply: Reply, why: NoRoom) -> Reply {
+    fn refuse(reply: Reply, why: SpaceError) -> Reply {
         match (reply, why) {
-            (Reply::Produced(_), NoRoom::Full) => Reply::Produced(Err(ProduceError::Full)),
-            (Reply::Produced(_), NoRoom::TooLarge) => Reply::Produced(Err(ProduceError::TooLarge)),
-            (_, NoRoom::Full) => Reply::Full,
-            (_, NoRoom::TooLarge) => Reply::TooLarge,
+            (Reply::Produced(_), SpaceError::Full) => Reply::Produced(Err(ProduceError::Full)),
+            (Reply::Produced(_), SpaceError::TooLarge) => Reply::Produced(Err(ProduceError::TooLarge)),
+            (_, SpaceError::Full) => Reply::Full,
+            (_, SpaceError::TooLarge) => Reply::TooLarge,
         }
     }
 
-    fn replay(&mut self, record: &PartitionRecord, at: At) {
+    fn replay(&mut self, record: &PartitionRecord, at: ReplayContext) {
         match record {
             PartitionRecord::Batch(batch) => self.replay_batch(batch, at),
             PartitionRecord::Created { topic, partitions, forgotten_below } => {
@@ -335,7 +335,7 @@ impl Machine for Partitions {
         }
     }
 
-    fn snapshot(&self) -> Vec<Pair> {
+    fn snapshot(&self) -> Vec<SnapshotPair> {
         let pair = |(id, partition): (&PartitionId, &Arc<Partition>)| {
             (Bytes::copy_from_slice(&id.to_bytes()), snapshot::encode(partition))
         };

@@ -4,7 +4,7 @@
 //! nothing, and adds nothing behind a producer's record. No producer of the source is remembered. The source has decided each batch, so
 //! only its aborted transactions are open here, until their markers come.
 
-use klamm_machine::{Decision, Now};
+use klamm_machine::{Decision, DecideContext};
 use klamm_model::{Offset, PartitionId};
 use klamm_records::{EndTxnMarker, PatchedHead, ValidBatch};
 
@@ -70,7 +70,7 @@ impl Partitions {
         &self,
         id: PartitionId,
         step: MirrorStep,
-        now: Now,
+        now: DecideContext,
     ) -> Decision<PartitionRecord, Reply> {
         let partition = self.get(id).filter(|partition| partition.phase == Phase::Serving);
         match partition.ok_or(MirrorError::Stale).and_then(|partition| partition.mirror(id, step, now)) {
@@ -82,7 +82,7 @@ impl Partitions {
 }
 
 impl Partition {
-    fn mirror(&self, id: PartitionId, step: MirrorStep, now: Now) -> Decided {
+    fn mirror(&self, id: PartitionId, step: MirrorStep, now: DecideContext) -> Decided {
         match step {
             MirrorStep::Append { after, batch, is_aborted } => {
                 let base_offset = batch.header().base_offset;
@@ -133,7 +133,7 @@ impl Partition {
         }
     }
 
-    fn place(&self, id: PartitionId, batch: &ValidBatch, at: Offset, is_aborted: bool, now: Now) -> Decided {
+    fn place(&self, id: PartitionId, batch: &ValidBatch, at: Offset, is_aborted: bool, now: DecideContext) -> Decided {
         let (head, rest) = PatchedHead::assign_offset(batch, at, self.leader_epoch(now.epoch).leader_epoch());
         let after = self.mirrored_until(head.header().next_offset())?;
         let batch = StoredBatch {

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use klamm_machine::{Decision, Now};
+use klamm_machine::{Decision, DecideContext};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, planted};
 use klamm_records::{PatchedHead, ValidBatch};
 
@@ -85,7 +85,7 @@ pub struct Standing {
 }
 
 impl Partitions {
-    pub(crate) fn step(&self, asked: Move, now: Now) -> Decision<PartitionRecord, Reply> {
+    pub(crate) fn step(&self, asked: Move, now: DecideContext) -> Decision<PartitionRecord, Reply> {
         let Move { partition: id, number, step } = asked;
         let nothing = || Decision::reply(Reply::Standing(None));
         let known = match (self.shared(id), &step) {
@@ -140,13 +140,13 @@ impl Partitions {
     }
 }
 
-fn standing(partition: impl Into<Arc<Partition>>, now: Now) -> Reply {
+fn standing(partition: impl Into<Arc<Partition>>, now: DecideContext) -> Reply {
     let partition = partition.into();
     let leader_epoch = partition.leader_epoch(now.epoch);
     Reply::Standing(Some(Standing { partition, leader_epoch }))
 }
 
-fn arrive(id: PartitionId, number: u64, step: Step, now: Now) -> Decision<PartitionRecord, Reply> {
+fn arrive(id: PartitionId, number: u64, step: Step, now: DecideContext) -> Decision<PartitionRecord, Reply> {
     let Step::Arrive { stored, start } = step else { return Decision::reply(Reply::Standing(None)) };
     let record = PartitionRecord::Arriving { partition: id, number, stored, start };
     Decision::record(record, standing(Partition::arriving(number, stored, start), now))
@@ -163,7 +163,7 @@ impl Partition {
         id: PartitionId,
         from: &Standing,
         reserved_end: Offset,
-        now: Now,
+        now: DecideContext,
     ) -> Decision<PartitionRecord, Reply> {
         // Clients take a lower leader epoch for an old one.
         if self.phase == Phase::Serving && self.leader_epoch(now.epoch) > from.leader_epoch {

@@ -1,7 +1,7 @@
 //! The machine's rules, as short stories.
 
 use bytes::Bytes;
-use klamm_machine::{At, Machine, Now, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{ReplayContext, Machine, DecideContext, PayloadReader, PayloadWriter, Record};
 use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, ValidBatch, single, validate};
 
@@ -48,7 +48,7 @@ impl Story {
 
     /// Decides and replays, through the record's codec.
     fn tell(&mut self, command: Command) -> Reply {
-        let now = Now { epoch: Epoch(self.epoch), wall_ms: self.time_ms };
+        let now = DecideContext { epoch: Epoch(self.epoch), wall_ms: self.time_ms };
         let space = Partitions::space_bytes(&command).unwrap_or(u64::MAX);
         let decision = self.machine.decide(command, now);
         if let Some(record) = decision.record {
@@ -60,7 +60,7 @@ impl Story {
             input.finish().unwrap();
             assert_eq!(back, record);
             self.machine
-                .replay(&back, At { slot: Slot(self.slot), epoch: Epoch(self.epoch), time_ms: self.time_ms });
+                .replay(&back, ReplayContext { slot: Slot(self.slot), epoch: Epoch(self.epoch), time_ms: self.time_ms });
             self.slot += 1;
         }
         decision.reply
@@ -234,7 +234,7 @@ fn what_older_versions_wrote_says_nothing_of_who_was_forgotten() {
     record.encode(&mut again);
     assert_eq!(again.finish().concat(), bytes);
     let mut story = Story { machine: Partitions::default(), epoch: 3, slot: 0, time_ms: 1_000_000 };
-    story.machine.replay(&record, At { slot: Slot(0), epoch: Epoch(3), time_ms: 0 });
+    story.machine.replay(&record, ReplayContext { slot: Slot(0), epoch: Epoch(3), time_ms: 0 });
     let [(key, value)] = &story.machine.snapshot()[..] else { panic!("one partition") };
     assert_eq!(value[0], 1, "its checkpoint's hash is that of the older version");
     let mut restored = Partitions::default();

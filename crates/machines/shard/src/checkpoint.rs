@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join, stream};
-use klamm_machine::{Corrupt, Machine, Pair, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, Machine, SnapshotPair, PayloadReader, PayloadWriter};
 use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, SnapshotError, Snapshots};
 
@@ -108,7 +108,7 @@ pub fn is_chunk_intact(name: &str, chunk: &[u8]) -> bool {
 }
 
 /// The pairs of a chunk.
-fn pairs(chunk: Bytes) -> impl Iterator<Item = Result<Pair, Corrupt>> {
+fn pairs(chunk: Bytes) -> impl Iterator<Item = Result<SnapshotPair, Corrupt>> {
     let mut input = PayloadReader::new(chunk);
     std::iter::from_fn(move || (input.remaining() > 0).then(|| Ok((input.bytes()?, input.bytes()?))))
 }
@@ -130,7 +130,7 @@ fn ends_chunk(key: &[u8]) -> bool {
 }
 
 /// Sorted pairs in chunks.
-fn chunks(pairs: Vec<Pair>) -> Vec<Bytes> {
+fn chunks(pairs: Vec<SnapshotPair>) -> Vec<Bytes> {
     let (mut chunks, mut open) = (Vec::new(), BytesMut::new());
     for (key, value) in pairs {
         if !open.is_empty() && open.len() + key.len() + value.len() + PAIR_FRAME_BYTES > CHUNK_BYTES_MAX {
@@ -308,7 +308,7 @@ async fn sweep(
 
 #[cfg(test)]
 mod tests {
-    use klamm_machine::At;
+    use klamm_machine::ReplayContext;
     use klamm_model::TopicId;
     use klamm_partition::{PartitionRecord, Partitions};
     use klamm_store::memory::MemoryStore;
@@ -320,7 +320,7 @@ mod tests {
         for topic in 1..=topics {
             let (topic, partitions) = (TopicId([topic; 16]), vec![(0, 0, 1)]);
             let record = PartitionRecord::Created { topic, partitions, forgotten_below: 0 };
-            machine.replay(&record, At { slot: Slot(0), epoch: Epoch(1), time_ms: 0 });
+            machine.replay(&record, ReplayContext { slot: Slot(0), epoch: Epoch(1), time_ms: 0 });
         }
         machine
     }

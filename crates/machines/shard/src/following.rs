@@ -1,6 +1,6 @@
 //! Reads a shard that another broker owns, and keeps up with it. The owner is not disturbed.
 
-use klamm_machine::{At, Machine, PayloadReader, Record};
+use klamm_machine::{ReplayContext, Machine, PayloadReader, Record};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{Entry, EntryKind, Head, ReadError, ShardStore, Tail, entry::HEADER_BYTES, flatten};
 
@@ -159,7 +159,7 @@ pub(crate) fn replay<M: Machine>(
     machine: &mut M,
     Entry { header, payload }: Entry,
 ) -> Result<(), RecoverError> {
-    let at = At { slot: header.key.slot, epoch: header.epoch, time_ms: header.time_ms };
+    let at = ReplayContext { slot: header.key.slot, epoch: header.epoch, time_ms: header.time_ms };
     let mut input = PayloadReader::new(flatten(payload));
     while header.kind == EntryKind::Records && input.remaining() > 0 {
         let record = M::Record::decode(&mut input);

@@ -120,7 +120,7 @@ impl<M: Machine> Draft<M> {
 
     /// Copies what the records of the request that is being decided share with others.
     pub(crate) fn copy_out(&mut self) {
-        self.payload.copy_out(self.request);
+        self.payload.unshare_since(self.request);
     }
 
     pub(crate) fn bytes(&self) -> usize {

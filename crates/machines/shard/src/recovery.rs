@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_machine::{At, Corrupt, Machine, PayloadReader, Record};
+use klamm_machine::{ReplayContext, Corrupt, Machine, PayloadReader, Record};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
     AcquireError, Claim, CompressedSegment, Entry, EntryKind, Journal, Key, Ownership, SegmentError,
@@ -279,7 +279,7 @@ pub(crate) fn replay<M: Machine, V: View<M>>(
             return Ok(Some(checkpoint));
         }
         EntryKind::Records => {
-            let at = At { slot, epoch: header.epoch, time_ms: header.time_ms };
+            let at = ReplayContext { slot, epoch: header.epoch, time_ms: header.time_ms };
             let payload = flatten(payload);
             let mut input = PayloadReader::new(payload.clone());
             let mut records = Vec::new();

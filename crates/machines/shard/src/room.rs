@@ -1,11 +1,11 @@
 //! Limits what the records of one drain of the queue may take of a full disk.
 
-use klamm_machine::{AS_ENCODED, PayloadWriter, Record};
+use klamm_machine::{SPACE_AS_ENCODED, PayloadWriter, Record};
 use klamm_store::{Segments, entry::HEADER_BYTES};
 
 /// What to make room for, before a command is decided. One of unknown size mostly needs far less than this.
 pub(crate) fn estimate(space: u64) -> u64 {
-    if space == AS_ENCODED { 16 << 10 } else { space }
+    if space == SPACE_AS_ENCODED { 16 << 10 } else { space }
 }
 
 /// Counted down as records are taken.
@@ -41,7 +41,7 @@ impl Room {
             "a command says what it needs"
         );
         let (bytes, room) = match space {
-            Some(AS_ENCODED) => (encoded_bytes(record), self.any),
+            Some(SPACE_AS_ENCODED) => (encoded_bytes(record), self.any),
             Some(bytes) => (bytes, self.any),
             None if self.owed == u64::MAX => return true,
             None => (encoded_bytes(record), self.owed),

@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{At, Machine};
+use klamm_machine::{ReplayContext, Machine};
 use klamm_model::{PartitionId, Slot};
 use klamm_store::{BatchAt, CompressedSegment, Key, Merge, SegmentId, SegmentInfo, SpacePressure};
 use tokio::sync::Semaphore;
@@ -34,7 +34,7 @@ pub struct Published<'a, R> {
     /// Where the entry lives.
     pub key: Key,
     /// What machines may know of its records.
-    pub at: At,
+    pub at: ReplayContext,
     /// Its records.
     pub records: &'a [Placed<R>],
 }

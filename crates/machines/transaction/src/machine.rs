@@ -1,7 +1,7 @@
 //! Decide and replay of transactions.
 
 use bytes::Bytes;
-use klamm_machine::{At, Corrupt, Decision, Machine, NoRoom, Now, Pair};
+use klamm_machine::{ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair};
 use klamm_model::{Bug, ProducerId, planted};
 
 use crate::{
@@ -147,7 +147,7 @@ impl Transaction {
 }
 
 impl Transactions {
-    fn change(&mut self, id: &TransactionalId, at: At, change: impl FnOnce(&mut Transaction)) {
+    fn change(&mut self, id: &TransactionalId, at: ReplayContext, change: impl FnOnce(&mut Transaction)) {
         let known = self.get(id.as_str()).expect("only ids that are known change");
         let mut transaction = Transaction::clone(known);
         transaction.changed_ms = at.time_ms;
@@ -163,7 +163,7 @@ impl Machine for Transactions {
     type Reply = Reply;
     type Record = TransactionRecord;
 
-    fn decide(&self, command: Command, _: Now) -> Decided {
+    fn decide(&self, command: Command, _: DecideContext) -> Decided {
         let Command { id, request } = command;
         let Some(known) = self.get(id.as_str()) else {
             return match request {
@@ -225,14 +225,14 @@ impl Machine for Transactions {
         }
     }
 
-    fn refuse(_: Reply, why: NoRoom) -> Reply {
+    fn refuse(_: Reply, why: SpaceError) -> Reply {
         match why {
-            NoRoom::Full => Reply::Full,
-            NoRoom::TooLarge => Reply::TooLarge,
+            SpaceError::Full => Reply::Full,
+            SpaceError::TooLarge => Reply::TooLarge,
         }
     }
 
-    fn replay(&mut self, record: &TransactionRecord, at: At) {
+    fn replay(&mut self, record: &TransactionRecord, at: ReplayContext) {
         match record {
             TransactionRecord::Begun { id, producer, before, timeout_ms } => {
                 let number = self.get(id.as_str()).map_or(0, |known| known.number);
@@ -275,7 +275,7 @@ impl Machine for Transactions {
         }
     }
 
-    fn snapshot(&self) -> Vec<Pair> {
+    fn snapshot(&self) -> Vec<SnapshotPair> {
         snapshot::encode(self)
     }
 

@@ -1,7 +1,7 @@
 //! The persisted form of transactions in snapshots, version 1: one pair for each transactional id.
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, Pair, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, SnapshotPair, PayloadReader, PayloadWriter};
 
 use crate::{
     Participants, Stage, Transaction, Transactions,
@@ -13,7 +13,7 @@ const VERSION: u8 = 1;
 /// The first byte of keys; those of groups, which share the snapshot, are lower.
 pub const KEYS_FROM: u8 = 0x40;
 
-pub(crate) fn encode(transactions: &Transactions) -> Vec<Pair> {
+pub(crate) fn encode(transactions: &Transactions) -> Vec<SnapshotPair> {
     let pair = |(id, transaction): (_, &std::sync::Arc<Transaction>)| {
         let (mut key, mut out) = (PayloadWriter::default(), PayloadWriter::default());
         key.u8(KEYS_FROM);

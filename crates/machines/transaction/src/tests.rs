@@ -1,6 +1,6 @@
 //! The rules of transactional ids, request by request.
 
-use klamm_machine::{At, Machine as _, Now, PayloadReader, PayloadWriter, Record as _};
+use klamm_machine::{ReplayContext, Machine as _, DecideContext, PayloadReader, PayloadWriter, Record as _};
 use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 
 use crate::{
@@ -29,14 +29,14 @@ fn partition(index: i32) -> Participants {
 impl Story {
     fn ask(&mut self, request: Request) -> Reply {
         let command = Command { id: "t".into(), request };
-        let decision = self.machine.decide(command, Now { epoch: Epoch(1), wall_ms: self.now_ms });
+        let decision = self.machine.decide(command, DecideContext { epoch: Epoch(1), wall_ms: self.now_ms });
         if let Some(record) = decision.record {
             let mut out = PayloadWriter::default();
             record.encode(&mut out);
             let mut input = PayloadReader::new(out.finish().concat().into());
             assert_eq!(TransactionRecord::decode(&mut input).unwrap(), record);
             input.finish().unwrap();
-            self.machine.replay(&record, At { slot: Slot(0), epoch: Epoch(1), time_ms: self.now_ms });
+            self.machine.replay(&record, ReplayContext { slot: Slot(0), epoch: Epoch(1), time_ms: self.now_ms });
             let mut restored = Transactions::default();
             self.machine
                 .snapshot()

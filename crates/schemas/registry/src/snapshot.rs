@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, Pair};
+use klamm_machine::{Corrupt, SnapshotPair};
 use klamm_model::{FormatLevel, use_format_level};
 
 use crate::{
@@ -17,7 +17,7 @@ const REVISION_KEY: &[u8] = &[0];
 
 impl Registry {
     /// Returns the complete state as pairs with sorted, unique keys. A registry that was never changed has no pairs.
-    pub fn snapshot(&self) -> Vec<Pair> {
+    pub fn snapshot(&self) -> Vec<SnapshotPair> {
         if self.revision() == 0 {
             return Vec::new();
         }

@@ -90,7 +90,7 @@ fn bad_token(error: BadToken) -> SignOnError {
         BadToken::UnknownKey | BadToken::KeysNotLoaded => {
             "the ID token is not signed with one of the provider's keys".to_owned()
         }
-        BadToken::Unfit(why) => format!("the ID token is refused: {why}"),
+        BadToken::Invalid(why) => format!("the ID token is refused: {why}"),
     })
 }
 

@@ -1,7 +1,7 @@
 //! The entries that a repair appends to a journal: a Takeover, and what follows it. Pure.
 
 use bytes::Bytes;
-use klamm_machine::{At, Now};
+use klamm_machine::{ReplayContext, DecideContext};
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Entry, EntryHash, EntryKind, Header, Key, Nonce, Value, entry::crc32c, value_bytes};
 
@@ -18,12 +18,12 @@ pub(crate) struct Owner {
 
 impl Owner {
     /// Machines don't look at the slot.
-    pub(crate) fn at(&self) -> At {
-        At { slot: Slot(0), epoch: self.epoch, time_ms: self.time_ms }
+    pub(crate) fn at(&self) -> ReplayContext {
+        ReplayContext { slot: Slot(0), epoch: self.epoch, time_ms: self.time_ms }
     }
 
-    pub(crate) fn now(&self) -> Now {
-        Now { epoch: self.epoch, wall_ms: self.time_ms }
+    pub(crate) fn now(&self) -> DecideContext {
+        DecideContext { epoch: self.epoch, wall_ms: self.time_ms }
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 use klamm_broker::{Coordinators, Either};
 use klamm_cluster::{Cluster, ClusterRecord};
 use klamm_group::{GroupId, GroupRecord, Groups};
-use klamm_machine::{At, Machine};
+use klamm_machine::{ReplayContext, Machine};
 use klamm_model::{Offset, PartitionId, ProducerId};
 use klamm_partition::{PartitionRecord, Partitions, StoredBatch, layers};
 use klamm_records::{BatchHeader, PatchedHead, ValidBatch};
@@ -39,7 +39,7 @@ pub(crate) trait Lenient: Machine {
     fn replay_leniently(
         &mut self,
         record: &Self::Record,
-        at: At,
+        at: ReplayContext,
         trace: &mut Trace,
         commits: &mut Commits,
     ) -> bool;
@@ -50,11 +50,11 @@ pub(crate) trait Lenient: Machine {
     }
 
     /// Replays a batch of a merged segment, in place of a lost snapshot.
-    fn replay_merged(&mut self, _stored: PartitionId, _batch: &ValidBatch, _at: At) {}
+    fn replay_merged(&mut self, _stored: PartitionId, _batch: &ValidBatch, _at: ReplayContext) {}
 }
 
 impl Lenient for Cluster {
-    fn replay_leniently(&mut self, record: &ClusterRecord, at: At, _: &mut Trace, _: &mut Commits) -> bool {
+    fn replay_leniently(&mut self, record: &ClusterRecord, at: ReplayContext, _: &mut Trace, _: &mut Commits) -> bool {
         self.replay_after_loss(record, at);
         true
     }
@@ -89,7 +89,7 @@ impl Lenient for Coordinators {
     fn replay_leniently(
         &mut self,
         record: &Self::Record,
-        at: At,
+        at: ReplayContext,
         _: &mut Trace,
         commits: &mut Commits,
     ) -> bool {
@@ -136,7 +136,7 @@ impl Lenient for Partitions {
     fn replay_leniently(
         &mut self,
         record: &PartitionRecord,
-        at: At,
+        at: ReplayContext,
         trace: &mut Trace,
         commits: &mut Commits,
     ) -> bool {
@@ -160,7 +160,7 @@ impl Lenient for Partitions {
         Some((all.last().map_or(id, |layer| layer.stored), header))
     }
 
-    fn replay_merged(&mut self, stored: PartitionId, batch: &ValidBatch, at: At) {
+    fn replay_merged(&mut self, stored: PartitionId, batch: &ValidBatch, at: ReplayContext) {
         let header = batch.header();
         let is_empty = header.record_count == 0;
         // Compaction has been here. It removes commit markers, and leaves no aborted records.

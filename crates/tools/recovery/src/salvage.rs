@@ -17,7 +17,7 @@ use std::{
 use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ClusterRecord, Command, Shard, ShardRole};
 use klamm_env::Env;
-use klamm_machine::{At, Machine as _, Now};
+use klamm_machine::{ReplayContext, Machine as _, DecideContext};
 use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, Slot, StorageClass};
 use klamm_partition::Partitions;
 
@@ -104,8 +104,8 @@ struct Survey {
 
 /// Carries a command out on metadata that goes into a new snapshot.
 fn tell(cluster: &mut Cluster, command: Command) {
-    if let Some(record) = cluster.decide(command, Now { epoch: Epoch(0), wall_ms: 0 }).record {
-        cluster.replay(&record, At { slot: Slot(0), epoch: Epoch(0), time_ms: 0 });
+    if let Some(record) = cluster.decide(command, DecideContext { epoch: Epoch(0), wall_ms: 0 }).record {
+        cluster.replay(&record, ReplayContext { slot: Slot(0), epoch: Epoch(0), time_ms: 0 });
     }
 }
 

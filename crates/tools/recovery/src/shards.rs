@@ -6,7 +6,7 @@ use bytes::Bytes;
 use klamm_broker::Coordinators;
 use klamm_cluster::Cluster;
 use klamm_env::Env;
-use klamm_machine::{At, Corrupt, Machine, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{ReplayContext, Corrupt, Machine, PayloadReader, PayloadWriter, Record};
 use klamm_model::{Epoch, PartitionId, ShardId};
 use klamm_partition::Partitions;
 use klamm_store::{EntryKind, Header, Nonce};
@@ -54,13 +54,13 @@ impl<M: Machine> ShardState<M> {
     }
 
     /// Notes the next entry.
-    pub(crate) fn enter(&mut self, header: &Header) -> At {
+    pub(crate) fn enter(&mut self, header: &Header) -> ReplayContext {
         self.epoch = self.epoch.max(header.epoch);
         self.last_ms = Some(header.time_ms);
         if let Some(loss) = &mut self.loss {
             loss.until_ms = loss.until_ms.or(self.last_ms);
         }
-        At { slot: header.key.slot, epoch: header.epoch, time_ms: header.time_ms }
+        ReplayContext { slot: header.key.slot, epoch: header.epoch, time_ms: header.time_ms }
     }
 
     /// Applies a record of the repair.

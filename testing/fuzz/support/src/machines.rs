@@ -3,7 +3,7 @@
 use klamm_broker::{Coordinators, Either};
 use klamm_cluster::{Cluster, ConfigChange, ConfigsChange, Endpoint, NewTopic, Registration, BrokerStatus};
 use klamm_group::{Committer, Generation, GenerationMember, NewOffset, Request, Transaction};
-use klamm_machine::{At, Machine, Now, PayloadWriter, Record as _};
+use klamm_machine::{ReplayContext, Machine, DecideContext, PayloadWriter, Record as _};
 use klamm_model::{Epoch, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName};
 use klamm_partition::{Ending, Partitions, Step};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, single, validate};
@@ -33,9 +33,9 @@ pub(crate) fn seeds() -> Vec<Seed> {
 fn told<M: Machine>(name: &str, number: u8, story: Vec<M::Command>) -> Vec<Seed> {
     let (mut machine, mut seeds) = (M::default(), Vec::new());
     for (slot, command) in (0..).zip(story) {
-        let record = machine.decide(command, Now { epoch: EPOCH, wall_ms: 5 }).record;
+        let record = machine.decide(command, DecideContext { epoch: EPOCH, wall_ms: 5 }).record;
         let record = record.unwrap_or_else(|| panic!("command {slot} of {name} changes nothing"));
-        machine.replay(&record, At { slot: Slot(slot), epoch: EPOCH, time_ms: 5 });
+        machine.replay(&record, ReplayContext { slot: Slot(slot), epoch: EPOCH, time_ms: 5 });
         let mut out = PayloadWriter::default();
         record.encode(&mut out);
         let payload = [&[number][..], &out.finish().concat()].concat();

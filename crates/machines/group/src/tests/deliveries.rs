@@ -215,12 +215,12 @@ fn a_group_begins_where_its_first_fetch_says() {
 
 #[test]
 fn a_truncated_log_has_new_records_at_old_offsets() {
-    use klamm_machine::{At, Machine as _};
+    use klamm_machine::{ReplayContext, Machine as _};
     let mut queue = Queue::new();
     queue.offer("a", &[0..10]);
     queue.say("a", &[(2..10, Accept)]).unwrap();
     let change = queue.story.machine.share_group("g").unwrap().truncation(id(), 5).unwrap();
-    let at = At { slot: klamm_model::Slot(0), epoch: klamm_model::Epoch(1), time_ms: 0 };
+    let at = ReplayContext { slot: klamm_model::Slot(0), epoch: klamm_model::Epoch(1), time_ms: 0 };
     queue.story.machine.replay(&GroupRecord::ShareChanged { group: "g".into(), change }, at);
     assert_eq!(queue.offer("b", &[0..8]), [(0..2, 1), (5..8, 1)]);
 }

@@ -14,7 +14,7 @@ mod consumers;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use klamm_machine::{At, Machine, NoRoom, Now, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{ReplayContext, Machine, SpaceError, DecideContext, PayloadReader, PayloadWriter, Record};
 use klamm_model::{Epoch, Slot, TopicId, TopicName};
 
 use crate::{
@@ -78,7 +78,7 @@ pub(super) struct Story {
     held: VecDeque<(Ticket, Reply)>,
     hold: bool,
     /// What becomes of records that need space.
-    no_room: Option<NoRoom>,
+    no_room: Option<SpaceError>,
     /// Whether there is none for the others either.
     spent: bool,
     log: Vec<String>,
@@ -171,7 +171,7 @@ impl Story {
     pub(super) fn decide(&mut self, command: Command) -> Reply {
         let no_room = self.no_room.filter(|_| self.spent || Groups::space_bytes(&command).is_some());
         let wall_ms = 1_000_000 + self.now_ms as i64;
-        let decision = self.machine.decide(command, Now { epoch: self.epoch, wall_ms });
+        let decision = self.machine.decide(command, DecideContext { epoch: self.epoch, wall_ms });
         if let Some(record) = decision.record {
             if let Some(why) = no_room {
                 return Groups::refuse(decision.reply, why);
@@ -182,7 +182,7 @@ impl Story {
             let back = GroupRecord::decode(&mut input).unwrap();
             input.finish().unwrap();
             assert_eq!(back, record);
-            self.machine.replay(&back, At { slot: Slot(0), epoch: self.epoch, time_ms: wall_ms });
+            self.machine.replay(&back, ReplayContext { slot: Slot(0), epoch: self.epoch, time_ms: wall_ms });
             if let (
                 GroupRecord::ConsumerChanged { group, .. } | GroupRecord::Downgraded { group, .. },
                 Reply::Consumer(reply),
@@ -276,9 +276,9 @@ impl Story {
                 self.hold = false;
                 self.take(Vec::new());
             }
-            ["full"] => self.no_room = Some(NoRoom::Full),
-            ["large"] => self.no_room = Some(NoRoom::TooLarge),
-            ["spent"] => (self.no_room, self.spent) = (Some(NoRoom::Full), true),
+            ["full"] => self.no_room = Some(SpaceError::Full),
+            ["large"] => self.no_room = Some(SpaceError::TooLarge),
+            ["spent"] => (self.no_room, self.spent) = (Some(SpaceError::Full), true),
             ["free"] => (self.no_room, self.spent) = (None, false),
             ["look"] => {
                 let seen = self.coordinator.look("g");

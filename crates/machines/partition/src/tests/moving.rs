@@ -185,7 +185,7 @@ fn damaged_records_are_refused() {
     to.step(Step::Arrive { stored: STORED, start: 0 });
     to.import(&from);
     let from = from.step(Step::Leave).unwrap();
-    let now = klamm_machine::Now { epoch: Epoch(1), wall_ms: 0 };
+    let now = klamm_machine::DecideContext { epoch: Epoch(1), wall_ms: 0 };
     let step = command(5, Step::Serve { from, reserved_end: 1 });
     let record = to.story.machine.decide(step, now).record.unwrap();
     let mut out = klamm_machine::PayloadWriter::default();

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use klamm_machine::{Corrupt, Pair};
+use klamm_machine::{Corrupt, SnapshotPair};
 use klamm_model::{Epoch, Slot};
 use klamm_store::{ManifestEntry, SegmentError, ShardStore, SnapshotError, Snapshots};
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ pub(crate) struct ChunkHashes(Arc<Mutex<BTreeMap<u128, u128>>>);
 pub(crate) struct LoadedChunks(BTreeMap<u128, RangeInclusive<Bytes>>);
 
 impl LoadedChunks {
-    fn insert(&mut self, chunk: Chunk, pairs: &[Pair]) {
+    fn insert(&mut self, chunk: Chunk, pairs: &[SnapshotPair]) {
         if let Some((first, last)) = pairs.first().zip(pairs.last()) {
             // Copies, because a slice would keep the whole chunk in memory.
             self.0.insert(chunk.hash, Bytes::copy_from_slice(&first.0)..=Bytes::copy_from_slice(&last.0));
@@ -169,7 +169,7 @@ impl Checkpoint {
             return Ok(Ok(false));
         }
         let loads: Vec<_> = new.iter().map(|chunk| self.load_part(*chunk, store)).collect();
-        let parts: Vec<Vec<Pair>> = stream::iter(loads).buffered(CALLS_MAX).try_collect().await?;
+        let parts: Vec<Vec<SnapshotPair>> = stream::iter(loads).buffered(CALLS_MAX).try_collect().await?;
 
         let named: BTreeSet<u128> = self.segments.iter().map(|chunk| chunk.hash).collect();
         let gone = loaded.0.iter().filter(|(hash, _)| !named.contains(*hash));
@@ -186,9 +186,9 @@ impl Checkpoint {
     }
 
     /// The pairs of a chunk.
-    async fn load_part(&self, chunk: Chunk, store: &ShardStore) -> Result<Vec<Pair>, LoadError> {
+    async fn load_part(&self, chunk: Chunk, store: &ShardStore) -> Result<Vec<SnapshotPair>, LoadError> {
         let bytes = self.chunk(chunk, &*store.snapshots).await?;
-        Ok(pairs(bytes).collect::<Result<Vec<Pair>, Corrupt>>()?)
+        Ok(pairs(bytes).collect::<Result<Vec<SnapshotPair>, Corrupt>>()?)
     }
 
     /// [`Checkpoint::load_part`] for the store's stream.
@@ -197,7 +197,7 @@ impl Checkpoint {
         chunk: Chunk,
         store: &ShardStore,
         progress: &Mutex<Progress>,
-    ) -> Result<Vec<Pair>, SegmentError> {
+    ) -> Result<Vec<SnapshotPair>, SegmentError> {
         match self.load_part(chunk, store).await {
             Ok(pairs) => {
                 progress.lock().loaded.insert(chunk, &pairs);
@@ -270,7 +270,7 @@ mod tests {
         async fn save(&mut self, versions: &[u8]) -> usize {
             let encodings = Arc::new(AtomicUsize::new(0));
             let mut entries: Vec<Arc<dyn ManifestEntry>> = Vec::new();
-            let mut expected: Vec<Pair> = Vec::new();
+            let mut expected: Vec<SnapshotPair> = Vec::new();
             for (number, version) in (0_u64..).zip(versions.iter().copied()) {
                 let key = number.to_be_bytes();
                 entries.push(Arc::new(Counted { key, version, encodings: Arc::clone(&encodings) }));

@@ -1,7 +1,7 @@
 //! Checkpoints chunk by chunk and without a store, for repairs of a data folder.
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, Machine, Pair};
+use klamm_machine::{Corrupt, Machine, SnapshotPair};
 use klamm_model::{Epoch, Slot};
 
 use super::{Checkpoint, Chunk, chunks, hash, name, pairs};
@@ -31,7 +31,7 @@ impl Checkpoint {
     ///
     /// # Errors
     /// If they are its bytes, and this release can't read them.
-    pub fn pairs_of_chunk(&self, number: usize, chunk: Bytes) -> Result<Option<Vec<Pair>>, Corrupt> {
+    pub fn pairs_of_chunk(&self, number: usize, chunk: Bytes) -> Result<Option<Vec<SnapshotPair>>, Corrupt> {
         if self.chunks.get(number).is_none_or(|expected| expected.hash != hash(&chunk)) {
             return Ok(None);
         }

@@ -8,7 +8,7 @@ use futures_util::{
     FutureExt as _,
     future::{Either, ready},
 };
-use klamm_machine::{At, Machine};
+use klamm_machine::{ReplayContext, Machine};
 use klamm_model::{Bug, planted};
 use klamm_store::{
     Entry, EntryKind, Header, Written,
@@ -93,7 +93,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         if planted(Bug::ServePastHighWatermark)
             && let Content::Records(records) = &entry.content
         {
-            let at = At { slot: entry.key.slot, epoch: self.epoch, time_ms };
+            let at = ReplayContext { slot: entry.key.slot, epoch: self.epoch, time_ms };
             self.view.publish(Published { key: entry.key, at, records });
         }
         if self.in_flight.is_empty() {
@@ -119,7 +119,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         match entry.content {
             Content::Records(_) if planted(Bug::ServePastHighWatermark) => {}
             Content::Records(records) => {
-                let at = At { slot: entry.key.slot, epoch: self.epoch, time_ms: entry.time_ms };
+                let at = ReplayContext { slot: entry.key.slot, epoch: self.epoch, time_ms: entry.time_ms };
                 self.view.publish(Published { key: entry.key, at, records: &records });
             }
             Content::Checkpoint(checkpoint) => self.start_trim(checkpoint),

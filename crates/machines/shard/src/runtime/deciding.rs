@@ -5,7 +5,7 @@
 
 use std::mem;
 
-use klamm_machine::{At, Decision, Machine, NoRoom, Now};
+use klamm_machine::{ReplayContext, Decision, Machine, SpaceError, DecideContext};
 use klamm_model::{Bug, Slot, planted};
 use klamm_store::{AppendError, Pace, entry::PAYLOAD_BYTES_MAX};
 
@@ -36,7 +36,7 @@ struct Batch<M: Machine> {
     room: Room,
     /// The size at which an entry is closed.
     entry_bytes: usize,
-    now: Now,
+    now: DecideContext,
     /// True if another broker can take the shard over, so that only an append proves that this one still owns it.
     can_be_fenced: bool,
 }
@@ -66,7 +66,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 
         let context = self.context;
         let segments = &*context.store.segments;
-        let now = Now { epoch: self.epoch, wall_ms: self.entry_time_ms() };
+        let now = DecideContext { epoch: self.epoch, wall_ms: self.entry_time_ms() };
         pending.iter_mut().for_each(Request::claim);
 
         // Space is reserved first: an append that fails after its records were replayed forces a reload of the shard.
@@ -127,23 +127,23 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     /// Decides a command, adds its record to the draft and replays it. Returns the reply and the bytes that were added.
     fn decide_command(&mut self, command: M::Command, batch: &mut Batch<M>) -> (M::Reply, usize) {
         let space = M::space_bytes(&command);
-        let Decision { record, reply, needs_proof } = self.machine.decide(command, batch.now);
-        batch.draft.is_proof |= needs_proof && batch.can_be_fenced;
+        let Decision { record, reply, needs_ownership_proof } = self.machine.decide(command, batch.now);
+        batch.draft.is_proof |= needs_ownership_proof && batch.can_be_fenced;
         // A command without a record needs no space. So a duplicate batch is acknowledged even on a full disk. If it were refused, it
         // could drop out of its producer's deduplication window while later batches are accepted.
         let Some(record) = record else { return (reply, 0) };
         if !batch.room.take(space, &record) {
-            return (M::refuse(reply, NoRoom::Full), 0);
+            return (M::refuse(reply, SpaceError::Full), 0);
         }
         if batch.is_draft_full() {
             let filled = batch.close_draft();
             batch.filled.push(filled);
         }
         let Some((record, record_bytes)) = batch.draft.push(record, RECORD_BYTES_MAX) else {
-            return (M::refuse(reply, NoRoom::TooLarge), 0);
+            return (M::refuse(reply, SpaceError::TooLarge), 0);
         };
         let slot = Slot(self.next.slot.0 + batch.filled.len() as u64);
-        self.machine.replay(record, At { slot, epoch: self.epoch, time_ms: batch.now.wall_ms });
+        self.machine.replay(record, ReplayContext { slot, epoch: self.epoch, time_ms: batch.now.wall_ms });
         (reply, record_bytes)
     }
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use klamm_group::{Command as GroupCommand, GroupRecord, Groups, Reply as GroupReply};
 use klamm_machine::{
-    At, Corrupt, Decision, Machine, NoRoom, Now, Pair, PayloadReader, PayloadWriter, Record,
+    ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair, PayloadReader, PayloadWriter, Record,
 };
 use klamm_shard::{Shard, ShardError};
 use klamm_transaction::{
@@ -34,8 +34,8 @@ fn decision<R, P, R2, P2>(
     record: fn(R) -> R2,
     reply: fn(P) -> P2,
 ) -> Decision<R2, P2> {
-    let Decision { record: change, reply: answer, needs_proof } = decision;
-    Decision { record: change.map(record), reply: reply(answer), needs_proof }
+    let Decision { record: change, reply: answer, needs_ownership_proof } = decision;
+    Decision { record: change.map(record), reply: reply(answer), needs_ownership_proof }
 }
 
 impl Record for Either<GroupRecord, TransactionRecord> {
@@ -63,7 +63,7 @@ impl Machine for Coordinators {
     type Reply = Either<GroupReply, TransactionReply>;
     type Record = Either<GroupRecord, TransactionRecord>;
 
-    fn decide(&self, command: Self::Command, now: Now) -> Decision<Self::Record, Self::Reply> {
+    fn decide(&self, command: Self::Command, now: DecideContext) -> Decision<Self::Record, Self::Reply> {
         match command {
             Either::Group(command) => {
                 decision(self.groups.decide(command, now), Either::Group, Either::Group)
@@ -81,21 +81,21 @@ impl Machine for Coordinators {
         }
     }
 
-    fn refuse(reply: Self::Reply, why: NoRoom) -> Self::Reply {
+    fn refuse(reply: Self::Reply, why: SpaceError) -> Self::Reply {
         match reply {
             Either::Group(reply) => Either::Group(Groups::refuse(reply, why)),
             Either::Transaction(reply) => Either::Transaction(Transactions::refuse(reply, why)),
         }
     }
 
-    fn replay(&mut self, record: &Self::Record, at: At) {
+    fn replay(&mut self, record: &Self::Record, at: ReplayContext) {
         match record {
             Either::Group(record) => self.groups.replay(record, at),
             Either::Transaction(record) => self.transactions.replay(record, at),
         }
     }
 
-    fn snapshot(&self) -> Vec<Pair> {
+    fn snapshot(&self) -> Vec<SnapshotPair> {
         let mut pairs = self.groups.snapshot();
         pairs.extend(self.transactions.snapshot());
         pairs

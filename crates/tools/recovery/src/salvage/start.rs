@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use bytes::Bytes;
 use klamm_env::Disk;
-use klamm_machine::{Corrupt, Machine, Pair};
+use klamm_machine::{Corrupt, Machine, SnapshotPair};
 use klamm_model::Slot;
 use klamm_shard::Checkpoint;
 use klamm_store::{EntryKind, Head, SegmentId};
@@ -22,7 +22,7 @@ const SEARCHED_FILES: usize = 3;
 pub(super) struct Snapshot {
     /// It covers the slots below.
     pub(super) slot: Slot,
-    pairs: Vec<Pair>,
+    pairs: Vec<SnapshotPair>,
     /// A line for each of its other chunks.
     faults: Vec<String>,
 }
@@ -175,15 +175,15 @@ fn overlay_skips_only_inconsistent_pairs() {
         type Reply = ();
         type Record = <klamm_cluster::Cluster as Machine>::Record;
 
-        fn decide(&self, (): (), _: klamm_machine::Now) -> klamm_machine::Decision<Self::Record, ()> {
+        fn decide(&self, (): (), _: klamm_machine::DecideContext) -> klamm_machine::Decision<Self::Record, ()> {
             klamm_machine::Decision::reply(())
         }
         fn space_bytes((): &()) -> Option<u64> {
             None
         }
-        fn refuse((): (), _: klamm_machine::NoRoom) {}
-        fn replay(&mut self, _: &Self::Record, _: klamm_machine::At) {}
-        fn snapshot(&self) -> Vec<Pair> {
+        fn refuse((): (), _: klamm_machine::SpaceError) {}
+        fn replay(&mut self, _: &Self::Record, _: klamm_machine::ReplayContext) {}
+        fn snapshot(&self) -> Vec<SnapshotPair> {
             Vec::new()
         }
         fn restore(&mut self, key: Bytes, _: Bytes) -> Result<(), Corrupt> {

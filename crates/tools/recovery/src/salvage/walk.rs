@@ -2,7 +2,7 @@
 
 use std::{ops::Range, path::Path};
 
-use klamm_machine::{At, Record as _};
+use klamm_machine::{ReplayContext, Record as _};
 use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, Header};
 use klamm_store_file::offline::{Listed, RawEntry, RawFile};
@@ -218,7 +218,7 @@ impl<M: Lenient> Walk<M> {
         &mut self,
         listed: &Listed,
         entry: &RawEntry,
-        at: At,
+        at: ReplayContext,
         commits: &mut Commits,
     ) -> Result<Vec<Run>, RecoveryError> {
         let RawEntry { header, payload, position } = entry;
@@ -243,7 +243,7 @@ impl<M: Lenient> Walk<M> {
         let sealed = Sealed::read(raw)?;
         let end = raw.listed.sealed_end().unwrap_or(raw.listed.id.first.next());
         if end > self.replay_from {
-            let at = At { slot: raw.listed.id.first, epoch: Epoch(0), time_ms: 0 };
+            let at = ReplayContext { slot: raw.listed.id.first, epoch: Epoch(0), time_ms: 0 };
             self.apply_overlay(at.slot, &raw.listed.path)?;
             for (stored, run) in &sealed.runs {
                 for batch in run.iter().filter_map(|batch| valid(raw, batch)) {

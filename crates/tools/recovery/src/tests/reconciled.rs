@@ -6,7 +6,7 @@ use klamm_env::Env;
 use klamm_group::{
     CommittedOffset, ConsumerHeartbeat, Coordinator, Event, GroupConfig, GroupRecord, Output, Token,
 };
-use klamm_machine::{Machine as _, Now};
+use klamm_machine::{Machine as _, DecideContext};
 use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
 use klamm_partition::{Command, Ending, Partition, Partitions, Phase};
 use klamm_transaction::{Participants, Producer, TransactionRecord};
@@ -181,7 +181,7 @@ fn metadata_that_is_behind_adopts_topics_and_skips_producer_ids() {
 
 #[test]
 fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
-    let (mut groups, now) = (billing_at(0), Now { epoch: OWNER.at().epoch, wall_ms: 0 });
+    let (mut groups, now) = (billing_at(0), DecideContext { epoch: OWNER.at().epoch, wall_ms: 0 });
     let heartbeat = ConsumerHeartbeat {
         group: "billing".into(),
         member: "a".into(),
