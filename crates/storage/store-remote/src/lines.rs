@@ -40,8 +40,8 @@ impl<C: Clone + Send> RoundRobinPool<C> {
         Self { slots: (0..count).map(|_| Mutex::default()).collect(), next: AtomicUsize::new(0) }
     }
 
-    /// Returns the next connection in round-robin order. If it is not open yet or is broken, this connects first, retrying as [`connect_with_retry`]
-    /// does.
+    /// Returns the next connection in round-robin order. If it is not open yet or is broken, this connects first, retrying as
+    /// [`connect_with_retry`] does.
     pub async fn next<F>(
         &self,
         timeout_error: impl Fn() -> Failure,
@@ -53,8 +53,8 @@ impl<C: Clone + Send> RoundRobinPool<C> {
         let slot = &self.slots[self.next.fetch_add(1, Ordering::Relaxed) % self.slots.len()];
         connect_with_retry(timeout_error, || async {
             let mut slot = slot.lock().await;
-            if let Some(slot) = slot.as_ref().filter(|slot| !slot.is_broken.load(Ordering::Relaxed)) {
-                return Ok(slot.clone());
+            if let Some(open) = slot.as_ref().filter(|open| !open.is_broken.load(Ordering::Relaxed)) {
+                return Ok(open.clone());
             }
             Ok(slot.insert(SharedConnection { connection: connect().await?, is_broken: Arc::default() }).clone())
         })
