@@ -112,7 +112,7 @@ macro_rules! calls {
         }
 
         impl $service {
-            /// The call with this number, or None if this release does not know it.
+            /// Returns the call with this number, or `None` if this release does not know it.
             $vis const fn from_number(number: u16) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$name),)+
@@ -172,13 +172,13 @@ fn encode<S, T: Wire<S>>(value: &T) -> Bytes {
     join_pieces(out)
 }
 
-/// The written bytes in one buffer. A single piece is not copied.
+/// Joins the written bytes into one buffer. A single piece is returned without a copy.
 fn join_pieces(out: PayloadWriter) -> Bytes {
     let mut pieces = out.finish();
     if pieces.len() > 1 { pieces.concat().into() } else { pieces.pop().unwrap_or_default() }
 }
 
-/// Implements [`Wire`] in all services.
+/// Implements [`Wire`] for each listed type, for every service.
 macro_rules! wire {
     ($($type:ty: |$value:ident, $out:ident| $write:expr, |$input:ident| $read:expr;)+) => {$(
         impl<S> Wire<S> for $type {
@@ -238,7 +238,7 @@ impl<S, A: Wire<S>, B: Wire<S>, C: Wire<S>> Wire<S> for (A, B, C) {
     }
 }
 
-/// Values that fill the rest of a body, without a count.
+/// A list of values that extends to the end of a body, so it needs no count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repeated<T>(pub Vec<T>);
 
@@ -256,7 +256,7 @@ impl<S, T: Wire<S>> Wire<S> for Repeated<T> {
     }
 }
 
-/// The rest of a body, without a length. A large one is shared, not copied.
+/// Raw bytes that extend to the end of a body, so they need no length. Large contents are shared, not copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Raw(pub Bytes);
 

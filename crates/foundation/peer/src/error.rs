@@ -7,19 +7,19 @@ use klamm_model::BrokerId;
 
 use crate::{PeerAddress, frame::BadFrame};
 
-/// Why a call failed. The variant says whether the peer can have carried it out.
+/// The reason why a call failed. The variant shows whether the peer may have executed the call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// The request never left: the call was not carried out, and may be retried.
+    /// The request was never sent, so the call was not executed and may be retried.
     #[error("not sent to {0}")]
     NotSent(Unreachable),
-    /// The request left, and no response came: the call may have been carried out, or may still be.
+    /// The request was sent, but no response arrived. The call may have been executed, or may still be.
     #[error("no response from {0}")]
-    Unanswered(TransportError),
+    NoResponse(TransportError),
     /// The peer's handler refused the call.
     #[error("{0}")]
     Refused(Refusal),
-    /// The peer carried the call out, but its response can't be decoded.
+    /// The peer executed the call, but its response can't be decoded.
     #[error("{0}")]
     BadResponse(Corrupt),
 }
@@ -27,19 +27,19 @@ pub enum PeerError {
 /// Why a request was not sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unreachable {
-    /// The connection to the peer did not take the request.
+    /// The connection to the peer failed, or could not accept the request.
     #[error("{0}")]
     Transport(TransportError),
     /// The cluster's metadata has no such broker.
     #[error("broker {0} is unknown")]
     UnknownBroker(BrokerId),
-    /// The broker is fenced, or has left.
+    /// The broker is fenced, or has left the cluster.
     #[error("broker {0}: it is not live")]
     NotLive(BrokerId),
-    /// The call is for the controller, and none is known.
+    /// The call is for the controller, but no controller is known.
     #[error("there is no controller")]
     NoController,
-    /// The call is for the broker with this disk, and none is known.
+    /// The call is for the broker that has this disk, but no such broker is known.
     #[error("no broker has disk {0:016x}")]
     UnknownDisk(u64),
 }
@@ -59,7 +59,7 @@ pub struct TransportError {
 pub struct Refusal(pub(crate) String);
 
 impl Refusal {
-    /// A refusal with the text of `reason`.
+    /// Creates a refusal with the text of `reason`.
     pub fn new(reason: impl fmt::Display) -> Self {
         Self(reason.to_string())
     }
@@ -88,9 +88,9 @@ impl<E: std::error::Error> From<E> for Refusal {
 #[error("this broker does not know calls of kind {0}; it has another version")]
 pub struct UnknownKind(pub u16);
 
-/// Why a connection ended, or did not carry a call. "It" is the peer, which the surrounding message names.
+/// The reason why a connection closed, or could not carry a call. In the messages, "it" is the peer, which the enclosing message names.
 ///
-/// I/O errors are kept as text, because every call on a connection gets a copy of the error.
+/// I/O errors are stored as text, because every call on a connection gets a copy of the error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConnectionError {
     #[error("{0}")]
@@ -107,9 +107,9 @@ pub(crate) enum ConnectionError {
     CallTimeout(Duration),
     #[error("it was silent for {0:?} with a response pending")]
     ReadTimeout(Duration),
-    #[error("it took no bytes for {0:?}")]
+    #[error("it accepted no bytes for {0:?}")]
     WriteTimeout(Duration),
-    #[error("it takes no more bytes")]
+    #[error("it accepts no more bytes")]
     WriteZero,
     #[error("it responded to call {0}, which is not pending")]
     UnexpectedResponse(u64),
@@ -119,9 +119,9 @@ pub(crate) enum ConnectionError {
     Closed,
     #[error("idle")]
     Idle,
-    #[error("it is over")]
+    #[error("the connection has finished")]
     Finished,
-    /// Holds the text of the panic.
+    /// A handler panicked with this message.
     #[error("a handler failed: {0}")]
     HandlerPanicked(String),
 }
@@ -132,19 +132,19 @@ impl From<io::Error> for ConnectionError {
     }
 }
 
-/// Why a handshake failed, at either end.
+/// The reason why a handshake failed, on either side.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandshakeError {
-    #[error("the handshake broke off: {0}")]
+    #[error("the handshake was interrupted: {0}")]
     Io(String),
     #[error("no handshake within {0:?}")]
     Timeout(Duration),
-    /// The client only checked whether the port is open.
+    /// The client closed the connection without sending anything, as a port check does.
     #[error("it closed the connection without a hello")]
     Probe,
     #[error("it speaks another protocol")]
     OtherProtocol,
-    /// Holds the server's [`HelloError`], which arrives as text.
+    /// The server refused the hello. Holds the server's [`HelloError`], which arrives as text.
     #[error("it refused: {}", .0.escape_debug())]
     RefusedByServer(String),
     #[error("it does not know this cluster's secret; it may belong to another cluster")]
@@ -157,8 +157,8 @@ pub(crate) enum HandshakeError {
     NoClientProof { from: BrokerId, io_error: String },
     #[error("it says that it is broker {0}, but does not know the secret")]
     BadClientProof(BrokerId),
-    /// The other server of a shared port has not started.
-    #[error("this broker takes no calls yet")]
+    /// The connection is for the second server of a shared port, whose backlog is full.
+    #[error("this broker does not accept calls yet")]
     NotReady,
 }
 
@@ -168,7 +168,7 @@ impl From<io::Error> for HandshakeError {
     }
 }
 
-/// Why a server refuses a hello.
+/// The reason why a server refuses a client's hello.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HelloError {
     #[error("this is broker {me}, not broker {wanted}")]

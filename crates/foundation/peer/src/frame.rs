@@ -1,23 +1,24 @@
-//! The frames after the handshake: a length of four bytes (big-endian, of what follows), a head, a body. From version 2 on, the
-//! CRC-32C of all three comes behind them, outside the length. This file has no I/O.
+//! The frames that follow the handshake. A frame has a four-byte big-endian length of the rest, a header and a body. From version 2 on, a
+//! CRC-32C of all three follows, which the length does not count. This file has no I/O.
 //!
-//! Contract: the frames do not depend on how the stream is cut into pieces. A claimed length reserves at most
-//! [`RESERVED_BYTES_MAX`]; above that, memory grows with the bytes that came. Only authenticated peers get to send frames.
+//! Contract: the decoded frames do not depend on how the stream is split into reads. A frame's claimed length reserves at most
+//! [`RESERVED_BYTES_MAX`]; beyond that, memory grows only with the bytes received. Only authenticated peers can send frames.
 
 use std::{fmt, time::Duration};
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 
-/// How much is read at once, when no large frame is under way.
-const PIECE_BYTES: usize = 64 << 10;
-/// A smaller frame is copied out, so that it does not keep the buffer.
-const OWN_BUFFER_MIN: usize = 32 << 10;
-/// A frame up to this size gets its whole buffer at once, so that it is never moved.
+/// The size of one read from the stream, unless a large frame is being received.
+const READ_BYTES: usize = 64 << 10;
+/// An incomplete frame of at least this size gets its own buffer. A smaller one is copied out of the shared buffer, so that it does not pin
+/// it.
+const LARGE_FRAME_BYTES_MIN: usize = 32 << 10;
+/// The buffer of a frame up to this size is allocated at once, so that it never has to be reallocated.
 const RESERVED_BYTES_MAX: usize = 8 << 20;
 const LENGTH_BYTES: usize = 4;
-const REQUEST_BYTES: usize = 8 + 2 + 4;
-const ANSWER_BYTES: usize = 8 + 1;
-/// The first version whose frames have checksums. TCP's own lets damage through, which a replica would store and acknowledge.
+const REQUEST_HEADER_BYTES: usize = 8 + 2 + 4;
+const RESPONSE_HEADER_BYTES: usize = 8 + 1;
+/// The first version whose frames have checksums. TCP's checksum misses some corruption, which a replica would store and acknowledge.
 pub(crate) const CHECKSUMS_SINCE: u16 = 2;
 const CHECKSUM_BYTES: usize = 4;
 
@@ -28,20 +29,20 @@ pub(crate) fn checksum(head: &[u8], body: &[Bytes]) -> [u8; CHECKSUM_BYTES] {
     (digest.finalize() as u32).to_be_bytes()
 }
 
-/// A call, on its way to the handler.
+/// The frame that carries a call's request to the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Request {
-    /// Names the call on its connection.
+    /// The call's id, which is unique within its connection.
     pub(crate) call: u64,
     pub(crate) kind: u16,
-    /// How long the caller waits, in milliseconds.
+    /// The caller's remaining timeout, in milliseconds.
     pub(crate) within_ms: u32,
     pub(crate) body: Bytes,
 }
 
-/// What came of a call.
+/// The frame that carries a call's outcome back to the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct ResponseFrame {
     pub(crate) call: u64,
     pub(crate) outcome: Outcome,
 }
@@ -50,11 +51,11 @@ pub(crate) struct Answer {
 pub(crate) enum Outcome {
     Done(Bytes),
     Refused(String),
-    /// The handler was stopped when the caller's time was over.
-    Late,
+    /// The server canceled the handler, because the caller's timeout had expired.
+    TimedOut,
 }
 
-/// Bytes that no broker sends.
+/// The reason why received bytes are not a valid frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BadFrame {
     TooLong(usize),
@@ -78,10 +79,10 @@ fn length(head: usize, body_bytes: usize) -> u32 {
     u32::try_from(head + body_bytes).expect("limits keep bodies below 4 GiB")
 }
 
-/// What goes before the body of a request.
+/// Encodes the length and the header of a request frame, which precede its body.
 pub(crate) fn request_head(call: u64, kind: u16, within_ms: u32, body_bytes: usize) -> Bytes {
-    let mut head = BytesMut::with_capacity(LENGTH_BYTES + REQUEST_BYTES);
-    head.put_u32(length(REQUEST_BYTES, body_bytes));
+    let mut head = BytesMut::with_capacity(LENGTH_BYTES + REQUEST_HEADER_BYTES);
+    head.put_u32(length(REQUEST_HEADER_BYTES, body_bytes));
     head.put_u64(call);
     head.put_u16(kind);
     head.put_u32(within_ms);
@@ -89,61 +90,61 @@ pub(crate) fn request_head(call: u64, kind: u16, within_ms: u32, body_bytes: usi
 }
 
 impl Request {
-    /// Whole milliseconds, rounded up.
+    /// Converts a timeout to whole milliseconds, rounding up.
     pub(crate) fn within_ms(within: Duration) -> u32 {
         u32::try_from(within.as_micros().div_ceil(1000)).unwrap_or(u32::MAX)
     }
 
-    /// What goes before the body.
+    /// Encodes the length and the header that precede this request's body.
     #[cfg(test)]
     pub(crate) fn head(&self) -> Bytes {
         request_head(self.call, self.kind, self.within_ms, self.body.len())
     }
 
     pub(crate) fn decode(mut frame: Bytes) -> Result<Self, BadFrame> {
-        if frame.len() < REQUEST_BYTES {
+        if frame.len() < REQUEST_HEADER_BYTES {
             return Err(BadFrame::TooShort);
         }
         Ok(Self { call: frame.get_u64(), kind: frame.get_u16(), within_ms: frame.get_u32(), body: frame })
     }
 }
 
-impl Answer {
-    /// What goes before the body, and the body.
+impl ResponseFrame {
+    /// Encodes the frame in two parts: the length with the header, and the body.
     pub(crate) fn encode(self) -> (Bytes, Bytes) {
         let (code, body) = match self.outcome {
             Outcome::Done(body) => (0, body),
             Outcome::Refused(reason) => (1, reason.into()),
-            Outcome::Late => (2, Bytes::new()),
+            Outcome::TimedOut => (2, Bytes::new()),
         };
-        let mut head = BytesMut::with_capacity(LENGTH_BYTES + ANSWER_BYTES);
-        head.put_u32(length(ANSWER_BYTES, body.len()));
+        let mut head = BytesMut::with_capacity(LENGTH_BYTES + RESPONSE_HEADER_BYTES);
+        head.put_u32(length(RESPONSE_HEADER_BYTES, body.len()));
         head.put_u64(self.call);
         head.put_u8(code);
         (head.freeze(), body)
     }
 
     pub(crate) fn decode(mut frame: Bytes) -> Result<Self, BadFrame> {
-        if frame.len() < ANSWER_BYTES {
+        if frame.len() < RESPONSE_HEADER_BYTES {
             return Err(BadFrame::TooShort);
         }
         let (call, code) = (frame.get_u64(), frame.get_u8());
         let outcome = match code {
             0 => Outcome::Done(frame),
             1 => Outcome::Refused(String::from_utf8_lossy(&frame).into_owned()),
-            2 => Outcome::Late,
+            2 => Outcome::TimedOut,
             code => return Err(BadFrame::Outcome(code)),
         };
         Ok(Self { call, outcome })
     }
 }
 
-/// Cuts a stream into frames.
+/// Splits a byte stream into frames.
 #[derive(Debug)]
 pub(crate) struct Framer {
-    /// Takes many small frames with one read, and is used again.
+    /// The reusable read buffer, which receives many small frames with one read.
     buffer: BytesMut,
-    /// A large frame under way, and its size with length and checksum. `buffer` is empty meanwhile.
+    /// The buffer of a partly received large frame, and the frame's total size with length and checksum. `buffer` is empty meanwhile.
     large: Option<(BytesMut, usize)>,
     frame_bytes_max: usize,
     checksum_bytes: usize,
@@ -155,12 +156,12 @@ impl Framer {
         Self {
             buffer: BytesMut::new(),
             large: None,
-            frame_bytes_max: REQUEST_BYTES.max(ANSWER_BYTES) + body_bytes_max,
+            frame_bytes_max: REQUEST_HEADER_BYTES.max(RESPONSE_HEADER_BYTES) + body_bytes_max,
             checksum_bytes,
         }
     }
 
-    /// The next frame without its length, if it is complete.
+    /// Returns the next frame without its length and checksum, or `None` if it is not complete yet.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, BadFrame> {
         let read: &[u8] = match &self.large {
             Some((large, _)) => large,
@@ -174,7 +175,7 @@ impl Framer {
         let end = LENGTH_BYTES + length;
         let next = end + self.checksum_bytes;
         if read.len() < next {
-            if self.large.is_none() && length >= OWN_BUFFER_MIN {
+            if self.large.is_none() && length >= LARGE_FRAME_BYTES_MIN {
                 let mut large = BytesMut::with_capacity(next.min(RESERVED_BYTES_MAX));
                 large.extend_from_slice(&self.buffer);
                 self.buffer.clear();
@@ -194,9 +195,9 @@ impl Framer {
         Ok(Some(frame))
     }
 
-    /// Where the next bytes of the stream go, after [`Self::next`] found no frame.
-    pub(crate) fn room(&mut self) -> impl BufMut {
-        let (buffer, room): (&mut BytesMut, usize) = match &mut self.large {
+    /// Returns the buffer to read the stream's next bytes into. Call it after [`Self::next`] has returned `None`.
+    pub(crate) fn read_buffer(&mut self) -> impl BufMut {
+        let (buffer, limit): (&mut BytesMut, usize) = match &mut self.large {
             Some((large, bytes)) => {
                 let (have, missing) = (large.len(), *bytes - large.len());
                 if have == large.capacity() {
@@ -206,11 +207,11 @@ impl Framer {
                 (large, missing.min(spare))
             }
             None => {
-                self.buffer.reserve(PIECE_BYTES);
-                (&mut self.buffer, PIECE_BYTES)
+                self.buffer.reserve(READ_BYTES);
+                (&mut self.buffer, READ_BYTES)
             }
         };
-        BufMut::limit(buffer, room)
+        BufMut::limit(buffer, limit)
     }
 }
 
@@ -222,7 +223,7 @@ mod tests {
 
     const BODY_BYTES_MAX: usize = 300 << 10;
 
-    /// Feeds a stream in pieces, and gives its frames up to the first error.
+    /// Feeds a stream to a `Framer` in chunks of the sizes in `pieces`, and returns the frames up to the first error.
     fn frames(stream: &[u8], pieces: &[usize]) -> (Vec<Bytes>, Option<BadFrame>) {
         let (mut framer, mut frames, mut rest) = (Framer::new(BODY_BYTES_MAX, 1), Vec::new(), stream);
         for piece in pieces.iter().cycle() {
@@ -236,22 +237,22 @@ mod tests {
             if rest.is_empty() {
                 break;
             }
-            let mut room = framer.room();
-            let (now, later) = rest.split_at((*piece).min(rest.len()).min(room.remaining_mut()));
-            room.put_slice(now);
+            let mut target = framer.read_buffer();
+            let (now, later) = rest.split_at((*piece).min(rest.len()).min(target.remaining_mut()));
+            target.put_slice(now);
             rest = later;
-            drop(room);
+            drop(target);
             let held = framer.buffer.capacity();
-            assert!(held <= 4 * PIECE_BYTES, "{held} bytes are held for small frames");
+            assert!(held <= 4 * READ_BYTES, "{held} bytes are held for small frames");
         }
         (frames, None)
     }
 
-    fn whole(parts: (Bytes, Bytes)) -> Vec<u8> {
+    fn join_parts(parts: (Bytes, Bytes)) -> Vec<u8> {
         [parts.0, parts.1].concat()
     }
 
-    /// The size of a body: copied, about the size from which it is not, and large.
+    /// Generates body sizes: small, near the threshold for a frame's own buffer, and large.
     fn size() -> impl Strategy<Value = usize> {
         prop_oneof![0..200_usize, 30_000..40_000_usize, 250_000..BODY_BYTES_MAX]
     }
@@ -260,14 +261,14 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) })]
 
         #[test]
-        fn frames_do_not_depend_on_the_pieces(sizes in vec(size(), 0..8), pieces in vec(50..200_000_usize, 1..8)) {
+        fn frames_do_not_depend_on_read_sizes(sizes in vec(size(), 0..8), pieces in vec(50..200_000_usize, 1..8)) {
             let requests: Vec<_> = (0..).zip(sizes).map(|(call, size)| Request {
                 call,
                 kind: 7,
                 within_ms: 1000,
                 body: vec![call as u8; size].into(),
             }).collect();
-            let stream: Vec<u8> = requests.iter().flat_map(|one| whole((one.head(), one.body.clone()))).collect();
+            let stream: Vec<u8> = requests.iter().flat_map(|one| join_parts((one.head(), one.body.clone()))).collect();
             let (frames, error) = frames(&stream, &pieces);
             prop_assert_eq!(error, None);
             let read: Result<Vec<_>, _> = frames.into_iter().map(Request::decode).collect();
@@ -275,37 +276,37 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_refused_or_have_one_form(bytes in vec(any::<u8>(), 0..64), cuts in vec(1..9_usize, 1..4)) {
-            // As they are, and as frames of the right length.
+        fn arbitrary_bytes_are_refused_or_round_trip(bytes in vec(any::<u8>(), 0..64), cuts in vec(1..9_usize, 1..4)) {
+            // Try the bytes both raw and with a correct length prefix.
             let framed = [&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat();
             for stream in [&bytes, &framed] {
                 for frame in frames(stream, &cuts).0 {
                     let length = (frame.len() as u32).to_be_bytes();
                     let sent = [&length[..], &frame].concat();
                     if let Ok(request) = Request::decode(frame.clone()) {
-                        prop_assert_eq!(&whole((request.head(), request.body)), &sent);
+                        prop_assert_eq!(&join_parts((request.head(), request.body)), &sent);
                     }
-                    if let Ok(answer) = Answer::decode(frame) {
-                        let again = whole(answer.clone().encode());
-                        prop_assert_eq!(Answer::decode(Bytes::from(again).slice(4..)), Ok(answer));
+                    if let Ok(response) = ResponseFrame::decode(frame) {
+                        let encoded = join_parts(response.clone().encode());
+                        prop_assert_eq!(ResponseFrame::decode(Bytes::from(encoded).slice(4..)), Ok(response));
                     }
                 }
             }
         }
     }
 
-    /// Feeds a frame of this length, and gives the capacities that its buffer had.
+    /// Feeds a frame of `length` bytes to a `Framer`, and returns the successive capacities of the frame's buffer.
     fn capacities(length: usize) -> Vec<usize> {
         let (mut framer, mut capacities) = (Framer::new(length, 1), Vec::new());
-        framer.room().put_u32(length as u32);
+        framer.read_buffer().put_u32(length as u32);
         let frame = loop {
             if let Some(frame) = framer.next().unwrap() {
                 break frame;
             }
-            let mut room = framer.room();
-            let bytes = room.remaining_mut().min(100_000);
-            room.put_slice(&vec![7; bytes]);
-            drop(room);
+            let mut target = framer.read_buffer();
+            let bytes = target.remaining_mut().min(100_000);
+            target.put_slice(&vec![7; bytes]);
+            drop(target);
             capacities.extend(framer.large.as_ref().map(|(large, _)| large.capacity()));
         };
         assert_eq!(frame.len(), length);
@@ -320,26 +321,26 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_as_written() {
-        for outcome in [Outcome::Done(b"yes".as_slice().into()), Outcome::Refused("no".into()), Outcome::Late]
+    fn responses_round_trip() {
+        for outcome in [Outcome::Done(b"yes".as_slice().into()), Outcome::Refused("no".into()), Outcome::TimedOut]
         {
-            let answer = Answer { call: 7, outcome };
-            let frames = frames(&whole(answer.clone().encode()), &[5]).0;
-            assert_eq!(frames.into_iter().map(Answer::decode).collect::<Vec<_>>(), [Ok(answer)]);
+            let response = ResponseFrame { call: 7, outcome };
+            let frames = frames(&join_parts(response.clone().encode()), &[5]).0;
+            assert_eq!(frames.into_iter().map(ResponseFrame::decode).collect::<Vec<_>>(), [Ok(response)]);
         }
     }
 
     #[test]
-    fn bad_frames_are_named() {
-        let above = (REQUEST_BYTES + BODY_BYTES_MAX + 1) as u32;
+    fn invalid_frames_have_specific_errors() {
+        let above = (REQUEST_HEADER_BYTES + BODY_BYTES_MAX + 1) as u32;
         assert_eq!(frames(&above.to_be_bytes(), &[1]), (vec![], Some(BadFrame::TooLong(above as usize))));
         assert_eq!(Request::decode(Bytes::from_static(&[0; 13])), Err(BadFrame::TooShort));
-        assert_eq!(Answer::decode(Bytes::from_static(&[0; 8])), Err(BadFrame::TooShort));
-        assert_eq!(Answer::decode(Bytes::from_static(&[9; 9])), Err(BadFrame::Outcome(9)));
+        assert_eq!(ResponseFrame::decode(Bytes::from_static(&[0; 8])), Err(BadFrame::TooShort));
+        assert_eq!(ResponseFrame::decode(Bytes::from_static(&[9; 9])), Err(BadFrame::Outcome(9)));
     }
 
     #[test]
-    fn time_is_rounded_up() {
+    fn timeout_is_rounded_up_to_milliseconds() {
         for (micros, ms) in [(0, 0), (1, 1), (1000, 1), (1001, 2), (u64::MAX, u32::MAX)] {
             assert_eq!(Request::within_ms(Duration::from_micros(micros)), ms);
         }

@@ -8,16 +8,16 @@ use klamm_model::BrokerId;
 
 use crate::{Member, Refusal, shared_port::SharedPort};
 
-/// The response to a call that [`PeerHandler::submit`] has taken.
+/// The future of the response to a call that [`PeerHandler::submit`] has accepted.
 pub type Response = Pin<Box<dyn Future<Output = Result<Bytes, Refusal>> + Send>>;
 
-/// What answers calls of other brokers.
+/// Handles the calls that other brokers send to a `PeerServer`.
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Answers a call of broker `from`; an error is a reason that the caller is told.
+    /// Handles a call from broker `from`. An error is sent to the caller as the reason for a refusal.
     ///
-    /// Calls run at the same time, in no order. The future is dropped when the caller's time is over, and when the connection
-    /// is lost: what must not end half-way belongs in a task of its own. A handler that waits for news should answer "none"
-    /// before that, so that the caller can tell a quiet peer from a lost one.
+    /// Calls run concurrently, in no particular order. The future is dropped when the caller's timeout expires or the connection is lost,
+    /// so work that must not be canceled halfway belongs in a task of its own. A long-polling handler should send an empty response before
+    /// the timeout, so that the caller can distinguish an idle peer from an unreachable one.
     fn handle(
         &self,
         from: BrokerId,
@@ -25,26 +25,26 @@ pub trait PeerHandler: Send + Sync + 'static {
         body: Bytes,
     ) -> impl Future<Output = Result<Bytes, Refusal>> + Send;
 
-    /// Takes a call whose order matters, or leaves it to [`Self::handle`].
+    /// Starts a call whose order matters, or returns `None` to leave the call to [`Self::handle`].
     ///
-    /// It sees the calls of a connection in the order of [`crate::Peers::send`], on the connection's task, and must not block.
-    /// The response is dropped as the future of `handle` is.
+    /// This method sees the calls of a connection in the order of [`crate::Peers::send`]. It runs on the connection's task, and must not
+    /// block. The returned future is dropped under the same conditions as that of `handle`.
     fn submit(&self, _kind: u16, _body: &Bytes) -> Option<Response> {
         None
     }
 
-    /// Sees each call before it is handled, with the caller's address.
+    /// A hook for auditing, which receives each call with the caller's address before the call is handled.
     fn audit(&self, _address: &str, _kind: u16, _body: &Bytes) {}
 }
 
-/// What the connections of a server share.
-pub(crate) struct Shared<H> {
+/// The state that all connections of a server share.
+pub(crate) struct ServerState<H> {
     pub(crate) me: Member,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) handler: H,
     pub(crate) entropy: Arc<dyn Entropy>,
-    /// Limits the log's lines about connections that are refused.
-    pub(crate) refused_lines: LogLimit,
-    /// Takes the connections that mean another id, if the port is shared.
+    /// The rate limit for log lines about refused connections.
+    pub(crate) refusal_log_limit: LogLimit,
+    /// Receives the connections that are addressed to another broker id, if the port is shared.
     pub(crate) port: Option<SharedPort>,
 }

@@ -1,13 +1,13 @@
-//! How two brokers get to know each other, before anything else is read.
+//! The handshake in which two brokers authenticate each other and negotiate a version, before anything else is read.
 //!
 //! ```text
-//! caller   hello:   magic, oldest and newest version, its id, the id that it means, nonce
-//! server   welcome: 1, version, nonce, proof       or a refusal: 0, length, sentence
+//! caller   hello:   magic, oldest and newest version, caller's id, server's expected id, nonce
+//! server   welcome: 1, version, nonce, proof       or a refusal: 0, length, message
 //! caller   proof
 //! ```
 //!
-//! A proof covers the hello, the version and both nonces, and says which end made it. So it is good for these two brokers and
-//! this connection alone. Later versions begin with the same hello.
+//! A proof covers the hello, the version, both nonces, and the side that computed it. So it is valid only for these two brokers and this
+//! connection. Later versions must start with the same hello.
 
 use std::ops::RangeInclusive;
 
@@ -22,7 +22,7 @@ use crate::{
     secret::{PROOF_BYTES, Secret},
 };
 
-/// The versions of what follows the handshake. From version 2 on, frames have checksums.
+/// The supported versions of the protocol that follows the handshake. From version 2 on, frames have checksums.
 pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
 /// The first version whose servers offer calls to [`crate::PeerHandler::submit`] in order.
 pub(crate) const ORDERED_SINCE: u16 = 2;
@@ -64,38 +64,38 @@ impl Hello {
     }
 }
 
-/// What the proofs of a connection are about.
-struct Talk {
+/// The handshake messages of one connection, which both proofs authenticate.
+struct Transcript {
     hello: [u8; HELLO_BYTES],
     welcome: [u8; WELCOME_BYTES],
 }
 
 #[derive(Clone, Copy)]
-enum End {
+enum Side {
     Caller,
     Server,
 }
 
-impl Talk {
-    fn said(&self, by: End) -> Vec<u8> {
-        let label: &[u8] = match by {
-            End::Caller => b"klamm peer, caller",
-            End::Server => b"klamm peer, server",
+impl Transcript {
+    fn signed_bytes(&self, side: Side) -> Vec<u8> {
+        let label: &[u8] = match side {
+            Side::Caller => b"klamm peer, caller",
+            Side::Server => b"klamm peer, server",
         };
         [label, &self.hello, &self.welcome].concat()
     }
 
-    fn prove(&self, secret: &Secret, end: End) -> [u8; PROOF_BYTES] {
-        secret.prove(&self.said(end))
+    fn prove(&self, secret: &Secret, side: Side) -> [u8; PROOF_BYTES] {
+        secret.prove(&self.signed_bytes(side))
     }
 
-    fn accepts(&self, secret: &Secret, end: End, proof: &[u8; PROOF_BYTES]) -> bool {
-        secret.accepts(&self.said(end), proof)
+    fn accepts(&self, secret: &Secret, side: Side, proof: &[u8; PROOF_BYTES]) -> bool {
+        secret.accepts(&self.signed_bytes(side), proof)
     }
 }
 
-/// The newest version that both know.
-fn agreed(ours: &RangeInclusive<u16>, theirs: &RangeInclusive<u16>) -> Option<u16> {
+/// Returns the newest version that both sides support.
+fn newest_common_version(ours: &RangeInclusive<u16>, theirs: &RangeInclusive<u16>) -> Option<u16> {
     let newest = *ours.end().min(theirs.end());
     (ours.contains(&newest) && theirs.contains(&newest)).then_some(newest)
 }
@@ -106,8 +106,8 @@ fn nonce(entropy: &dyn Entropy) -> Nonce {
     nonce
 }
 
-/// Introduces this broker on a connection that it made to broker `to`, and returns the version to speak.
-pub(crate) async fn introduce(
+/// Runs the caller's side of the handshake on a new connection to broker `to`, and returns the negotiated version.
+pub(crate) async fn client_handshake(
     connection: &mut dyn Connection,
     me: &Member,
     to: BrokerId,
@@ -120,24 +120,24 @@ pub(crate) async fn introduce(
     match connection.read_u8().await? {
         WELCOME => {}
         REFUSED => {
-            let mut sentence = vec![0; connection.read_u8().await?.into()];
-            connection.read_exact(&mut sentence).await?;
-            return Err(HandshakeError::RefusedByServer(String::from_utf8_lossy(&sentence).into_owned()));
+            let mut message = vec![0; connection.read_u8().await?.into()];
+            connection.read_exact(&mut message).await?;
+            return Err(HandshakeError::RefusedByServer(String::from_utf8_lossy(&message).into_owned()));
         }
         _ => return Err(HandshakeError::OtherProtocol),
     }
-    let mut talk = Talk { hello, welcome: [0; WELCOME_BYTES] };
-    connection.read_exact(&mut talk.welcome).await?;
+    let mut transcript = Transcript { hello, welcome: [0; WELCOME_BYTES] };
+    connection.read_exact(&mut transcript.welcome).await?;
     let mut proof = [0; PROOF_BYTES];
     connection.read_exact(&mut proof).await?;
-    if !talk.accepts(&me.secret, End::Server, &proof) {
+    if !transcript.accepts(&me.secret, Side::Server, &proof) {
         return Err(HandshakeError::BadServerProof);
     }
-    let version = (&talk.welcome[..]).get_u16();
+    let version = (&transcript.welcome[..]).get_u16();
     if !versions.contains(&version) {
         return Err(HandshakeError::VersionNotOffered(version));
     }
-    connection.write_all(&talk.prove(&me.secret, End::Caller)).await?;
+    connection.write_all(&transcript.prove(&me.secret, Side::Caller)).await?;
     connection.flush().await?;
     Ok(version)
 }
@@ -153,14 +153,14 @@ pub(crate) async fn read_hello(connection: &mut dyn Connection) -> Result<[u8; H
     Ok(hello)
 }
 
-/// The broker that a hello means; None if it is no hello.
+/// Returns the id of the broker that a hello is addressed to, or `None` if the bytes are not a hello.
 pub(crate) fn addressee(hello: &[u8; HELLO_BYTES]) -> Option<BrokerId> {
     Hello::decode(hello).map(|hello| hello.to)
 }
 
-/// A server's whole part of the handshake.
+/// Runs the server's complete side of the handshake.
 #[cfg(test)]
-pub(crate) async fn admit(
+pub(crate) async fn server_handshake(
     connection: &mut dyn Connection,
     me: &Member,
     entropy: &dyn Entropy,
@@ -170,7 +170,7 @@ pub(crate) async fn admit(
     authenticate(connection, hello, me, entropy, versions).await
 }
 
-/// Finds out which broker sent a hello, and the version to speak.
+/// Runs the server's side of the handshake after the hello. Returns the caller's authenticated id and the negotiated version.
 pub(crate) async fn authenticate(
     connection: &mut dyn Connection,
     hello: [u8; HELLO_BYTES],
@@ -178,42 +178,42 @@ pub(crate) async fn authenticate(
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
 ) -> Result<(BrokerId, u16), HandshakeError> {
-    let mut talk = Talk { hello, welcome: [0; WELCOME_BYTES] };
-    let Some(hello) = Hello::decode(&talk.hello) else {
+    let mut transcript = Transcript { hello, welcome: [0; WELCOME_BYTES] };
+    let Some(hello) = Hello::decode(&transcript.hello) else {
         return Err(HandshakeError::OtherProtocol);
     };
-    let version = match answer(&hello, me.id, versions) {
+    let version = match negotiate_version(&hello, me.id, versions) {
         Ok(version) => version,
         Err(reason) => {
-            let sentence = reason.to_string();
-            let length = u8::try_from(sentence.len()).expect("refusals are short");
-            let refusal = [&[REFUSED, length], sentence.as_bytes()].concat();
+            let message = reason.to_string();
+            let length = u8::try_from(message.len()).expect("refusals are short");
+            let refusal = [&[REFUSED, length], message.as_bytes()].concat();
             connection.write_all(&refusal).await?;
             connection.flush().await?;
             return Err(HandshakeError::RefusedClient { from: hello.from, reason });
         }
     };
-    let mut welcome = &mut talk.welcome[..];
+    let mut welcome = &mut transcript.welcome[..];
     welcome.put_u16(version);
     welcome.put_slice(&nonce(entropy));
-    let bytes = [&[WELCOME][..], &talk.welcome, &talk.prove(&me.secret, End::Server)].concat();
+    let bytes = [&[WELCOME][..], &transcript.welcome, &transcript.prove(&me.secret, Side::Server)].concat();
     connection.write_all(&bytes).await?;
     connection.flush().await?;
     let mut proof = [0; PROOF_BYTES];
     let read = connection.read_exact(&mut proof).await;
     read.map_err(|error| HandshakeError::NoClientProof { from: hello.from, io_error: error.to_string() })?;
-    if !talk.accepts(&me.secret, End::Caller, &proof) {
+    if !transcript.accepts(&me.secret, Side::Caller, &proof) {
         return Err(HandshakeError::BadClientProof(hello.from));
     }
     Ok((hello.from, version))
 }
 
-/// The version to speak, or why there is none.
-fn answer(hello: &Hello, me: BrokerId, ours: RangeInclusive<u16>) -> Result<u16, HelloError> {
+/// Checks that the hello is addressed to broker `me`, and returns the version to use.
+fn negotiate_version(hello: &Hello, me: BrokerId, ours: RangeInclusive<u16>) -> Result<u16, HelloError> {
     if hello.to != me {
         return Err(HelloError::WrongBroker { me, wanted: hello.to });
     }
-    agreed(&ours, &hello.versions)
+    newest_common_version(&ours, &hello.versions)
         .ok_or_else(|| HelloError::NoCommonVersion { theirs: hello.versions.clone(), ours })
 }
 
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_common_version_is_spoken() {
+    fn chooses_the_newest_common_version() {
         for (ours, theirs, version) in [
             (1..=1, 1..=1, Some(1)),
             (1..=3, 2..=7, Some(3)),
@@ -231,39 +231,39 @@ mod tests {
             (4..=7, 1..=3, None),
             (0..=u16::MAX, 5..=5, Some(5)),
         ] {
-            assert_eq!(agreed(&ours, &theirs), version, "{ours:?} {theirs:?}");
+            assert_eq!(newest_common_version(&ours, &theirs), version, "{ours:?} {theirs:?}");
         }
     }
 
     #[test]
-    fn a_hello_is_answered_with_a_version_or_a_sentence() {
+    fn hello_yields_a_version_or_an_error_message() {
         let hello = Hello { versions: 1..=9, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
         assert_eq!(Hello::decode(&hello.encode()).as_ref(), Some(&hello));
-        assert_eq!(answer(&hello, 2, 1..=1), Ok(1));
-        assert_eq!(answer(&hello, 3, 1..=1).unwrap_err().to_string(), "this is broker 3, not broker 2");
+        assert_eq!(negotiate_version(&hello, 2, 1..=1), Ok(1));
+        assert_eq!(negotiate_version(&hello, 3, 1..=1).unwrap_err().to_string(), "this is broker 3, not broker 2");
         let newer = Hello { versions: 8..=9, ..hello };
-        let sentence = "it speaks versions 8 to 9, this broker 1 to 1; upgrade the older one";
-        assert_eq!(answer(&newer, 2, 1..=1).unwrap_err().to_string(), sentence);
+        let message = "it speaks versions 8 to 9, this broker 1 to 1; upgrade the older one";
+        assert_eq!(negotiate_version(&newer, 2, 1..=1).unwrap_err().to_string(), message);
     }
 
     #[test]
-    fn a_proof_is_good_for_one_talk_and_one_end() {
+    fn proof_is_valid_for_one_transcript_and_one_side() {
         let secret = Secret::new([1; 32]);
         let hello = Hello { versions: VERSIONS, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
-        let talk = Talk { hello: hello.encode(), welcome: [3; WELCOME_BYTES] };
-        let proof = talk.prove(&secret, End::Caller);
-        assert!(talk.accepts(&secret, End::Caller, &proof));
-        assert!(!talk.accepts(&secret, End::Server, &proof), "the other end");
-        assert!(!talk.accepts(&Secret::new([2; 32]), End::Caller, &proof), "another secret");
+        let transcript = Transcript { hello: hello.encode(), welcome: [3; WELCOME_BYTES] };
+        let proof = transcript.prove(&secret, Side::Caller);
+        assert!(transcript.accepts(&secret, Side::Caller, &proof));
+        assert!(!transcript.accepts(&secret, Side::Server, &proof), "the other end");
+        assert!(!transcript.accepts(&Secret::new([2; 32]), Side::Caller, &proof), "another secret");
         for at in 0..HELLO_BYTES {
-            let mut other = Talk { ..talk };
+            let mut other = Transcript { ..transcript };
             other.hello[at] ^= 1;
-            assert!(!other.accepts(&secret, End::Caller, &proof), "another byte {at} of the hello");
+            assert!(!other.accepts(&secret, Side::Caller, &proof), "another byte {at} of the hello");
         }
         for at in 0..WELCOME_BYTES {
-            let mut other = Talk { ..talk };
+            let mut other = Transcript { ..transcript };
             other.welcome[at] ^= 1;
-            assert!(!other.accepts(&secret, End::Caller, &proof), "another byte {at} of the welcome");
+            assert!(!other.accepts(&secret, Side::Caller, &proof), "another byte {at} of the welcome");
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Calls between the brokers of a cluster. A service declares its calls with [`calls!`]. The transport below it sees only a number, a
-//! body and a time limit, and returns bytes or a [`Refusal`].
+//! Calls between the brokers of a cluster. A service declares its calls with [`calls!`]. The transport below it sees only a number, a body
+//! and a time limit, and returns bytes or a [`Refusal`].
 //!
-//! [`Peers`] calls, [`PeerServer`] answers. Both ends first prove that they know the cluster's secret. The bytes after that
-//! are neither encrypted nor signed: brokers must reach each other over a network that they trust.
+//! [`Peers`] is the client, and [`PeerServer`] is the server. Both sides first prove that they know the cluster's secret. This crate
+//! neither encrypts nor signs the bytes after that, so brokers must reach each other over a network that they trust.
 //!
-//! Contract: a call is handled at most once. [`PeerError`] says whether a call that failed can have been handled.
+//! Contract: a call is handled at most once. [`PeerError`] shows whether a failed call may have been handled.
 
 mod call;
 mod error;
@@ -29,7 +29,7 @@ pub use call::{Call, Raw, Repeated, Wire, serve};
 pub use error::{PeerError, Refusal, TransportError, UnknownKind, Unreachable};
 pub use handler::{PeerHandler, Response};
 pub use limits::Limits;
-pub use member::{Member, NOBODY, PeerAddress};
+pub use member::{Member, UNASSIGNED_ID, PeerAddress};
 pub use peers::{Peers, PendingCall};
 pub use secret::Secret;
 pub use server::PeerServer;

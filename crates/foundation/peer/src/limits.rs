@@ -1,19 +1,20 @@
-//! What a connection between brokers may take. All brokers of a cluster should have the same limits.
+//! The size limits and timeouts of connections between brokers. All brokers of a cluster should have the same limits.
 
 use std::time::Duration;
 
-/// What a connection between brokers may take.
+/// The size limits and timeouts of a connection between brokers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// The largest body of a call or an answer. A peer that sends a larger one is cut off.
+    /// The maximum size of a request or response body. A peer that sends a larger one is disconnected.
     pub body_bytes_max: usize,
-    /// Calls under way on one connection; the next one waits.
+    /// The maximum number of in-flight calls on one connection. Further calls wait.
     pub calls_max: usize,
-    /// Bytes of their bodies; a call that would go above waits, unless it is small.
+    /// The maximum total size of the in-flight request bodies on one connection. A call that would exceed it waits, unless the call is
+    /// small.
     pub calls_bytes_max: usize,
-    /// A connection must be made, and both ends must be known to each other, within this time.
+    /// The time limit for connecting and completing the handshake.
     pub connect_max: Duration,
-    /// A peer that owes an answer, or must take bytes, and moves none for so long is given up.
+    /// The connection is closed if the peer makes no progress for this long while a response is due or a write is blocked.
     pub silence_max: Duration,
     /// A connection without calls is closed after this time.
     pub idle_max: Duration,
@@ -32,5 +33,5 @@ impl Default for Limits {
     }
 }
 
-/// A body below this size does not count for [`Limits::calls_bytes_max`]: a heartbeat waits for no bulk.
-pub(crate) const SMALL_BYTES: usize = 4 << 10;
+/// A body below this size does not count toward [`Limits::calls_bytes_max`], so that heartbeats do not wait for bulk transfers.
+pub(crate) const SMALL_CALL_BYTES: usize = 4 << 10;

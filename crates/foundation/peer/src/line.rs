@@ -1,6 +1,7 @@
-//! One connection to a peer, with the calls on it. Its task connects, sends calls, and hands out the answers.
+//! One outgoing connection to a peer, with its calls. The connection's task connects, sends requests and dispatches the responses.
 //!
-//! Contract: whoever takes the body of a call first decides about it: the task, to send it, or the caller, to give up.
+//! Contract: the first to take a call's body decides the call's fate. The task takes the body to send it, and the caller takes it to give
+//! up, which guarantees that it is never sent.
 
 use std::{
     collections::BTreeMap,
@@ -20,104 +21,104 @@ use tokio::{
 use crate::{
     Limits, Member, PeerAddress,
     error::ConnectionError,
-    frame::{Answer, Outcome, Request, request_head},
-    handshake::{VERSIONS, introduce},
+    frame::{ResponseFrame, Outcome, Request, request_head},
+    handshake::{VERSIONS, client_handshake},
     phase,
-    room::{Place, Room},
+    room::{CallPermit, CallLimiter},
     stream::{FrameReader, FrameWriter},
 };
 
-/// The shortest time between two checks for calls that should have been answered, unless the second is in the shared phase.
-const CHECK_MIN: Duration = Duration::from_millis(250);
+/// The minimum time between two checks for overdue responses, unless the second check falls on the shared phase.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
-/// A call's body, until it is sent or given up.
-pub(crate) type Unsent = Arc<Mutex<Option<Vec<Bytes>>>>;
+/// A call's body, which is present until the task sends it or the caller gives up.
+pub(crate) type UnsentBody = Arc<Mutex<Option<Vec<Bytes>>>>;
 
-/// A call on its way to the connection's task.
+/// A call in the queue of the connection's task.
 pub(crate) struct QueuedCall {
     pub(crate) kind: u16,
-    pub(crate) body: Unsent,
-    /// When its caller gives up (monotonic).
+    pub(crate) body: UnsentBody,
+    /// The monotonic time at which the caller gives up.
     pub(crate) due: Duration,
-    pub(crate) answer: oneshot::Sender<Outcome>,
-    pub(crate) place: Place,
+    pub(crate) responder: oneshot::Sender<Outcome>,
+    pub(crate) permit: CallPermit,
 }
 
-/// Why a connection ended.
+/// The error that closed a connection, and the backoff before the next one.
 #[derive(Debug, Clone)]
-pub(crate) struct End {
-    pub(crate) why: ConnectionError,
-    /// Connections in a row that gave no answer.
+pub(crate) struct ConnectionFailure {
+    pub(crate) error: ConnectionError,
+    /// The number of consecutive connections that delivered no response.
     pub(crate) failures: u32,
-    /// When the next one may be made (monotonic).
-    pub(crate) next: Duration,
+    /// The earliest monotonic time for the next connection attempt.
+    pub(crate) reconnect_at: Duration,
 }
 
-/// The callers' end of a connection.
+/// The callers' handle to one connection and its task.
 #[derive(Clone)]
-pub(crate) struct Line {
+pub(crate) struct PeerConnection {
     pub(crate) calls: mpsc::Sender<QueuedCall>,
-    pub(crate) room: Room,
-    /// The negotiated version, once the connection is made.
+    pub(crate) limiter: CallLimiter,
+    /// The negotiated version, once the handshake is complete.
     pub(crate) version: Arc<OnceLock<u16>>,
-    end: Arc<Mutex<Option<End>>>,
+    failure: Arc<Mutex<Option<ConnectionFailure>>>,
 }
 
-impl Line {
-    /// Starts the task. `failures` connections before this one gave no answer.
+impl PeerConnection {
+    /// Spawns the connection's task. `failures` is the number of consecutive earlier connections that delivered no response.
     pub(crate) fn open(env: Env, me: Member, peer: PeerAddress, failures: u32) -> Self {
-        let room = Room::new(&me.limits);
+        let limiter = CallLimiter::new(&me.limits);
         let (sender, calls) = mpsc::channel(me.limits.calls_max);
-        let (end, version) = (Arc::default(), Arc::default());
-        let line =
-            Self { calls: sender, room: room.clone(), version: Arc::clone(&version), end: Arc::clone(&end) };
-        let task = Task { env, me, peer, room, version, calls, waiting: Mutex::default() };
-        tokio::spawn(task.run(end, failures));
-        line
+        let (failure, version) = (Arc::default(), Arc::default());
+        let connection =
+            Self { calls: sender, limiter: limiter.clone(), version: Arc::clone(&version), failure: Arc::clone(&failure) };
+        let task = ConnectionTask { env, me, peer, limiter, version, calls, waiting: Mutex::default() };
+        tokio::spawn(task.run(failure, failures));
+        connection
     }
 
-    /// Why the connection ended; None as long as it did not, and if it was merely idle.
-    pub(crate) fn end(&self) -> Option<End> {
-        self.end.lock().clone()
+    /// Returns the failure that closed the connection, or `None` if the connection is open or was closed for being idle.
+    pub(crate) fn failure(&self) -> Option<ConnectionFailure> {
+        self.failure.lock().clone()
     }
 }
 
-/// A call that was sent.
-struct Waiting {
+/// A call that was sent and awaits its response.
+struct SentCall {
     sent: Duration,
     due: Duration,
-    answer: oneshot::Sender<Outcome>,
-    _place: Place,
+    responder: oneshot::Sender<Outcome>,
+    _permit: CallPermit,
 }
 
 #[derive(Default)]
-struct Calls {
-    next: u64,
-    sent: BTreeMap<u64, Waiting>,
-    answered: bool,
+struct InFlightCalls {
+    last_id: u64,
+    sent: BTreeMap<u64, SentCall>,
+    has_response: bool,
 }
 
-struct Task {
+struct ConnectionTask {
     env: Env,
     me: Member,
     peer: PeerAddress,
-    room: Room,
+    limiter: CallLimiter,
     version: Arc<OnceLock<u16>>,
     calls: mpsc::Receiver<QueuedCall>,
-    waiting: Mutex<Calls>,
+    waiting: Mutex<InFlightCalls>,
 }
 
-impl Task {
-    async fn run(mut self, end: Arc<Mutex<Option<End>>>, failures: u32) {
-        let Err(why) = self.serve().await else { return };
-        tracing::debug!(peer = %self.peer, %why, "connection to a broker ended");
-        let failures = if self.waiting.lock().answered { 0 } else { failures + 1 };
-        let next = self.env.clock.monotonic() + reconnect_delay(failures, self.env.entropy.u64());
-        // The callers see it when their calls are dropped, after this.
-        *end.lock() = Some(End { why, failures, next });
+impl ConnectionTask {
+    async fn run(mut self, failure: Arc<Mutex<Option<ConnectionFailure>>>, failures: u32) {
+        let Err(error) = self.serve().await else { return };
+        tracing::debug!(peer = %self.peer, why = %error, "connection to a broker ended");
+        let failures = if self.waiting.lock().has_response { 0 } else { failures + 1 };
+        let reconnect_at = self.env.clock.monotonic() + reconnect_delay(failures, self.env.entropy.u64());
+        // Store the error before the task drops the pending calls, because their callers then read it.
+        *failure.lock() = Some(ConnectionFailure { error, failures, reconnect_at });
     }
 
-    /// Ends well when the connection was idle, or nobody can call any more.
+    /// Connects, and then exchanges calls. Returns `Ok` when the connection has been idle for too long, or all handles have been dropped.
     async fn serve(&mut self) -> Result<(), ConnectionError> {
         let connect_max = self.me.limits.connect_max;
         let connection = timeout(connect_max, Box::pin(self.connect())).await;
@@ -130,38 +131,38 @@ impl Task {
         let writer = FrameWriter::new(write, silence_max, version);
         let (clock, waiting) = (&*self.env.clock, &self.waiting);
         tokio::select! { biased;
-            why = receive(reader, waiting, clock, silence_max) => Err(why),
-            sent = send(writer, &mut self.calls, waiting, clock, &self.room, idle_max) => sent,
+            error = receive(reader, waiting, clock, silence_max) => Err(error),
+            sent = send(writer, &mut self.calls, waiting, clock, &self.limiter, idle_max) => sent,
         }
     }
 
     async fn connect(&self) -> Result<(Box<dyn Connection>, u16), ConnectionError> {
         let mut connection = self.env.net.connect(&self.peer.address).await?;
-        let version = introduce(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, VERSIONS).await;
+        let version = client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, VERSIONS).await;
         Ok((connection, version.map_err(ConnectionError::Handshake)?))
     }
 }
 
-/// The delay before the next connection, after `failures` in a row that gave no response.
+/// Returns the delay before reconnecting, after `failures` consecutive connections that delivered no response.
 fn reconnect_delay(failures: u32, random: u64) -> Duration {
     Backoff::BROKER.jittered(failures, Jitter::UpperHalf, random)
 }
 
-/// Sends calls until there is none for long.
+/// Sends queued calls, until the connection has been idle for `idle_max` or all handles have been dropped.
 async fn send(
     mut writer: FrameWriter,
     calls: &mut mpsc::Receiver<QueuedCall>,
-    waiting: &Mutex<Calls>,
+    waiting: &Mutex<InFlightCalls>,
     clock: &dyn Clock,
-    room: &Room,
+    limiter: &CallLimiter,
     idle_max: Duration,
 ) -> Result<(), ConnectionError> {
     loop {
         match timeout(idle_max, calls.recv()).await {
             Ok(Some(call)) => put(&mut writer, call, waiting, clock).await?,
             Ok(None) => break,
-            // A caller that comes now makes another connection.
-            Err(_) if room.is_empty() => calls.close(),
+            // Close the idle connection's queue. A caller that arrives from now on opens a new connection.
+            Err(_) if limiter.is_empty() => calls.close(),
             Err(_) => {}
         }
         writer.linger().await;
@@ -170,27 +171,27 @@ async fn send(
         }
         writer.flush().await?;
     }
-    room.emptied().await;
+    limiter.wait_until_empty().await;
     Ok(())
 }
 
 async fn put(
     writer: &mut FrameWriter,
     call: QueuedCall,
-    waiting: &Mutex<Calls>,
+    waiting: &Mutex<InFlightCalls>,
     clock: &dyn Clock,
 ) -> Result<(), ConnectionError> {
-    let QueuedCall { kind, body, due, answer, place } = call;
-    if answer.is_closed() {
+    let QueuedCall { kind, body, due, responder, permit } = call;
+    if responder.is_closed() {
         return Ok(());
     }
     let Some(body) = body.lock().take() else { return Ok(()) };
     let sent = clock.monotonic();
     let call = {
         let mut calls = waiting.lock();
-        calls.next += 1;
-        let call = calls.next;
-        calls.sent.insert(call, Waiting { sent, due, answer, _place: place });
+        calls.last_id += 1;
+        let call = calls.last_id;
+        calls.sent.insert(call, SentCall { sent, due, responder, _permit: permit });
         call
     };
     let within_ms = Request::within_ms(due.saturating_sub(sent));
@@ -198,10 +199,10 @@ async fn put(
     writer.put(&head, &body).await
 }
 
-/// Hands out answers until the connection ends; why it does.
+/// Dispatches responses to their callers until the connection fails, and returns the error.
 async fn receive(
     mut reader: FrameReader,
-    waiting: &Mutex<Calls>,
+    waiting: &Mutex<InFlightCalls>,
     clock: &dyn Clock,
     silence_max: Duration,
 ) -> ConnectionError {
@@ -213,43 +214,43 @@ async fn receive(
         };
         let Some(frame) = frame else {
             let now = clock.monotonic();
-            let silent_from = silent_from(&waiting.lock(), reader.heard(), now, silence_max);
-            if now >= silent_from {
+            let deadline = read_deadline(&waiting.lock(), reader.last_read(), now, silence_max);
+            if now >= deadline {
                 return ConnectionError::ReadTimeout(silence_max);
             }
-            check.set(sleep(until_check(clock, silent_from - now)));
+            check.set(sleep(until_check(clock, deadline - now)));
             continue;
         };
-        let answer = frame.and_then(|frame| Answer::decode(frame).map_err(ConnectionError::Frame));
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(why) => return why,
+        let response = frame.and_then(|frame| ResponseFrame::decode(frame).map_err(ConnectionError::Frame));
+        let response = match response {
+            Ok(response) => response,
+            Err(error) => return error,
         };
         let mut calls = waiting.lock();
-        calls.answered = true;
-        let Some(call) = calls.sent.remove(&answer.call) else {
-            return ConnectionError::UnexpectedResponse(answer.call);
+        calls.has_response = true;
+        let Some(call) = calls.sent.remove(&response.call) else {
+            return ConnectionError::UnexpectedResponse(response.call);
         };
-        // Nobody may wait any more.
-        let _ = call.answer.send(answer.outcome);
+        // The caller may have stopped waiting.
+        let _ = call.responder.send(response.outcome);
     }
 }
 
-/// The time until the next check of a connection that counts as silent after `left`. An early check in the shared phase costs no
-/// wake-up. It leaves [`CHECK_MIN`], so that the check after it is on time.
+/// Returns the delay until the next check of a connection whose read timeout expires after `left`. An early check in the shared phase costs
+/// no extra wake-up. Such a check leaves at least [`CHECK_INTERVAL_MIN`], so that the following check is on time.
 fn until_check(clock: &dyn Clock, left: Duration) -> Duration {
-    phase::until_last_within(clock, left.saturating_sub(CHECK_MIN)).unwrap_or(left.max(CHECK_MIN))
+    phase::until_last_within(clock, left.saturating_sub(CHECK_INTERVAL_MIN)).unwrap_or(left.max(CHECK_INTERVAL_MIN))
 }
 
-/// The earliest time at which a call should have been answered (a server answers late ones too), while nothing came for
-/// `silence_max`. A call that is sent from now on counts, too.
-fn silent_from(calls: &Calls, heard: Duration, now: Duration, silence_max: Duration) -> Duration {
-    let owed = calls.sent.values().map(|call| call.due.max(call.sent + silence_max));
-    owed.fold(now + silence_max, Duration::min).max(heard + silence_max)
+/// Returns the monotonic time at which the connection times out: a response is overdue, and nothing has been received for `silence_max`. A
+/// server responds even to calls that have timed out. The result also covers calls that are sent from now on.
+fn read_deadline(calls: &InFlightCalls, last_read: Duration, now: Duration, silence_max: Duration) -> Duration {
+    let deadlines = calls.sent.values().map(|call| call.due.max(call.sent + silence_max));
+    deadlines.fold(now + silence_max, Duration::min).max(last_read + silence_max)
 }
 
 #[test]
-fn pauses_double_up_to_a_second() {
+fn reconnect_delay_doubles_up_to_a_second() {
     let ms = |failures, random| reconnect_delay(failures, random).as_millis();
     assert_eq!([0, 1, 2, 3, 6, 99].map(|failures| ms(failures, 0)), [0, 25, 50, 100, 500, 500]);
     assert_eq!([0, 1, 2, 3, 6, 99].map(|failures| ms(failures, 512)), [0, 37, 75, 150, 750, 750]);

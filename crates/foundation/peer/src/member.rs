@@ -1,4 +1,4 @@
-//! Who takes part in calls.
+//! The identities of this broker and of its peers.
 
 use std::fmt;
 
@@ -6,33 +6,33 @@ use klamm_model::BrokerId;
 
 use crate::{Limits, Secret};
 
-/// The id of brokers that find each other before they have ids: they are told apart by their addresses.
-pub const NOBODY: BrokerId = -1;
+/// The placeholder id of brokers that contact each other before they have ids. Their addresses distinguish them.
+pub const UNASSIGNED_ID: BrokerId = -1;
 
-/// This broker, as the others see it.
+/// This broker's identity and settings for connections to and from its peers.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Its id.
+    /// This broker's id.
     pub id: BrokerId,
-    /// What only the brokers of the cluster know.
+    /// The cluster's shared secret, which authenticates its brokers to each other.
     pub secret: Secret,
-    /// What its connections may take.
+    /// The limits of this broker's connections.
     pub limits: Limits,
 }
 
-/// A broker that can be called.
+/// The id and address of a broker to call.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerAddress {
-    /// Its id. A connection that reaches another broker is refused.
+    /// The broker's id. The handshake fails if the address reaches a broker with another id.
     pub id: BrokerId,
-    /// Where it listens for its peers (`host:port`).
+    /// The `host:port` on which the broker listens for its peers.
     pub address: String,
 }
 
 impl fmt::Display for PeerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.id {
-            NOBODY => write!(f, "the broker at {}", self.address),
+            UNASSIGNED_ID => write!(f, "the broker at {}", self.address),
             id => write!(f, "broker {id} at {}", self.address),
         }
     }

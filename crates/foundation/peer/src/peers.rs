@@ -15,25 +15,26 @@ use crate::{
     error::ConnectionError,
     frame::Outcome,
     handshake::ORDERED_SINCE,
-    line::{Line, QueuedCall, Unsent},
+    line::{PeerConnection, QueuedCall, UnsentBody},
 };
 
-/// So long after its end, nothing is known any more of a connection.
-const FORGET: Duration = Duration::from_secs(10);
+/// A failed connection's state, including its failure count, is dropped this long after its backoff has expired.
+const FAILURE_RETENTION: Duration = Duration::from_secs(10);
 
-/// Calls other brokers, over one connection to each. It is made when it is needed. Dropping this closes all.
+/// A client for calls to other brokers, with one connection to each, opened on demand. Dropping it closes all connections.
 ///
-/// A large body holds up what comes after it on the connection. Use another `Peers` for bulk, so that heartbeats are on time.
+/// A large body delays the calls behind it on the same connection. Use a separate `Peers` for bulk transfers, so that heartbeats stay on
+/// time.
 pub struct Peers {
     env: Env,
     me: Member,
-    lines: Mutex<BTreeMap<PeerAddress, Line>>,
+    connections: Mutex<BTreeMap<PeerAddress, PeerConnection>>,
 }
 
 impl Peers {
-    /// For calls by broker `me`.
+    /// Creates a client that authenticates as broker `me`. It opens no connection yet.
     pub fn new(env: Env, me: Member) -> Self {
-        Self { env, me, lines: Mutex::default() }
+        Self { env, me, connections: Mutex::default() }
     }
 
     /// Sends a typed request with [`Self::call`], and decodes the response.
@@ -50,10 +51,9 @@ impl Peers {
         C::decode_response(self.call(peer, C::KIND, C::encode_request(request), within).await?)
     }
 
-    /// Calls a peer, and waits `within` that time for its answer. Calls to one peer may overtake each other.
+    /// Calls a peer, and waits up to `within` for the response. Calls to the same peer may overtake each other.
     ///
-    /// After a failure to connect, calls fail at once during a short pause. If the future is dropped, the call may still be
-    /// carried out.
+    /// After a connection has failed, calls fail at once during a short backoff. If the future is dropped, the call may still be executed.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -67,11 +67,11 @@ impl Peers {
         self.send(peer, kind, vec![body], within).await?.response().await
     }
 
-    /// Queues a call whose body is in pieces, which are written from where they are. It leaves before the calls that are queued
-    /// after this returns. `within` counts from now.
+    /// Queues a call whose body consists of several buffers, which are written without being joined. The call is sent before any call that
+    /// is queued after this method returns. The timeout `within` starts now.
     ///
     /// # Errors
-    /// [`PeerError::NotSent`].
+    /// [`PeerError::NotSent`] if the call could not be queued.
     pub async fn send(
         &self,
         peer: &PeerAddress,
@@ -90,8 +90,8 @@ impl Peers {
             queued = self.enqueue(peer, kind, size, &body, due) => queued,
             () = &mut deadline => Err(ConnectionError::CallTimeout(within)),
         };
-        let (line, outcome) = queued.map_err(|cause| not_sent(peer, cause))?;
-        Ok(PendingCall { peer: peer.clone(), line, body, outcome, within, deadline })
+        let (connection, outcome) = queued.map_err(|cause| not_sent(peer, cause))?;
+        Ok(PendingCall { peer: peer.clone(), connection, body, outcome, within, deadline })
     }
 
     async fn enqueue(
@@ -99,80 +99,80 @@ impl Peers {
         peer: &PeerAddress,
         kind: u16,
         size: usize,
-        body: &Unsent,
+        body: &UnsentBody,
         due: Duration,
-    ) -> Result<(Line, oneshot::Receiver<Outcome>), ConnectionError> {
+    ) -> Result<(PeerConnection, oneshot::Receiver<Outcome>), ConnectionError> {
         loop {
-            let line = self.line(peer)?;
-            let place = line.room.enter(size).await;
-            let (answer, outcome) = oneshot::channel();
-            // An error says that the connection ended while this call waited for its place.
-            if line.calls.send(QueuedCall { kind, body: Arc::clone(body), due, answer, place }).await.is_ok()
+            let connection = self.connection_to(peer)?;
+            let permit = connection.limiter.acquire(size).await;
+            let (responder, outcome) = oneshot::channel();
+            // The send fails if the connection closed while this call waited for its permit. Then retry with a new connection.
+            if connection.calls.send(QueuedCall { kind, body: Arc::clone(body), due, responder, permit }).await.is_ok()
             {
-                return Ok((line, outcome));
+                return Ok((connection, outcome));
             }
         }
     }
 
-    /// The connection to a peer, new if need be; or why there is none now.
-    fn line(&self, peer: &PeerAddress) -> Result<Line, ConnectionError> {
-        let mut lines = self.lines.lock();
+    /// Returns the connection to `peer`, and opens one if necessary. During the backoff after a failure, returns that failure's error.
+    fn connection_to(&self, peer: &PeerAddress) -> Result<PeerConnection, ConnectionError> {
+        let mut connections = self.connections.lock();
         let now = self.env.clock.monotonic();
         let mut failures = 0;
-        if let Some(line) = lines.get(peer) {
-            if !line.calls.is_closed() {
-                return Ok(line.clone());
+        if let Some(connection) = connections.get(peer) {
+            if !connection.calls.is_closed() {
+                return Ok(connection.clone());
             }
-            if let Some(end) = line.end() {
-                if now < end.next {
-                    return Err(end.why);
+            if let Some(failure) = connection.failure() {
+                if now < failure.reconnect_at {
+                    return Err(failure.error);
                 }
-                failures = end.failures;
+                failures = failure.failures;
             }
         }
-        let is_known = |line: &Line| line.end().is_some_and(|end| now < end.next + FORGET);
-        lines.retain(|_, line| !line.calls.is_closed() || is_known(line));
-        let line = Line::open(self.env.clone(), self.me.clone(), peer.clone(), failures);
-        lines.insert(peer.clone(), line.clone());
-        Ok(line)
+        let has_recent_failure = |connection: &PeerConnection| connection.failure().is_some_and(|failure| now < failure.reconnect_at + FAILURE_RETENTION);
+        connections.retain(|_, connection| !connection.calls.is_closed() || has_recent_failure(connection));
+        let connection = PeerConnection::open(self.env.clone(), self.me.clone(), peer.clone(), failures);
+        connections.insert(peer.clone(), connection.clone());
+        Ok(connection)
     }
 }
 
-/// A call that [`Peers::send`] has queued. If it is dropped, the call may still be carried out.
+/// A call that [`Peers::send`] has queued. If it is dropped, the call may still be executed.
 pub struct PendingCall {
     peer: PeerAddress,
-    line: Line,
-    body: Unsent,
+    connection: PeerConnection,
+    body: UnsentBody,
     outcome: oneshot::Receiver<Outcome>,
     within: Duration,
     deadline: Pin<Box<Sleep>>,
 }
 
 impl PendingCall {
-    /// Whether the peer is known to take the calls of this connection in order. False until the connection is made.
+    /// Whether the peer is known to submit this connection's calls in order. False until the handshake is complete.
     pub fn is_ordered(&self) -> bool {
-        self.line.version.get().is_some_and(|version| *version >= ORDERED_SINCE)
+        self.connection.version.get().is_some_and(|version| *version >= ORDERED_SINCE)
     }
 
-    /// Waits for the response. Cancel safe; not to be called again after it has returned.
+    /// Waits for the response. Cancel safe. It must not be called again after it has returned.
     ///
     /// # Errors
     /// See [`PeerError`].
     pub async fn response(&mut self) -> Result<Bytes, PeerError> {
         let outcome = tokio::select! { biased;
             outcome = &mut self.outcome => outcome,
-            () = &mut self.deadline => Ok(Outcome::Late),
+            () = &mut self.deadline => Ok(Outcome::TimedOut),
         };
         let cause = match outcome {
             Ok(Outcome::Done(body)) => return Ok(body),
             Ok(Outcome::Refused(reason)) => return Err(PeerError::Refused(Refusal(reason))),
-            Ok(Outcome::Late) => ConnectionError::CallTimeout(self.within),
-            Err(_) => self.line.end().map_or(ConnectionError::Closed, |end| end.why),
+            Ok(Outcome::TimedOut) => ConnectionError::CallTimeout(self.within),
+            Err(_) => self.connection.failure().map_or(ConnectionError::Closed, |failure| failure.error),
         };
         let unsent = self.body.lock().take();
         Err(match unsent {
             Some(_) => not_sent(&self.peer, cause),
-            None => PeerError::Unanswered(TransportError { peer: self.peer.clone(), cause }),
+            None => PeerError::NoResponse(TransportError { peer: self.peer.clone(), cause }),
         })
     }
 }

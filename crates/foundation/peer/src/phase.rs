@@ -1,6 +1,7 @@
-//! The phase that the periodic work of all brokers shares: the multiples of [`PERIOD`] on the wall clock (`docs/adr/0028`).
+//! Aligns the periodic work of all brokers to a shared phase: the multiples of [`PERIOD`] on the wall clock (`docs/adr/0028`).
 //!
-//! Wake-ups are most of what an idle broker costs. In one phase, a broker wakes once for its own timers and for the others' heartbeats.
+//! Wake-ups account for most of an idle broker's cost. With a shared phase, a broker wakes once for both its own timers and its peers'
+//! heartbeats.
 //!
 //! Invariant: the wall clock only shortens a wait. If it jumps, or differs between brokers, that costs wake-ups and delays nothing.
 
@@ -9,15 +10,15 @@ use std::time::Duration;
 use klamm_env::Clock;
 
 const PERIOD_MS: i64 = 400;
-/// The time from one phase to the next.
+/// The interval between two ticks of the shared phase.
 pub const PERIOD: Duration = Duration::from_millis(PERIOD_MS as u64);
 
-/// The time until the next phase: more than zero, and at most [`PERIOD`].
+/// Returns the time until the next tick of the shared phase: more than zero, and at most [`PERIOD`].
 pub fn until_next(clock: &dyn Clock) -> Duration {
     PERIOD - Duration::from_millis(clock.wall_ms().rem_euclid(PERIOD_MS).unsigned_abs())
 }
 
-/// The time until the last phase within `limit`; None if the next one is later.
+/// Returns the time until the last tick of the shared phase within `limit`, or `None` if the next tick is later than that.
 pub fn until_last_within(clock: &dyn Clock, limit: Duration) -> Option<Duration> {
     let next = until_next(clock);
     let periods = limit.checked_sub(next)?.as_millis() / PERIOD.as_millis();
@@ -50,7 +51,7 @@ mod tests {
 
     #[test]
     fn last_phase_never_exceeds_the_limit() {
-        // Wall time, limit, the expected wait.
+        // Each case has the wall time, the limit and the expected wait.
         let cases = [
             (0, 0, None),
             (0, 399, None),

@@ -1,27 +1,27 @@
-//! How many calls may be under way on a connection, and how many bytes.
+//! Limits the number and the total size of the in-flight calls on a connection.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::{Limits, limits::SMALL_BYTES};
+use crate::{Limits, limits::SMALL_CALL_BYTES};
 
-/// The room of a connection.
+/// The semaphores that limit the in-flight calls and bytes of one connection.
 #[derive(Clone)]
-pub(crate) struct Room {
+pub(crate) struct CallLimiter {
     calls: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     calls_max: u32,
     bytes_max: u32,
 }
 
-/// The place of a call; given back when dropped.
-pub(crate) struct Place {
+/// One call's share of its connection's limits, which is released on drop.
+pub(crate) struct CallPermit {
     _call: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
 }
 
-impl Room {
+impl CallLimiter {
     pub(crate) fn new(limits: &Limits) -> Self {
         let [calls_max, bytes_max] =
             [limits.calls_max, limits.calls_bytes_max].map(|max| u32::try_from(max).unwrap_or(u32::MAX));
@@ -29,23 +29,23 @@ impl Room {
         Self { calls, bytes, calls_max, bytes_max }
     }
 
-    /// Waits for the place of a call with so many bytes. One that is larger than the room gets all of it.
-    pub(crate) async fn enter(&self, bytes: usize) -> Place {
-        let bytes = if bytes < SMALL_BYTES { 0 } else { bytes };
+    /// Waits for the permit for a call with a body of `bytes` bytes. A body above the byte limit takes all of that limit.
+    pub(crate) async fn acquire(&self, bytes: usize) -> CallPermit {
+        let bytes = if bytes < SMALL_CALL_BYTES { 0 } else { bytes };
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.bytes_max);
-        let open = "nobody closes it";
-        // Bytes first: bulk that waits for them takes no place from a small call.
-        let bytes = Arc::clone(&self.bytes).acquire_many_owned(bytes).await.expect(open);
-        Place { _bytes: bytes, _call: Arc::clone(&self.calls).acquire_owned().await.expect(open) }
+        let never_closed = "the semaphore is never closed";
+        // Acquire the bytes first, so that a large call that waits for them holds no call slot that a small call could use.
+        let bytes = Arc::clone(&self.bytes).acquire_many_owned(bytes).await.expect(never_closed);
+        CallPermit { _bytes: bytes, _call: Arc::clone(&self.calls).acquire_owned().await.expect(never_closed) }
     }
 
-    /// Whether no call is under way.
+    /// Whether no call is in flight.
     pub(crate) fn is_empty(&self) -> bool {
         self.calls.available_permits() == self.calls_max as usize
     }
 
-    /// Waits until no call is under way.
-    pub(crate) async fn emptied(&self) {
-        let _all = self.calls.acquire_many(self.calls_max).await.expect("nobody closes it");
+    /// Waits until no call is in flight.
+    pub(crate) async fn wait_until_empty(&self) {
+        let _all = self.calls.acquire_many(self.calls_max).await.expect("the semaphore is never closed");
     }
 }

@@ -1,4 +1,4 @@
-//! Accepts connections of other brokers.
+//! Accepts and authenticates connections from other brokers.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -15,25 +15,25 @@ use tracing::{debug, error, info, warn};
 use crate::{
     Member,
     error::HandshakeError,
-    handler::{PeerHandler, Shared},
+    handler::{PeerHandler, ServerState},
     handshake::{VERSIONS, addressee, authenticate, read_hello},
     serving,
-    shared_port::{Rewound, SharedPort},
+    shared_port::{ReplayingConnection, SharedPort},
 };
 
-/// Connections that have not proved yet that they know the secret; one above is closed at once.
-const STRANGERS_MAX: usize = 256;
+/// The maximum number of connections that have not authenticated yet. Any further connection is closed at once.
+const UNAUTHENTICATED_MAX: usize = 256;
 /// The delay after `accept` fails.
 const ACCEPT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
-/// Answers calls of other brokers. Dropping it closes its listener and all connections.
+/// The server for calls from other brokers. Dropping it closes its listener and all connections.
 pub struct PeerServer {
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
     local: SocketAddr,
 }
 
 impl PeerServer {
-    /// Answers calls to broker `me` on `listener`, in tasks of the current runtime.
+    /// Starts serving calls to broker `me` on `listener`, in tasks of the current runtime.
     ///
     /// # Errors
     /// If the listener has no address.
@@ -46,7 +46,7 @@ impl PeerServer {
         Self::start_with(env, listener, me, handler, None)
     }
 
-    /// As [`Self::start`], but connections that mean another id than that of `me` go to the returned port.
+    /// As [`Self::start`], but connections that are addressed to an id other than that of `me` are passed to the returned port.
     ///
     /// # Errors
     /// If the listener has no address.
@@ -69,31 +69,31 @@ impl PeerServer {
     ) -> io::Result<Self> {
         let local = listener.local_address()?;
         let (clock, entropy) = (Arc::clone(&env.clock), Arc::clone(&env.entropy));
-        let shared = Shared { me, clock, handler, entropy, refused_lines: LogLimit::for_client_events(), port };
-        Ok(Self { accepting: tokio::spawn(accept(listener, Arc::new(shared))), local })
+        let shared = ServerState { me, clock, handler, entropy, refusal_log_limit: LogLimit::for_client_events(), port };
+        Ok(Self { accept_task: tokio::spawn(accept(listener, Arc::new(shared))), local })
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn local_address(&self) -> SocketAddr {
         self.local
     }
 
-    /// Closes the listener, then all connections. Calls under way are not answered.
+    /// Closes the listener, then all connections. In-flight calls get no response.
     pub async fn stop(mut self) {
-        self.accepting.abort();
-        // An error says that it was aborted.
-        let _ = (&mut self.accepting).await;
+        self.accept_task.abort();
+        // The join error only reports the abort.
+        let _ = (&mut self.accept_task).await;
     }
 }
 
 impl Drop for PeerServer {
     fn drop(&mut self) {
-        self.accepting.abort();
+        self.accept_task.abort();
     }
 }
 
-async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<Shared<H>>) {
-    let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<ServerState<H>>) {
+    let unauthenticated = Arc::new(Semaphore::new(UNAUTHENTICATED_MAX));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! { biased;
@@ -105,9 +105,9 @@ async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<Shared<
             }
             accepted = listener.accept() => accepted,
         };
-        match (accepted, Arc::clone(&strangers).try_acquire_owned()) {
-            (Ok(connection), Ok(stranger)) => {
-                connections.spawn(serve(connection, stranger, Arc::clone(&shared)));
+        match (accepted, Arc::clone(&unauthenticated).try_acquire_owned()) {
+            (Ok(connection), Ok(handshake_permit)) => {
+                connections.spawn(serve(connection, handshake_permit, Arc::clone(&shared)));
             }
             (Ok(_), Err(_)) => shared.log_refused("too many unauthenticated connections"),
             (Err(error), _) => {
@@ -118,18 +118,18 @@ async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<Shared<
     }
 }
 
-impl<H> Shared<H> {
-    fn log_refused(&self, why: &str) {
-        if self.refused_lines.allows(self.clock.monotonic()) {
-            warn!(%why, "refused a connection to the port for brokers");
+impl<H> ServerState<H> {
+    fn log_refused(&self, reason: &str) {
+        if self.refusal_log_limit.allows(self.clock.monotonic()) {
+            warn!(why = %reason, "refused a connection to the port for brokers");
         }
     }
 }
 
 async fn serve<H: PeerHandler>(
     connection: Box<dyn Connection>,
-    stranger: OwnedSemaphorePermit,
-    shared: Arc<Shared<H>>,
+    handshake_permit: OwnedSemaphorePermit,
+    shared: Arc<ServerState<H>>,
 ) {
     let address = connection.peer_address().map_or_else(|error| error.to_string(), |peer| peer.to_string());
     let connect_max = shared.me.limits.connect_max;
@@ -138,12 +138,12 @@ async fn serve<H: PeerHandler>(
         match admitted.unwrap_or(Err(HandshakeError::Timeout(connect_max))) {
             Ok(Some(admitted)) => admitted,
             Ok(None) | Err(HandshakeError::Probe) => return,
-            Err(why) => return shared.log_refused(&format!("{address}: {why}")),
+            Err(reason) => return shared.log_refused(&format!("{address}: {reason}")),
         };
-    drop(stranger);
+    drop(handshake_permit);
     debug!(from, %address, "a broker connected");
-    let why = Box::pin(serving::serve(connection, version, from, &address, shared)).await;
-    info!(from, %address, %why, "a broker's connection ended");
+    let reason = Box::pin(serving::serve(connection, version, from, &address, shared)).await;
+    info!(from, %address, why = %reason, "a broker's connection ended");
 }
 
 struct Admitted {
@@ -152,18 +152,18 @@ struct Admitted {
     version: u16,
 }
 
-/// The handshake. None if the connection was for the other server of the port.
+/// Runs the server's side of the handshake. Returns `None` if the connection was passed to the port's second server.
 async fn admit<H: PeerHandler>(
     mut connection: Box<dyn Connection>,
-    shared: &Shared<H>,
+    shared: &ServerState<H>,
 ) -> Result<Option<Admitted>, HandshakeError> {
     let hello = read_hello(&mut *connection).await?;
     if let Some(port) = &shared.port
         && addressee(&hello).is_some_and(|to| to != shared.me.id)
     {
         let rewound: Box<dyn Connection> =
-            Box::new(Rewound { read: Bytes::copy_from_slice(&hello), connection });
-        return if port.pass_on(rewound) { Ok(None) } else { Err(HandshakeError::NotReady) };
+            Box::new(ReplayingConnection { read: Bytes::copy_from_slice(&hello), connection });
+        return if port.forward(rewound) { Ok(None) } else { Err(HandshakeError::NotReady) };
     }
     let (from, version) =
         authenticate(&mut *connection, hello, &shared.me, &*shared.entropy, VERSIONS).await?;

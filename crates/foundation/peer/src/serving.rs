@@ -1,4 +1,4 @@
-//! A connection of a broker whose id is proved: its calls run side by side, and their answers leave in any order.
+//! Serves the connection of an authenticated broker. Its calls run concurrently, and their responses are sent in any order.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,42 +12,42 @@ use tokio::{
 
 use crate::{
     error::ConnectionError,
-    frame::{Answer, Outcome, Request},
-    handler::{PeerHandler, Response, Shared},
+    frame::{ResponseFrame, Outcome, Request},
+    handler::{PeerHandler, Response, ServerState},
     stream::{FrameReader, FrameWriter},
 };
 
-/// Answers that wait to be written; a call that finds more keeps its place.
-const ANSWERS_MAX: usize = 16;
-/// The caller closes idle connections. One that was cut off silently is closed here, after so many times as long.
-const IDLE_TIMES: u32 = 3;
+/// The maximum number of responses that wait to be written. A call that finds the queue full waits, and still counts as in flight.
+const QUEUED_RESPONSES_MAX: usize = 16;
+/// The server's idle timeout, as a multiple of the caller's. Callers close idle connections; this catches those that were lost silently.
+const IDLE_TIMEOUT_FACTOR: u32 = 3;
 
-/// Serves a connection to its end; why it ended.
+/// Serves a connection until it closes, and returns the reason.
 pub(crate) async fn serve<H: PeerHandler>(
     connection: Box<dyn Connection>,
     version: u16,
     from: BrokerId,
     address: &str,
-    shared: Arc<Shared<H>>,
+    shared: Arc<ServerState<H>>,
 ) -> ConnectionError {
     let limits = &shared.me.limits;
     let (read, write) = tokio::io::split(connection);
     let reader = FrameReader::new(read, limits.body_bytes_max, Arc::clone(&shared.clock), version);
     let writer = FrameWriter::new(write, limits.silence_max, version);
-    let (sender, answers) = mpsc::channel(ANSWERS_MAX);
+    let (sender, responses) = mpsc::channel(QUEUED_RESPONSES_MAX);
     tokio::select! { biased;
-        why = write_answers(writer, answers) => why,
-        why = take_calls(reader, from, address, &shared, sender) => why,
+        error = write_responses(writer, responses) => error,
+        error = read_calls(reader, from, address, &shared, sender) => error,
     }
 }
 
-async fn write_answers(mut writer: FrameWriter, mut answers: mpsc::Receiver<Answer>) -> ConnectionError {
+async fn write_responses(mut writer: FrameWriter, mut responses: mpsc::Receiver<ResponseFrame>) -> ConnectionError {
     let write = async {
-        while let Some(answer) = answers.recv().await {
-            put(&mut writer, answer).await?;
+        while let Some(response) = responses.recv().await {
+            put(&mut writer, response).await?;
             writer.linger().await;
-            while let Ok(answer) = answers.try_recv() {
-                put(&mut writer, answer).await?;
+            while let Ok(response) = responses.try_recv() {
+                put(&mut writer, response).await?;
             }
             writer.flush().await?;
         }
@@ -56,24 +56,24 @@ async fn write_answers(mut writer: FrameWriter, mut answers: mpsc::Receiver<Answ
     write.await.err().unwrap_or(ConnectionError::Finished)
 }
 
-async fn put(writer: &mut FrameWriter, answer: Answer) -> Result<(), ConnectionError> {
-    let (head, body) = answer.encode();
+async fn put(writer: &mut FrameWriter, response: ResponseFrame) -> Result<(), ConnectionError> {
+    let (head, body) = response.encode();
     writer.put(&head, &[body]).await
 }
 
-async fn take_calls<H: PeerHandler>(
+async fn read_calls<H: PeerHandler>(
     mut reader: FrameReader,
     from: BrokerId,
     address: &str,
-    shared: &Arc<Shared<H>>,
-    answers: mpsc::Sender<Answer>,
+    shared: &Arc<ServerState<H>>,
+    responses: mpsc::Sender<ResponseFrame>,
 ) -> ConnectionError {
     let limits = &shared.me.limits;
-    let idle_max = limits.idle_max * IDLE_TIMES;
+    let idle_max = limits.idle_max * IDLE_TIMEOUT_FACTOR;
     let mut calls = JoinSet::new();
     let mut bytes = 0;
     loop {
-        let has_room = calls.len() < limits.calls_max && bytes < limits.calls_bytes_max;
+        let has_capacity = calls.len() < limits.calls_max && bytes < limits.calls_bytes_max;
         let frame = tokio::select! { biased;
             Some(ended) = calls.join_next() => match ended {
                 Ok(freed) => {
@@ -82,9 +82,9 @@ async fn take_calls<H: PeerHandler>(
                 }
                 Err(panic) => return ConnectionError::HandlerPanicked(panic.to_string()),
             },
-            frame = reader.next(), if has_room => frame,
+            frame = reader.next(), if has_capacity => frame,
             () = sleep(idle_max), if calls.is_empty() => {
-                if shared.clock.monotonic() < reader.heard() + idle_max {
+                if shared.clock.monotonic() < reader.last_read() + idle_max {
                     continue;
                 }
                 return ConnectionError::Idle;
@@ -96,14 +96,14 @@ async fn take_calls<H: PeerHandler>(
             Err(why) => return why,
         };
         shared.handler.audit(address, request.kind, &request.body);
-        let (shared, answers, size) = (Arc::clone(shared), answers.clone(), request.body.len());
+        let (shared, responses, size) = (Arc::clone(shared), responses.clone(), request.body.len());
         bytes += size;
         let submitted = shared.handler.submit(request.kind, &request.body);
         calls.spawn(async move {
             let call = request.call;
             let outcome = handle(request, submitted, from, &shared).await;
-            // An error says that the connection ended.
-            let _ = answers.send(Answer { call, outcome }).await;
+            // The send fails only if the connection has closed.
+            let _ = responses.send(ResponseFrame { call, outcome }).await;
             size
         });
     }
@@ -113,7 +113,7 @@ async fn handle<H: PeerHandler>(
     request: Request,
     submitted: Option<Response>,
     from: BrokerId,
-    shared: &Shared<H>,
+    shared: &ServerState<H>,
 ) -> Outcome {
     let within = Duration::from_millis(request.within_ms.into());
     let max = shared.me.limits.body_bytes_max;
@@ -130,6 +130,6 @@ async fn handle<H: PeerHandler>(
         }
         Ok(Ok(body)) => Outcome::Done(body),
         Ok(Err(refusal)) => Outcome::Refused(refusal.0),
-        Err(_) => Outcome::Late,
+        Err(_) => Outcome::TimedOut,
     }
 }

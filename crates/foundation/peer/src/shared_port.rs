@@ -1,5 +1,5 @@
-//! Two servers on one port. A hello names the broker that it means, so a server of [`crate::NOBODY`] can pass the connections for a
-//! broker's id on to that broker's own server. Each server authenticates its callers with its own secret.
+//! Two servers on one port. A hello contains the id of the broker that it is addressed to, so a server with `crate::UNASSIGNED_ID` can
+//! forward the connections for a real id to that broker's own server. Each server authenticates its callers with its own secret.
 
 use std::{
     io::{self, IoSlice},
@@ -20,12 +20,12 @@ use tokio::{
     },
 };
 
-/// Connections that wait for the second server; one above is closed.
+/// The maximum number of connections that wait for the second server. Any further connection is closed.
 const BACKLOG_MAX: usize = 64;
 
 type Backlog = mpsc::Sender<Box<dyn Connection>>;
 
-/// A port that a second server can listen on. While none does, its connections are closed at once.
+/// A port that a second server can listen on. Until one does, connections for it are closed at once.
 #[derive(Clone)]
 pub struct SharedPort {
     backlog: Arc<parking_lot::Mutex<Option<Backlog>>>,
@@ -37,19 +37,19 @@ impl SharedPort {
         Self { backlog: Arc::default(), local }
     }
 
-    /// A network like `net`, in which listening on `address` gives this port.
+    /// Wraps `net`, so that listening on `address` returns a listener for this shared port instead of binding a socket.
     pub fn bound_at(self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
-        Arc::new(Bound { port: self, address, net })
+        Arc::new(SharedPortNet { port: self, address, net })
     }
 
-    /// Gives a connection to the second server, or closes it. Returns false if the backlog is full.
-    pub(crate) fn pass_on(&self, connection: Box<dyn Connection>) -> bool {
+    /// Forwards a connection to the second server, or closes it if that is not possible. Returns false if the backlog is full.
+    pub(crate) fn forward(&self, connection: Box<dyn Connection>) -> bool {
         let backlog = self.backlog.lock().clone();
         backlog.is_none_or(|backlog| !matches!(backlog.try_send(connection), Err(TrySendError::Full(_))))
     }
 }
 
-/// The second server's end of a port.
+/// The second server's listener, which receives the forwarded connections.
 struct SharedListener {
     backlog: Mutex<mpsc::Receiver<Box<dyn Connection>>>,
     local: SocketAddr,
@@ -61,7 +61,7 @@ impl Listener for SharedListener {
         let mut backlog = self.backlog.lock().await;
         match backlog.recv().await {
             Some(connection) => Ok(connection),
-            // The first server has stopped, and this one is about to.
+            // The first server has stopped, and the second one is about to stop.
             None => std::future::pending().await,
         }
     }
@@ -71,14 +71,14 @@ impl Listener for SharedListener {
     }
 }
 
-struct Bound {
+struct SharedPortNet {
     port: SharedPort,
     address: String,
     net: Arc<dyn Net>,
 }
 
 #[async_trait]
-impl Net for Bound {
+impl Net for SharedPortNet {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         if address != self.address {
             return self.net.listen(address).await;
@@ -95,13 +95,13 @@ impl Net for Bound {
     }
 }
 
-/// A connection whose first bytes were read, and are read again.
-pub(crate) struct Rewound {
+/// A connection that replays the bytes that were already read from it, and then continues with the stream.
+pub(crate) struct ReplayingConnection {
     pub(crate) read: Bytes,
     pub(crate) connection: Box<dyn Connection>,
 }
 
-impl AsyncRead for Rewound {
+impl AsyncRead for ReplayingConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -116,7 +116,7 @@ impl AsyncRead for Rewound {
     }
 }
 
-impl AsyncWrite for Rewound {
+impl AsyncWrite for ReplayingConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -146,7 +146,7 @@ impl AsyncWrite for Rewound {
     }
 }
 
-impl Connection for Rewound {
+impl Connection for ReplayingConnection {
     fn local_address(&self) -> io::Result<SocketAddr> {
         self.connection.local_address()
     }

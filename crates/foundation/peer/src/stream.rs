@@ -1,4 +1,4 @@
-//! A connection's two directions, after the handshake.
+//! The frame reader and the frame writer of a connection, after the handshake.
 
 use std::{collections::VecDeque, io::IoSlice, sync::Arc, time::Duration};
 
@@ -16,19 +16,19 @@ use crate::{
 
 /// Frames are queued up to this size before they are written.
 const QUEUED_BYTES_MAX: usize = 256 << 10;
-/// A piece of this size is written from where it is; smaller ones are copied together.
+/// A buffer of at least this size is written without a copy. Smaller ones are copied into one buffer.
 const SHARED_BYTES_MIN: usize = 4 << 10;
-/// The same where a connection has no vectored writes, so that each piece costs a write.
+/// The threshold for writing a buffer without a copy if the connection has no vectored writes, so that each buffer costs a write.
 const UNVECTORED_SHARED_BYTES_MIN: usize = 64 << 10;
-/// The pieces of one system call. Linux takes 1024.
+/// The maximum number of buffers in one vectored write. Linux allows 1024.
 const SLICES_MAX: usize = 512;
 
-/// Reads frames.
+/// Reads frames from a connection, and tracks when bytes last arrived.
 pub(crate) struct FrameReader {
     stream: ReadHalf<Box<dyn Connection>>,
     framer: Framer,
     clock: Arc<dyn Clock>,
-    heard: Duration,
+    last_read: Duration,
 }
 
 impl FrameReader {
@@ -38,11 +38,11 @@ impl FrameReader {
         clock: Arc<dyn Clock>,
         version: u16,
     ) -> Self {
-        let heard = clock.monotonic();
-        Self { stream, framer: Framer::new(body_bytes_max, version), clock, heard }
+        let last_read = clock.monotonic();
+        Self { stream, framer: Framer::new(body_bytes_max, version), clock, last_read }
     }
 
-    /// The next frame without its length, or why there is none. Cancel safe.
+    /// Reads the next frame, and returns it without its length. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Bytes, ConnectionError> {
         loop {
             let next = self.framer.next();
@@ -52,27 +52,27 @@ impl FrameReader {
             if let Some(frame) = next.map_err(ConnectionError::Frame)? {
                 return Ok(frame);
             }
-            match self.stream.read_buf(&mut self.framer.room()).await {
+            match self.stream.read_buf(&mut self.framer.read_buffer()).await {
                 Ok(0) => return Err(ConnectionError::ClosedByPeer),
-                Ok(_) => self.heard = self.clock.monotonic(),
+                Ok(_) => self.last_read = self.clock.monotonic(),
                 Err(error) => return Err(error.into()),
             }
         }
     }
 
-    /// When the last bytes came (monotonic).
-    pub(crate) fn heard(&self) -> Duration {
-        self.heard
+    /// Returns the monotonic time at which bytes last arrived.
+    pub(crate) fn last_read(&self) -> Duration {
+        self.last_read
     }
 }
 
-/// Writes frames, many with one vectored write.
+/// Writes frames to a connection, and combines many of them in one vectored write.
 pub(crate) struct FrameWriter {
     stream: WriteHalf<Box<dyn Connection>>,
     queue: VecDeque<Bytes>,
-    /// Small pieces that follow those in the queue.
+    /// Copies of small buffers, which come after the buffers in `queue`.
     gathered: BytesMut,
-    /// Bytes in both.
+    /// The total number of bytes in `queue` and `gathered`.
     queued_bytes: usize,
     silence_max: Duration,
     version: u16,
@@ -84,7 +84,7 @@ impl FrameWriter {
         Self { stream, queue, gathered, queued_bytes: 0, silence_max, version }
     }
 
-    /// Queues a frame until [`FrameWriter::flush`], or until enough is queued.
+    /// Queues a frame. It is written at the next [`FrameWriter::flush`], or as soon as enough bytes are queued.
     pub(crate) async fn put(&mut self, head: &[u8], body: &[Bytes]) -> Result<(), ConnectionError> {
         let shared_min =
             if self.stream.is_write_vectored() { SHARED_BYTES_MIN } else { UNVECTORED_SHARED_BYTES_MIN };
@@ -93,7 +93,7 @@ impl FrameWriter {
             if piece.len() < shared_min {
                 self.gather(piece);
             } else {
-                self.cut();
+                self.queue_gathered();
                 self.queued_bytes += piece.len();
                 self.queue.push_back(piece.clone());
             }
@@ -107,14 +107,14 @@ impl FrameWriter {
         Ok(())
     }
 
-    /// Lets the tasks that are ready run before a small write, so that their frames share its system call.
+    /// Yields to other ready tasks before a small write, so that their frames can share its system call.
     pub(crate) async fn linger(&mut self) {
         if self.queued_bytes > 0 {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Sends all that was put.
+    /// Writes all queued frames, and flushes the stream.
     pub(crate) async fn flush(&mut self) -> Result<(), ConnectionError> {
         self.write().await?;
         Ok(self.stream.flush().await?)
@@ -125,14 +125,14 @@ impl FrameWriter {
         self.gathered.extend_from_slice(bytes);
     }
 
-    fn cut(&mut self) {
+    fn queue_gathered(&mut self) {
         if !self.gathered.is_empty() {
             self.queue.push_back(self.gathered.split().freeze());
         }
     }
 
     async fn write(&mut self) -> Result<(), ConnectionError> {
-        self.cut();
+        self.queue_gathered();
         while !self.queue.is_empty() {
             let slices: Vec<IoSlice<'_>> =
                 self.queue.iter().take(SLICES_MAX).map(|piece| IoSlice::new(piece)).collect();

@@ -1,4 +1,4 @@
-//! Brokers that call each other over real sockets, with a handler that does what the kind says.
+//! Tests of brokers that call each other over real sockets. The kind of a call selects the test handler's behavior.
 
 mod bounds;
 mod calls;
@@ -25,35 +25,35 @@ use tokio::{sync::Semaphore, time::sleep};
 
 use crate::{Limits, Member, PeerAddress, PeerError, PeerHandler, PeerServer, Peers, Refusal, Secret};
 
-/// Answers with the caller's id and the body.
+/// The handler responds with the caller's id and the request body.
 const ECHO: u16 = 0;
-/// Refuses with the body.
+/// The handler refuses the call, with the request body as the reason.
 const REFUSE: u16 = 1;
-/// Answers when the test opens the gate.
+/// The handler responds once the test adds a permit to the gate.
 const GATE: u16 = 2;
-/// Never answers.
+/// The handler never responds.
 const HANG: u16 = 3;
-/// Breaks an invariant.
+/// The handler panics.
 const PANIC: u16 = 4;
-/// Answers with as many bytes as the body says.
+/// The handler responds with the number of bytes that the request body specifies.
 const BYTES: u16 = 5;
 
-const LONG: Duration = Duration::from_secs(20);
-/// For calls that are to run out of time, but only after they have arrived.
-const SHORT: Duration = Duration::from_secs(5);
+const LONG_TIMEOUT: Duration = Duration::from_secs(20);
+/// A timeout for calls that should expire, but only after they have reached the server.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the handler did, and what it waits for.
+/// The test handler. It counts its calls, and holds the gate that `GATE` calls wait for.
 #[derive(Clone)]
 struct Handler {
     gate: Arc<Semaphore>,
-    begun: Arc<AtomicUsize>,
-    /// Calls under way.
+    started: Arc<AtomicUsize>,
+    /// The number of calls that are running now.
     running: Arc<AtomicUsize>,
 }
 
 impl Default for Handler {
     fn default() -> Self {
-        Self { gate: Arc::new(Semaphore::new(0)), begun: Arc::default(), running: Arc::default() }
+        Self { gate: Arc::new(Semaphore::new(0)), started: Arc::default(), running: Arc::default() }
     }
 }
 
@@ -67,7 +67,7 @@ impl Drop for Running {
 
 impl PeerHandler for Handler {
     async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
-        self.begun.fetch_add(1, SeqCst);
+        self.started.fetch_add(1, SeqCst);
         self.running.fetch_add(1, SeqCst);
         let _running = Running(Arc::clone(&self.running));
         match kind {
@@ -92,12 +92,12 @@ fn member(id: BrokerId) -> Member {
     Member { id, secret: Secret::new([7; 32]), limits: Limits::default() }
 }
 
-/// A member whose connections outlast a stall of the machine.
-fn tolerant(id: BrokerId) -> Member {
-    Member { limits: Limits { connect_max: LONG, silence_max: LONG, ..Limits::default() }, ..member(id) }
+/// Returns a member with long timeouts, so that its connections survive a stall of the test machine.
+fn member_with_long_timeouts(id: BrokerId) -> Member {
+    Member { limits: Limits { connect_max: LONG_TIMEOUT, silence_max: LONG_TIMEOUT, ..Limits::default() }, ..member(id) }
 }
 
-/// A broker's server on a port of its own, or on one that it had.
+/// Starts a broker's server on `address`, which has either port 0 or the port of an earlier server.
 async fn serve(me: Member, address: &str, handler: &Handler) -> (PeerServer, PeerAddress) {
     let env = Env::os();
     let listener = env.net.listen(address).await.expect("the port is free");
@@ -107,7 +107,7 @@ async fn serve(me: Member, address: &str, handler: &Handler) -> (PeerServer, Pee
     (server, PeerAddress { id, address })
 }
 
-/// Broker 1, which calls, and broker 2, which answers.
+/// A client (broker 1) and a server (broker 2).
 struct Pair {
     peers: Arc<Peers>,
     server: PeerServer,
@@ -127,15 +127,15 @@ impl Pair {
         self.peers.call(&self.two, kind, Bytes::from_static(body), within).await
     }
 
-    /// Calls in a task of its own.
+    /// Makes a call in a new task.
     fn spawn(&self, kind: u16, within: Duration) -> tokio::task::JoinHandle<Result<Bytes, PeerError>> {
         let (peers, two) = (Arc::clone(&self.peers), self.two.clone());
         tokio::spawn(async move { peers.call(&two, kind, Bytes::from_static(b"late"), within).await })
     }
 }
 
-/// Waits for something that must become true.
-async fn until(mut holds: impl FnMut() -> bool) {
+/// Polls until the condition holds, and panics after 30 seconds.
+async fn wait_until(mut holds: impl FnMut() -> bool) {
     for _ in 0..6000 {
         if holds() {
             return;

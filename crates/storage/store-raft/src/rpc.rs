@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_peer::{Call, Limits, Member, NOBODY, PeerAddress, Raw, Repeated, Secret, Wire};
+use klamm_peer::{Call, Limits, Member, UNASSIGNED_ID, PeerAddress, Raw, Repeated, Secret, Wire};
 use klamm_store::{SpacePressure, Value};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
@@ -144,12 +144,12 @@ pub(crate) fn member(secret: &str) -> Member {
         calls_bytes_max: 2 * MESSAGE_BYTES_MAX,
         ..Limits::default()
     };
-    Member { id: NOBODY, secret: Secret::of_text(secret), limits }
+    Member { id: UNASSIGNED_ID, secret: Secret::from_passphrase(secret), limits }
 }
 
 /// The peer at an address.
 pub(crate) fn at(address: &str) -> PeerAddress {
-    PeerAddress { id: NOBODY, address: address.to_owned() }
+    PeerAddress { id: UNASSIGNED_ID, address: address.to_owned() }
 }
 
 /// The response of a broker without a replica of the group. It is valid for every call with a [`Routed`] response.

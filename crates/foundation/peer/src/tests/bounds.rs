@@ -1,9 +1,9 @@
-//! What is bounded: calls and bytes under way, bodies, and what a peer may leave undone.
+//! Tests of the limits on in-flight calls and bytes, on body sizes, and on stalled peers.
 
 use std::sync::atomic::Ordering::SeqCst;
 
 use super::*;
-use crate::handshake::{admit, introduce};
+use crate::handshake::{server_handshake, client_handshake};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::timeout,
@@ -12,28 +12,28 @@ use tokio::{
 #[tokio::test]
 async fn calls_above_the_limit_wait() {
     let pair = Pair::new(Limits { calls_max: 2, ..Limits::default() }).await;
-    let slow = [pair.spawn(GATE, LONG), pair.spawn(GATE, LONG)];
-    until(|| pair.handler.running.load(SeqCst) == 2).await;
+    let slow = [pair.spawn(GATE, LONG_TIMEOUT), pair.spawn(GATE, LONG_TIMEOUT)];
+    wait_until(|| pair.handler.running.load(SeqCst) == 2).await;
     let error = pair.call(ECHO, b"", Duration::from_millis(50)).await;
     assert!(matches!(error, Err(PeerError::NotSent(_))), "{error:?}");
-    let third = pair.spawn(ECHO, LONG);
+    let third = pair.spawn(ECHO, LONG_TIMEOUT);
     pair.handler.gate.add_permits(2);
     for call in slow.into_iter().chain([third]) {
         call.await.expect("it ends").expect("it is answered");
     }
-    assert_eq!(pair.handler.begun.load(SeqCst), 3, "what was given up is never sent");
+    assert_eq!(pair.handler.started.load(SeqCst), 3, "what was given up is never sent");
 }
 
 #[tokio::test]
-async fn bulk_waits_for_its_bytes_and_delays_no_small_call() {
+async fn large_calls_wait_for_the_byte_limit_without_delaying_small_ones() {
     let pair = Pair::new(Limits { calls_bytes_max: 100_000, ..Limits::default() }).await;
     let bulk = || {
         let (peers, two) = (Arc::clone(&pair.peers), pair.two.clone());
-        tokio::spawn(async move { peers.call(&two, GATE, vec![1; 90_000].into(), LONG).await })
+        tokio::spawn(async move { peers.call(&two, GATE, vec![1; 90_000].into(), LONG_TIMEOUT).await })
     };
     let (first, second) = (bulk(), bulk());
-    until(|| pair.handler.running.load(SeqCst) == 1).await;
-    pair.call(ECHO, b"heartbeat", LONG).await.expect("it is answered");
+    wait_until(|| pair.handler.running.load(SeqCst) == 1).await;
+    pair.call(ECHO, b"heartbeat", LONG_TIMEOUT).await.expect("it is answered");
     assert_eq!(pair.handler.running.load(SeqCst), 1);
     pair.handler.gate.add_permits(2);
     for call in [first, second] {
@@ -42,19 +42,19 @@ async fn bulk_waits_for_its_bytes_and_delays_no_small_call() {
 }
 
 #[tokio::test]
-async fn a_call_that_nobody_waits_for_gives_its_place_back() {
-    let pair = Pair::new(Limits { calls_max: 1, silence_max: 3 * LONG, ..Limits::default() }).await;
-    let dropped = pair.spawn(HANG, SHORT);
-    until(|| pair.handler.running.load(SeqCst) == 1).await;
+async fn abandoned_call_releases_its_permit() {
+    let pair = Pair::new(Limits { calls_max: 1, silence_max: 3 * LONG_TIMEOUT, ..Limits::default() }).await;
+    let dropped = pair.spawn(HANG, SHORT_TIMEOUT);
+    wait_until(|| pair.handler.running.load(SeqCst) == 1).await;
     dropped.abort();
-    pair.call(ECHO, b"", LONG).await.expect("it is answered after the first one's time");
+    pair.call(ECHO, b"", LONG_TIMEOUT).await.expect("it is answered after the first one's time");
 }
 
 #[tokio::test]
 async fn bodies_are_bounded_both_ways() {
     let pair = Pair::new(Limits { body_bytes_max: 1000, ..Limits::default() }).await;
-    let call = |kind, body: Vec<u8>| pair.peers.call(&pair.two, kind, body.into(), LONG);
-    assert_eq!(call(ECHO, vec![0; 996]).await.map(|answer| answer.len()), Ok(1000));
+    let call = |kind, body: Vec<u8>| pair.peers.call(&pair.two, kind, body.into(), LONG_TIMEOUT);
+    assert_eq!(call(ECHO, vec![0; 996]).await.map(|response| response.len()), Ok(1000));
     let error = call(ECHO, vec![0; 1001]).await;
     assert!(matches!(error, Err(PeerError::NotSent(_))), "{error:?}");
     let refused = PeerError::Refused(Refusal::new("the response has 1001 bytes, above the limit of 1000"));
@@ -62,12 +62,12 @@ async fn bodies_are_bounded_both_ways() {
 }
 
 #[tokio::test]
-async fn a_caller_that_never_reads_is_cut_off() {
+async fn server_disconnects_a_caller_that_never_reads() {
     let silence_max = Duration::from_millis(300);
     let pair = Pair::new(Limits { silence_max, ..Limits::default() }).await;
     let env = Env::os();
     let mut raw = env.net.connect(&pair.two.address).await.expect("it listens");
-    introduce(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await.expect("it is a broker");
+    client_handshake(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await.expect("it is a broker");
     for call in 0..100_u64 {
         let request = crate::frame::Request {
             call,
@@ -77,8 +77,8 @@ async fn a_caller_that_never_reads_is_cut_off() {
         };
         raw.write_all(&[request.head(), request.body.clone()].concat()).await.expect("it is taken");
     }
-    // What fits into the buffers of the connection comes, but not all.
-    // It is cut off when a further call can't be written.
+    // The server writes responses until the connection's buffers are full, and then disconnects. The test detects that when a further call
+    // can't be written.
     for call in 100..u64::MAX {
         let request = crate::frame::Request { call, kind: ECHO, within_ms: 60_000, body: Bytes::new() };
         if raw.write_all(&request.head()).await.is_err() {
@@ -87,16 +87,16 @@ async fn a_caller_that_never_reads_is_cut_off() {
         assert!(call < 200, "it is not cut off");
         sleep(silence_max).await;
     }
-    until(|| pair.handler.running.load(SeqCst) == 0).await;
-    let mut answers = Vec::new();
-    // Cut off: with an error or without.
-    let _ = raw.read_to_end(&mut answers).await;
-    assert!(answers.len() < 100 << 20, "{} bytes", answers.len());
-    pair.call(ECHO, b"", LONG).await.expect("others are served");
+    wait_until(|| pair.handler.running.load(SeqCst) == 0).await;
+    let mut responses = Vec::new();
+    // The disconnect may or may not show as an error.
+    let _ = raw.read_to_end(&mut responses).await;
+    assert!(responses.len() < 100 << 20, "{} bytes", responses.len());
+    pair.call(ECHO, b"", LONG_TIMEOUT).await.expect("others are served");
 }
 
 #[tokio::test]
-async fn a_server_that_never_reads_or_answers_is_given_up() {
+async fn caller_disconnects_from_a_stalled_server() {
     let env = Env::os();
     let listener = env.net.listen("127.0.0.1:0").await.expect("a port is free");
     let two = PeerAddress { id: 2, address: listener.local_address().expect("it has one").to_string() };
@@ -105,17 +105,17 @@ async fn a_server_that_never_reads_or_answers_is_given_up() {
     for size in [10, 60 << 20] {
         let accept = async {
             let mut connection = listener.accept().await.expect("it comes");
-            admit(&mut *connection, &member(2), &*env.entropy, 1..=1).await.expect("it is a broker");
+            server_handshake(&mut *connection, &member(2), &*env.entropy, 1..=1).await.expect("it is a broker");
             connection
         };
-        let patient = peers.call(&two, ECHO, Bytes::new(), LONG);
-        let other = peers.call(&two, ECHO, vec![0; size].into(), SHORT);
-        let (held, patient, other) = tokio::join!(timeout(LONG, accept), patient, other);
+        let patient = peers.call(&two, ECHO, Bytes::new(), LONG_TIMEOUT);
+        let other = peers.call(&two, ECHO, vec![0; size].into(), SHORT_TIMEOUT);
+        let (held, patient, other) = tokio::join!(timeout(LONG_TIMEOUT, accept), patient, other);
         assert!(held.is_ok(), "a new connection is made");
         for error in [patient, other] {
-            assert!(matches!(error, Err(PeerError::Unanswered(_))), "{error:?}");
+            assert!(matches!(error, Err(PeerError::NoResponse(_))), "{error:?}");
         }
-        // The pause after a connection without an answer.
+        // Wait out the backoff after a connection that delivered no response.
         sleep(Duration::from_millis(100)).await;
     }
 }

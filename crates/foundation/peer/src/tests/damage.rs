@@ -1,9 +1,9 @@
-//! Bytes that change on their way reach no handler.
+//! Tests of frame checksums: bytes that are corrupted in transit never reach a handler.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::{frame::Request, handshake::introduce};
+use crate::{frame::Request, handshake::client_handshake};
 
 #[tokio::test]
 async fn a_damaged_call_is_not_handled() {
@@ -12,7 +12,7 @@ async fn a_damaged_call_is_not_handled() {
     let through = PeerAddress { id: 2, address: proxy.local_address().unwrap().to_string() };
     let flip = async {
         let (mut calls, mut to_caller) = tokio::io::split(proxy.accept().await.unwrap());
-        let (mut answers, mut to_server) =
+        let (mut responses, mut to_server) =
             tokio::io::split(env.net.connect(&pair.two.address).await.unwrap());
         let forward = async {
             for at in 0..u32::MAX {
@@ -21,27 +21,27 @@ async fn a_damaged_call_is_not_handled() {
             }
         };
         let back = async {
-            if let Ok(bytes) = tokio::io::copy(&mut answers, &mut to_caller).await {
+            if let Ok(bytes) = tokio::io::copy(&mut responses, &mut to_caller).await {
                 assert!(bytes > 0, "the handshake passes");
             }
         };
-        tokio::select! { biased; _ = tokio::time::timeout(LONG, forward) => {} () = back => {} }
+        tokio::select! { biased; _ = tokio::time::timeout(LONG_TIMEOUT, forward) => {} () = back => {} }
     };
-    let (result, ()) = tokio::join!(pair.peers.call(&through, ECHO, vec![7; 100].into(), LONG), flip);
-    assert!(matches!(result, Err(PeerError::Unanswered(_))), "{result:?}");
-    assert_eq!(pair.handler.begun.load(SeqCst), 0);
+    let (result, ()) = tokio::join!(pair.peers.call(&through, ECHO, vec![7; 100].into(), LONG_TIMEOUT), flip);
+    assert!(matches!(result, Err(PeerError::NoResponse(_))), "{result:?}");
+    assert_eq!(pair.handler.started.load(SeqCst), 0);
 }
 
 #[tokio::test]
 async fn a_broker_of_version_1_is_served_without_checksums() {
     let (pair, env) = (Pair::new(Limits::default()).await, Env::os());
     let mut raw = env.net.connect(&pair.two.address).await.unwrap();
-    assert_eq!(introduce(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await, Ok(1));
+    assert_eq!(client_handshake(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await, Ok(1));
     for _ in 0..2 {
         let request = Request { call: 5, kind: ECHO, within_ms: 60_000, body: "x".into() };
         raw.write_all(&[request.head(), request.body].concat()).await.unwrap();
-        let mut answer = [0; 18];
-        raw.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"\0\0\0\x0e\0\0\0\0\0\0\0\x05\0\0\0\0\x01x");
+        let mut response = [0; 18];
+        raw.read_exact(&mut response).await.unwrap();
+        assert_eq!(&response, b"\0\0\0\x0e\0\0\0\0\0\0\0\x05\0\0\0\0\x01x");
     }
 }

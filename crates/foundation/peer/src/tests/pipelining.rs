@@ -1,4 +1,4 @@
-//! Calls that are under way together: their order, and how they are written.
+//! Tests of pipelined calls: their order, and how their frames are written.
 
 use std::{
     io::{self, IoSlice},
@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use super::*;
-use crate::{Response, frame::Request, handshake::admit, stream::FrameWriter};
+use crate::{Response, frame::Request, handshake::server_handshake, stream::FrameWriter};
 
-/// Records the bodies that are submitted.
+/// A handler that records the bodies of submitted calls.
 #[derive(Clone, Default)]
 struct Recorder(Arc<Mutex<Vec<Bytes>>>);
 
@@ -34,15 +34,15 @@ impl PeerHandler for Recorder {
 async fn calls_are_submitted_in_the_order_of_sending() {
     let (env, recorder) = (Env::os(), Recorder::default());
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let server = PeerServer::start(&env, listener, tolerant(2), recorder.clone()).unwrap();
+    let server = PeerServer::start(&env, listener, member_with_long_timeouts(2), recorder.clone()).unwrap();
     let two = PeerAddress { id: 2, address: server.local_address().to_string() };
-    let peers = Peers::new(env, tolerant(1));
+    let peers = Peers::new(env, member_with_long_timeouts(1));
     let (mut bodies, mut calls) = (Vec::new(), Vec::new());
     for number in 0..300_u32 {
         let filler = Bytes::from(vec![number as u8; [0, 5000, 100_000][number as usize % 3]]);
         let body = vec![Bytes::copy_from_slice(&number.to_be_bytes()), filler, Bytes::from_static(b"end")];
         bodies.push(Bytes::from(body.concat()));
-        calls.push(peers.send(&two, ECHO, body, 3 * LONG).await.unwrap());
+        calls.push(peers.send(&two, ECHO, body, 3 * LONG_TIMEOUT).await.unwrap());
     }
     for (call, body) in calls.iter_mut().zip(&bodies) {
         assert_eq!(call.response().await, Ok(body.slice(..4)));
@@ -56,27 +56,27 @@ async fn a_server_of_version_1_is_not_ordered() {
     let env = Env::os();
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let two = PeerAddress { id: 2, address: listener.local_address().unwrap().to_string() };
-    let peers = Peers::new(env.clone(), tolerant(1));
-    let mut call = peers.send(&two, ECHO, Vec::new(), LONG).await.unwrap();
+    let peers = Peers::new(env.clone(), member_with_long_timeouts(1));
+    let mut call = peers.send(&two, ECHO, Vec::new(), LONG_TIMEOUT).await.unwrap();
     let mut connection = listener.accept().await.unwrap();
-    admit(&mut *connection, &tolerant(2), &*env.entropy, 1..=1).await.unwrap();
+    server_handshake(&mut *connection, &member_with_long_timeouts(2), &*env.entropy, 1..=1).await.unwrap();
     connection.read_exact(&mut [0; 18]).await.unwrap();
     connection.write_all(b"\0\0\0\x09\0\0\0\0\0\0\0\x01\0").await.unwrap();
     assert_eq!(call.response().await, Ok(Bytes::new()));
     assert!(!call.is_ordered());
 }
 
-/// Records the addresses of the slices of each write.
+/// A fake connection that records the memory addresses of the slices in each write.
 #[derive(Clone, Default)]
-struct Writes(Arc<Mutex<Vec<Vec<usize>>>>);
+struct RecordingConnection(Arc<Mutex<Vec<Vec<usize>>>>);
 
-impl AsyncRead for Writes {
+impl AsyncRead for RecordingConnection {
     fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Poll::Pending
     }
 }
 
-impl AsyncWrite for Writes {
+impl AsyncWrite for RecordingConnection {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
@@ -103,7 +103,7 @@ impl AsyncWrite for Writes {
     }
 }
 
-impl Connection for Writes {
+impl Connection for RecordingConnection {
     fn local_address(&self) -> io::Result<SocketAddr> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -115,9 +115,9 @@ impl Connection for Writes {
 
 #[tokio::test]
 async fn frames_share_one_write_and_their_bodies_are_not_copied() {
-    let writes = Writes::default();
+    let writes = RecordingConnection::default();
     let connection: Box<dyn Connection> = Box::new(writes.clone());
-    let mut writer = FrameWriter::new(tokio::io::split(connection).1, LONG, 2);
+    let mut writer = FrameWriter::new(tokio::io::split(connection).1, LONG_TIMEOUT, 2);
     let request = Request { call: 1, kind: ECHO, within_ms: 1, body: vec![7; 16 << 10].into() };
     for _ in 0..10 {
         writer.put(&request.head(), std::slice::from_ref(&request.body)).await.unwrap();

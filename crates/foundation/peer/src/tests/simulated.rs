@@ -1,4 +1,4 @@
-//! Brokers in turmoil's network, which is cut and healed. Time is virtual, and a seed gives one story.
+//! Tests in turmoil's simulated network, with partitions and resets. Time is virtual, and a seed determines the whole run.
 
 use std::{collections::BTreeMap, io, net::SocketAddr, pin::Pin, task};
 
@@ -10,11 +10,11 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::*;
 
-/// Randomness of a seed (SplitMix64).
+/// A seeded random number generator (SplitMix64).
 #[derive(Clone)]
-struct Dice(Arc<Mutex<u64>>);
+struct Rng(Arc<Mutex<u64>>);
 
-impl Dice {
+impl Rng {
     fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(seed)))
     }
@@ -28,15 +28,15 @@ impl Dice {
     }
 }
 
-impl Entropy for Dice {
+impl Entropy for Rng {
     fn fill(&self, bytes: &mut [u8]) {
         bytes.fill_with(|| self.below(256) as u8);
     }
 }
 
-/// Turmoil's network. With dice, writes are cut into pieces, and one in forty finds its connection reset.
+/// Turmoil's network. With an RNG, writes are split at random, and one write in 40 fails with a connection reset.
 #[derive(Clone)]
-struct SimNet(Option<Dice>);
+struct SimNet(Option<Rng>);
 struct SimListener(TcpListener, SimNet);
 struct SimStream(TcpStream, SimNet);
 
@@ -89,11 +89,11 @@ impl AsyncWrite for SimStream {
         bytes: &[u8],
     ) -> task::Poll<io::Result<usize>> {
         let mut most = bytes.len();
-        if let Some(dice) = &self.1.0 {
-            if dice.below(40) == 0 {
+        if let Some(rng) = &self.1.0 {
+            if rng.below(40) == 0 {
                 return task::Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
-            most = most.min(1 + dice.below(50_000) as usize);
+            most = most.min(1 + rng.below(50_000) as usize);
         }
         Pin::new(&mut self.0).poll_write(cx, &bytes[..most])
     }
@@ -107,7 +107,7 @@ impl AsyncWrite for SimStream {
     }
 }
 
-/// Time since the host started.
+/// A clock that reads the simulation's elapsed time.
 struct SimClock;
 
 impl Clock for SimClock {
@@ -120,25 +120,25 @@ impl Clock for SimClock {
     }
 }
 
-fn env(dice: &Dice, resets: bool) -> Env {
-    let net = Arc::new(SimNet(resets.then(|| dice.clone())));
-    Env { clock: Arc::new(SimClock), entropy: Arc::new(dice.clone()), net, ..Env::os() }
+fn env(rng: &Rng, resets: bool) -> Env {
+    let net = Arc::new(SimNet(resets.then(|| rng.clone())));
+    Env { clock: Arc::new(SimClock), entropy: Arc::new(rng.clone()), net, ..Env::os() }
 }
 
-/// Broker 1 calls broker 2 a hundred times. From the 20th to the 60th call, the network between them is cut. What broker 1
-/// saw, and when in milliseconds.
-fn story() -> Vec<(u128, &'static str)> {
+/// Simulates 100 calls from broker 1 to broker 2, with a network partition from the 20th to the 60th call. Returns each change in the
+/// outcome of the calls, with its time in milliseconds.
+fn run_with_partition() -> Vec<(u128, &'static str)> {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let mut sim = turmoil::Builder::new().rng_seed(3).simulation_duration(Duration::from_secs(60)).build();
     sim.host("two", || async {
-        let env = env(&Dice::new(1), false);
+        let env = env(&Rng::new(1), false);
         let listener = env.net.listen("0.0.0.0:9093").await?;
         let _server = PeerServer::start(&env, listener, member(2), Handler::default())?;
         pending().await
     });
-    let told = Arc::clone(&seen);
+    let recorded = Arc::clone(&seen);
     sim.client("one", async move {
-        let env = env(&Dice::new(2), false);
+        let env = env(&Rng::new(2), false);
         let clock = Arc::clone(&env.clock);
         let peers = Peers::new(env, member(1));
         let two = PeerAddress { id: 2, address: "two:9093".to_owned() };
@@ -151,11 +151,11 @@ fn story() -> Vec<(u128, &'static str)> {
             }
             let now = match peers.call(&two, ECHO, Bytes::new(), Duration::from_millis(500)).await {
                 Ok(_) => "answered",
-                Err(PeerError::Unanswered(_)) => "unanswered",
+                Err(PeerError::NoResponse(_)) => "unanswered",
                 Err(_) => "not sent",
             };
             if now != last {
-                told.lock().push((clock.monotonic().as_millis(), now));
+                recorded.lock().push((clock.monotonic().as_millis(), now));
                 last = now;
             }
             sleep(Duration::from_millis(100)).await;
@@ -168,67 +168,67 @@ fn story() -> Vec<(u128, &'static str)> {
 }
 
 #[test]
-fn a_cut_network_is_noticed_and_heals() {
-    let seen = story();
-    let words: Vec<_> = seen.iter().map(|(_, what)| *what).collect();
+fn detects_a_network_partition_and_recovers() {
+    let seen = run_with_partition();
+    let words: Vec<_> = seen.iter().map(|(_, outcome)| *outcome).collect();
     assert_eq!(words, ["answered", "unanswered", "not sent", "answered"]);
-    assert_eq!(story(), seen, "the same again");
+    assert_eq!(run_with_partition(), seen, "the same again");
 }
 
-/// Counts how often each call came, and takes some time for it.
+/// A handler that counts how often it receives each call, and responds after a random delay.
 struct Counter {
-    came: Arc<Mutex<BTreeMap<u64, usize>>>,
-    dice: Dice,
+    received: Arc<Mutex<BTreeMap<u64, usize>>>,
+    rng: Rng,
 }
 
 impl PeerHandler for Counter {
     async fn handle(&self, _from: BrokerId, _kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
         let call = u64::from_be_bytes(*body.first_chunk().expect("it begins with a number"));
-        *self.came.lock().entry(call).or_default() += 1;
-        sleep(Duration::from_millis(self.dice.below(30))).await;
+        *self.received.lock().entry(call).or_default() += 1;
+        sleep(Duration::from_millis(self.rng.below(30))).await;
         Ok(body)
     }
 }
 
-/// Two hundred calls over connections that break: how many were answered, not answered, not sent.
-fn broken_connections(seed: u64) -> [usize; 3] {
-    let came = Arc::new(Mutex::new(BTreeMap::new()));
-    let ends = Arc::new(Mutex::new([0; 3]));
+/// Simulates 200 calls over connections that break. Returns how many got a response, got no response, and were not sent.
+fn run_with_resets(seed: u64) -> [usize; 3] {
+    let received = Arc::new(Mutex::new(BTreeMap::new()));
+    let outcomes = Arc::new(Mutex::new([0; 3]));
     let mut sim =
         turmoil::Builder::new().rng_seed(seed).simulation_duration(Duration::from_secs(600)).build();
-    let at_two = Arc::clone(&came);
+    let at_two = Arc::clone(&received);
     sim.host("two", move || {
-        let (came, dice) = (Arc::clone(&at_two), Dice::new(seed));
+        let (received, rng) = (Arc::clone(&at_two), Rng::new(seed));
         async move {
-            let env = env(&dice, true);
+            let env = env(&rng, true);
             let listener = env.net.listen("0.0.0.0:9093").await?;
-            let _server = PeerServer::start(&env, listener, member(2), Counter { came, dice })?;
+            let _server = PeerServer::start(&env, listener, member(2), Counter { received, rng })?;
             pending().await
         }
     });
-    let counted = Arc::clone(&ends);
+    let counted = Arc::clone(&outcomes);
     sim.client("one", async move {
-        let dice = Dice::new(seed + 1);
-        let peers = Arc::new(Peers::new(env(&dice, true), member(1)));
+        let rng = Rng::new(seed + 1);
+        let peers = Arc::new(Peers::new(env(&rng, true), member(1)));
         let two = PeerAddress { id: 2, address: "two:9093".to_owned() };
         let mut calls = tokio::task::JoinSet::new();
         for call in 0..200_u64 {
-            let (peers, two, came) = (Arc::clone(&peers), two.clone(), Arc::clone(&came));
+            let (peers, two, received) = (Arc::clone(&peers), two.clone(), Arc::clone(&received));
             let mut body =
-                vec![call as u8; 8 + dice.below(if call % 10 == 0 { 300_000 } else { 100 }) as usize];
+                vec![call as u8; 8 + rng.below(if call % 10 == 0 { 300_000 } else { 100 }) as usize];
             body[..8].copy_from_slice(&call.to_be_bytes());
-            let (body, within) = (Bytes::from(body), Duration::from_millis(10 + dice.below(1000)));
+            let (body, within) = (Bytes::from(body), Duration::from_millis(10 + rng.below(1000)));
             calls.spawn(async move {
-                let answer = peers.call(&two, 0, body.clone(), within).await;
-                // A call that is on its way would come meanwhile.
+                let response = peers.call(&two, 0, body.clone(), within).await;
+                // Wait long enough for any request that is still in transit to arrive.
                 sleep(Duration::from_secs(5)).await;
-                let times = came.lock().get(&call).copied().unwrap_or(0);
-                match answer {
-                    Ok(answer) => {
-                        assert!(answer == body && times == 1, "call {call} came {times} times");
+                let times = received.lock().get(&call).copied().unwrap_or(0);
+                match response {
+                    Ok(response) => {
+                        assert!(response == body && times == 1, "call {call} came {times} times");
                         0
                     }
-                    Err(PeerError::Unanswered(_)) => {
+                    Err(PeerError::NoResponse(_)) => {
                         assert!(times <= 1, "call {call} came {times} times");
                         1
                     }
@@ -238,7 +238,7 @@ fn broken_connections(seed: u64) -> [usize; 3] {
                     }
                 }
             });
-            sleep(Duration::from_millis(dice.below(20))).await;
+            sleep(Duration::from_millis(rng.below(20))).await;
         }
         while let Some(end) = calls.join_next().await {
             counted.lock()[end?] += 1;
@@ -247,18 +247,18 @@ fn broken_connections(seed: u64) -> [usize; 3] {
     });
     sim.run().expect("each call ends as it should");
     drop(sim);
-    Arc::into_inner(ends).expect("the simulation is over").into_inner()
+    Arc::into_inner(outcomes).expect("the simulation is over").into_inner()
 }
 
 #[test]
-fn errors_say_whether_a_call_came() {
+fn errors_show_whether_a_call_may_have_been_handled() {
     let mut all = [0; 3];
     for seed in 0..8 {
-        let ends = broken_connections(seed);
-        assert_eq!(ends.iter().sum::<usize>(), 200);
-        all.iter_mut().zip(ends).for_each(|(all, one)| *all += one);
+        let outcomes = run_with_resets(seed);
+        assert_eq!(outcomes.iter().sum::<usize>(), 200);
+        all.iter_mut().zip(outcomes).for_each(|(all, one)| *all += one);
     }
     println!("answered, not answered, not sent: {all:?}");
     assert!(all.iter().all(|count| *count > 100), "{all:?}");
-    assert_eq!(broken_connections(0), broken_connections(0), "the same again");
+    assert_eq!(run_with_resets(0), run_with_resets(0), "the same again");
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BufMut as _;
 use klamm_env::Env;
-use klamm_peer::{Limits, Member, NOBODY, PeerAddress, Peers, Secret};
+use klamm_peer::{Limits, Member, UNASSIGNED_ID, PeerAddress, Peers, Secret};
 
 use crate::Three;
 
@@ -25,7 +25,7 @@ async fn a_group_begins_although_its_first_candidate_is_lost() {
     three.stop(2).await;
 
     // All that the others have heard of shard 7: a request for their votes in term 1, with the founding entry as its log.
-    let member = Member { id: NOBODY, secret: Secret::of_text("a secret"), limits: Limits::default() };
+    let member = Member { id: UNASSIGNED_ID, secret: Secret::from_passphrase("a secret"), limits: Limits::default() };
     let peers = Peers::new(Env::os(), member);
     for number in 0..2 {
         let mut body = Vec::new();
@@ -35,7 +35,7 @@ async fn a_group_begins_although_its_first_candidate_is_lost() {
         body.put_u64(candidate);
         body.put_slice(&[0, 1]);
         body.put_slice(&[0; 17]);
-        let address = PeerAddress { id: NOBODY, address: three.addresses[number].clone() };
+        let address = PeerAddress { id: UNASSIGNED_ID, address: three.addresses[number].clone() };
         let response = peers.call(&address, VOTE, body.into(), Duration::from_secs(30)).await;
         assert_eq!(response.expect("it responds").last(), Some(&1), "the vote is granted");
     }

@@ -213,7 +213,7 @@ impl Parts {
         let target = Site { parts: self.clone(), shard, other: None };
         match target.import(&source, cursor).await {
             Ok(copied) => Ok(Some(copied)),
-            Err(MoveError::Peer(PeerError::NotSent(_) | PeerError::Unanswered(_))) => Ok(None),
+            Err(MoveError::Peer(PeerError::NotSent(_) | PeerError::NoResponse(_))) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
