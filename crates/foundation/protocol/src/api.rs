@@ -1,10 +1,10 @@
-//! Facts about APIs, over the generated table: versions, flexible forms, header versions.
+//! The properties of each API, from the generated table: versions, flexible versions and header versions.
 
 use crate::{ApiKey, DecodeError};
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// A row of the generated table.
+/// The name and versions of one API: a row of the generated table.
 #[derive(Clone, Copy)]
 pub(crate) struct ApiInfo {
     name: &'static str,
@@ -13,7 +13,7 @@ pub(crate) struct ApiInfo {
     flexible_since: Option<i16>,
 }
 
-/// A row, as the generated table spells it.
+/// Creates a row. The generated table of APIs calls this constructor.
 pub(crate) const fn info(
     name: &'static str,
     served: (i16, i16),
@@ -24,7 +24,7 @@ pub(crate) const fn info(
 }
 
 impl ApiKey {
-    /// The number on the wire.
+    /// Returns the numeric API key that is sent on the wire.
     pub const fn key(self) -> i16 {
         self as i16
     }
@@ -49,7 +49,7 @@ impl ApiKey {
         self.version_min()..=self.version_max()
     }
 
-    /// The versions that an ApiVersions answer should tell. Wider than `versions` for Produce alone.
+    /// The versions to advertise in an ApiVersions response. The range is wider than `versions` only for Produce.
     pub const fn advertised(self) -> RangeInclusive<i16> {
         let (first, last) = self.info().advertised;
         first..=last
@@ -60,7 +60,7 @@ impl ApiKey {
         self.version_min() <= version && version <= self.version_max()
     }
 
-    /// The first version with varint lengths and tagged fields, if any has.
+    /// The first flexible version, which has varint lengths and tagged fields, or `None` if the API has none.
     pub const fn flexible_since(self) -> Option<i16> {
         self.info().flexible_since
     }
@@ -73,13 +73,13 @@ impl ApiKey {
         }
     }
 
-    /// The version of the header in front of a request.
+    /// Returns the request header's version for this version of the API.
     pub const fn request_header_version(self, version: i16) -> i16 {
         if self.is_flexible(version) { 2 } else { 1 }
     }
 
-    /// The version of the header in front of a response: always 0 for ApiVersions, whose answer must be readable by
-    /// clients of any version.
+    /// Returns the response header's version for this version of the API. It is always 0 for ApiVersions, whose response must be readable
+    /// by clients of any version.
     pub const fn response_header_version(self, version: i16) -> i16 {
         match self {
             Self::ApiVersions => 0,

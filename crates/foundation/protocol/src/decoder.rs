@@ -30,38 +30,38 @@ pub struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// For frames of strangers: 3 x frame + 1 MiB of memory.
+    /// Creates a decoder for an untrusted frame, with a memory budget of three times the frame's size plus 1 MiB.
     pub fn new(frame: &'a [u8]) -> Self {
         Self::with_budget(frame, frame.len().saturating_mul(3).saturating_add(BUDGET_BYTES_MIN))
     }
 
-    /// For answers of a broker we chose to talk to: 32 x frame + 1 MiB, so that answers about very many small
-    /// partitions fit.
+    /// Creates a decoder for a response from a trusted broker. The memory budget is 32 times the frame's size plus 1 MiB, so that responses
+    /// with very many small partitions fit.
     pub fn trusting(frame: &'a [u8]) -> Self {
         Self::with_budget(frame, frame.len().saturating_mul(32).saturating_add(BUDGET_BYTES_MIN))
     }
 
-    /// With a budget of so many bytes of memory.
+    /// Creates a decoder that may allocate at most `budget_bytes` bytes.
     pub fn with_budget(frame: &'a [u8], budget_bytes: usize) -> Self {
         Self { frame, at: 0, end: frame.len(), budget: budget_bytes }
     }
 
-    /// Offset of the next byte.
+    /// Returns the position of the next byte in the frame.
     pub fn at(&self) -> usize {
         self.at
     }
 
-    /// Bytes not read yet.
+    /// Returns the number of unread bytes.
     pub fn left(&self) -> usize {
         self.end - self.at
     }
 
-    /// Bytes of memory that may still be allocated.
+    /// Returns the number of bytes that the decoder may still allocate.
     pub fn budget(&self) -> usize {
         self.budget
     }
 
-    /// Ends the message.
+    /// Checks that the whole frame has been read.
     ///
     /// # Errors
     /// `Trailing` if bytes are left over.
@@ -72,7 +72,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Refuses versions that the API does not serve.
+    /// Fails unless the codec supports this version of the API.
     pub(crate) fn served(&self, api: ApiKey, version: i16) -> Result<()> {
         if api.serves(version) { Ok(()) } else { Err(DecodeError::Version { api, version }) }
     }
@@ -139,11 +139,11 @@ impl<'a> Decoder<'a> {
 
     #[inline]
     pub(crate) fn uvarint(&mut self) -> Result<u32> {
-        let begin = self.at;
-        // Nearly all are one byte.
-        if self.left() > 0 && self.frame[begin] < 0x80 {
+        let start = self.at;
+        // Fast path: nearly all varints have one byte.
+        if self.left() > 0 && self.frame[start] < 0x80 {
             self.at += 1;
-            return Ok(self.frame[begin].into());
+            return Ok(self.frame[start].into());
         }
         let mut value = 0;
         for shift in (0..35).step_by(7) {
@@ -151,13 +151,13 @@ impl<'a> Decoder<'a> {
             let bits = u64::from(byte & 0x7f);
             value |= bits << shift;
             if byte & 0x80 == 0 {
-                return u32::try_from(value).map_err(|_| DecodeError::Varint { at: begin });
+                return u32::try_from(value).map_err(|_| DecodeError::Varint { at: start });
             }
         }
-        Err(DecodeError::Varint { at: begin })
+        Err(DecodeError::Varint { at: start })
     }
 
-    /// A length in one of its three forms; `None` is null.
+    /// Reads a length: a varint in flexible versions, otherwise an `i16` if `short` is set, or an `i32`. Returns `None` for null.
     #[inline(never)]
     fn length(&mut self, flex: bool, short: bool) -> Result<Option<usize>> {
         let length = match (flex, short) {
@@ -184,10 +184,10 @@ impl<'a> Decoder<'a> {
         if length > STRING_BYTES_MAX {
             return Err(DecodeError::StringTooLong { at: self.at, length });
         }
-        let begin = self.at;
+        let start = self.at;
         let text = std::str::from_utf8(self.take(length)?);
         text.map(|text| Some(Str::Borrowed(text)))
-            .map_err(|e| DecodeError::Utf8 { at: begin + e.valid_up_to() })
+            .map_err(|e| DecodeError::Utf8 { at: start + e.valid_up_to() })
     }
 
     pub(crate) fn bytes(&mut self, flex: bool) -> Result<Blob<'a>> {
@@ -214,7 +214,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// `size_min`: the fewest bytes of an element.
+    /// Reads a non-null array. `size_min` is the minimum encoded size of an element, which bounds the count.
     #[inline]
     pub(crate) fn array<T>(
         &mut self,
@@ -263,10 +263,10 @@ impl<'a> Decoder<'a> {
         if self.i8()? < 0 { Ok(None) } else { read(self).map(Some) }
     }
 
-    /// The tagged fields. `known` reads the field and says true, or says false, and the field is skipped.
+    /// Reads a struct's tagged fields. `known` either reads a field and returns true, or returns false to have the field skipped.
     #[inline]
     pub(crate) fn tags(&mut self, mut known: impl FnMut(&mut Self, u32) -> Result<bool>) -> Result<()> {
-        // Nearly all structs have none.
+        // Fast path: nearly all structs have no tagged fields.
         if self.left() > 0 && self.frame[self.at] == 0 {
             self.at += 1;
             return Ok(());
@@ -274,7 +274,7 @@ impl<'a> Decoder<'a> {
         self.tagged_fields(&mut known)
     }
 
-    /// Not generic, so that the messages share one copy of it.
+    /// The slow path of `tags`. It is not generic, so that all messages share one compiled copy.
     #[inline(never)]
     fn tagged_fields(&mut self, known: &mut dyn FnMut(&mut Self, u32) -> Result<bool>) -> Result<()> {
         let count = self.uvarint()? as usize;

@@ -1,5 +1,7 @@
-//! Encoder. Small fields go into one buffer; long records are taken over as they are, between two cuts of that buffer.
-//! Invariant: the concatenation of `parts` and `buffer` is what was written; a frame's length is in the first part.
+//! The encoder. Small fields are copied into one buffer. For large record batches, that buffer is split, and the batches are shared without
+//! a copy.
+//!
+//! Invariant: the output is the concatenation of `parts` and `buffer`, and a frame's length is in the first part.
 //!
 //! The larger methods are never inlined: hundreds of generated functions call them, and each copy takes time to compile.
 
@@ -9,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 type Result<T> = std::result::Result<T, EncodeError>;
 
-/// Records up to this long are copied: that costs less than another segment in the system call.
+/// Record data up to this size is copied, which costs less than another segment in the vectored write.
 const COPIED_BYTES_MAX: usize = 512;
 
 const LENGTH_BYTES: usize = 4;
@@ -19,7 +21,7 @@ enum Part {
     Shared(Bytes),
 }
 
-/// Collects a message as segments.
+/// Encodes a message into a list of buffers (segments) for a vectored write.
 #[derive(Default)]
 pub struct Encoder {
     parts: Vec<Part>,
@@ -29,24 +31,24 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// An empty encoder, for bodies alone.
+    /// Creates an empty encoder for a message body without a frame.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An encoder that leaves room for the frame's length.
+    /// Creates an encoder that reserves the first four bytes for the frame's length.
     pub fn framed() -> Self {
         let mut buffer = BytesMut::with_capacity(256);
         buffer.put_i32(0);
         Self { buffer, framed: true, ..Self::default() }
     }
 
-    /// The first error code that was written and is an error; else `NONE`.
+    /// Returns the first error code other than `NONE` that was written, or `NONE` if there was none.
     pub fn first_error(&self) -> ErrorCode {
         self.first_error
     }
 
-    /// Bytes written, a frame's length included.
+    /// Returns the number of bytes written, including a frame's length prefix.
     pub fn len(&self) -> usize {
         let parts = self.parts.iter().map(|part| match part {
             Part::Own(bytes) => bytes.len(),
@@ -60,9 +62,9 @@ impl Encoder {
         self.len() == 0
     }
 
-    /// The segments, none of them empty.
+    /// Returns the encoded bytes as non-empty segments.
     pub fn finish(mut self) -> Vec<Bytes> {
-        self.cut();
+        self.seal_buffer();
         let freeze = |part| match part {
             Part::Own(bytes) => bytes.freeze(),
             Part::Shared(bytes) => bytes,
@@ -70,31 +72,31 @@ impl Encoder {
         self.parts.into_iter().map(freeze).collect()
     }
 
-    /// The segments, with the frame's length in front.
+    /// Fills in the frame's length prefix, and returns the frame's segments.
     ///
     /// # Errors
-    /// `FrameTooLong`.
+    /// `FrameTooLong` if the length does not fit into an `i32`.
     ///
     /// # Panics
-    /// If the encoder was not made by `framed`.
+    /// If the encoder was not created by `framed`.
     pub fn finish_frame(mut self) -> Result<Vec<Bytes>> {
         assert!(self.framed, "a frame begins with Encoder::framed");
-        self.cut();
+        self.seal_buffer();
         let length = self.len() - LENGTH_BYTES;
-        let said = i32::try_from(length).map_err(|_| EncodeError::FrameTooLong { length })?;
+        let prefix = i32::try_from(length).map_err(|_| EncodeError::FrameTooLong { length })?;
         if let Some(Part::Own(first)) = self.parts.first_mut() {
-            first[..LENGTH_BYTES].copy_from_slice(&said.to_be_bytes());
+            first[..LENGTH_BYTES].copy_from_slice(&prefix.to_be_bytes());
         }
         Ok(self.finish())
     }
 
-    fn cut(&mut self) {
+    fn seal_buffer(&mut self) {
         if !self.buffer.is_empty() {
             self.parts.push(Part::Own(self.buffer.split()));
         }
     }
 
-    /// Refuses versions that the API does not serve.
+    /// Fails unless the codec supports this version of the API.
     pub(crate) fn served(&self, api: ApiKey, version: i16) -> Result<()> {
         if api.serves(version) { Ok(()) } else { Err(EncodeError::Version { api, version }) }
     }
@@ -138,7 +140,7 @@ impl Encoder {
         }
     }
 
-    /// Whether a struct that may be null follows.
+    /// Writes the marker that precedes a nullable struct: 1 if the struct follows, and -1 if it is null.
     pub(crate) fn present(&mut self, value: bool) {
         self.buffer.put_i8(if value { 1 } else { -1 });
     }
@@ -163,7 +165,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// `null`: whether the version allows null.
+    /// Writes a nullable string. `null` is true if this version allows null.
     #[inline(never)]
     pub(crate) fn string_opt(
         &mut self,
@@ -186,19 +188,19 @@ impl Encoder {
         }
     }
 
-    /// The number of elements, or of bytes.
+    /// Writes the length prefix of an array or a byte string.
     #[inline(never)]
     pub(crate) fn count(&mut self, flex: bool, length: usize, field: &'static str) -> Result<()> {
-        let said = i32::try_from(length).map_err(|_| EncodeError::TooLong { field, length })?;
+        let prefix = i32::try_from(length).map_err(|_| EncodeError::TooLong { field, length })?;
         if flex {
-            self.uvarint(said as u32 + 1)
+            self.uvarint(prefix as u32 + 1)
         } else {
-            self.i32(said)
+            self.i32(prefix)
         }
         Ok(())
     }
 
-    /// `null`: whether the version allows null.
+    /// Writes the length prefix of a nullable array or byte string. `null` is true if this version allows null.
     pub(crate) fn count_opt(
         &mut self,
         flex: bool,
@@ -265,23 +267,23 @@ impl Encoder {
         if segment.len() <= COPIED_BYTES_MAX {
             self.buffer.put_slice(segment);
         } else {
-            self.cut();
+            self.seal_buffer();
             self.parts.push(Part::Shared(segment.clone()));
         }
     }
 
-    /// A tagged field: its size is known only when it is written, so it is written and then moved.
+    /// Writes a tagged field. Its size is known only after the value is written, so the value is then shifted to insert the size before it.
     pub(crate) fn tagged(&mut self, tag: u32, write: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         self.uvarint(tag);
-        let (begin, parts) = (self.buffer.len(), self.parts.len());
+        let (start, parts) = (self.buffer.len(), self.parts.len());
         write(self)?;
         assert_eq!(parts, self.parts.len(), "no tagged field holds records");
-        let size = self.buffer.len() - begin;
-        let said = u32::try_from(size).map_err(|_| EncodeError::FrameTooLong { length: size })?;
-        let (bytes, length) = uvarint(said);
+        let size = self.buffer.len() - start;
+        let prefix = u32::try_from(size).map_err(|_| EncodeError::FrameTooLong { length: size })?;
+        let (bytes, length) = uvarint(prefix);
         self.buffer.put_bytes(0, length);
-        self.buffer.copy_within(begin..begin + size, begin + length);
-        self.buffer[begin..begin + length].copy_from_slice(&bytes[..length]);
+        self.buffer.copy_within(start..start + size, start + length);
+        self.buffer[start..start + length].copy_from_slice(&bytes[..length]);
         Ok(())
     }
 }

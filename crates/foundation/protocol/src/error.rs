@@ -1,94 +1,93 @@
-//! Why a frame could not be decoded, or a message not encoded. One variant per fact; offsets count from the frame's
-//! first byte after its length.
+//! The errors of decoding and encoding, with one variant for each cause. Positions count from the first byte after the frame's length.
 
 use crate::ApiKey;
 use std::fmt;
 
-/// Why bytes are no message. The connection they came from should be closed.
+/// The reason why bytes are not a valid message. The connection that they came from should be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecodeError {
     /// The frame ends too early.
     Truncated {
-        /// Where the value begins.
+        /// The position at which the value starts.
         at: usize,
-        /// Bytes the value needs.
+        /// The number of bytes that the value needs.
         wanted: usize,
-        /// Bytes there are.
+        /// The number of bytes that remain.
         left: usize,
     },
-    /// A length below -1.
+    /// A length is below -1.
     NegativeLength {
-        /// Where the length ends.
+        /// The position after the length field.
         at: usize,
-        /// The length.
+        /// The invalid length.
         length: i64,
     },
-    /// A string longer than 32767 bytes.
+    /// A string is longer than 32767 bytes.
     StringTooLong {
-        /// Where the length ends.
+        /// The position after the length field.
         at: usize,
-        /// The length.
+        /// The string's declared length.
         length: usize,
     },
-    /// Null where the version does not allow it.
+    /// A value is null, which this version does not allow.
     Null {
-        /// Where the value begins.
+        /// The position at which the value starts.
         at: usize,
     },
-    /// More elements than the remaining bytes can hold.
+    /// A count declares more elements than the remaining bytes can hold.
     Count {
-        /// Where the count ends.
+        /// The position after the count.
         at: usize,
-        /// The count.
+        /// The declared number of elements.
         count: usize,
-        /// Bytes there are.
+        /// The number of bytes that remain.
         left: usize,
     },
-    /// Decoding would take more memory than the frame entitles to.
+    /// Decoding would exceed the decoder's memory budget.
     Budget {
-        /// Where the count ends.
+        /// The position after the count of the array that does not fit.
         at: usize,
-        /// Bytes of memory wanted.
+        /// The number of bytes that the array would allocate.
         wanted: usize,
-        /// Bytes of memory left.
+        /// The remaining budget, in bytes.
         left: usize,
     },
-    /// A varint of more than 32 bits.
+    /// A varint has more than 32 bits.
     Varint {
-        /// Where it begins.
+        /// The position at which the varint starts.
         at: usize,
     },
-    /// A string that is not UTF-8.
+    /// A string is not valid UTF-8.
     Utf8 {
-        /// The first byte that is wrong.
+        /// The position of the first invalid byte.
         at: usize,
     },
-    /// A tagged field that is shorter than its size says.
+    /// The value of a tagged field is shorter than the field's declared size.
     TagSize {
-        /// Where it ends.
+        /// The position at which the value ends.
         at: usize,
-        /// Its tag.
+        /// The field's tag.
         tag: u32,
-        /// Bytes left over.
+        /// The number of unread bytes in the field.
         left: usize,
     },
-    /// Bytes after the end of the message.
+    /// Bytes follow the end of the message.
     Trailing {
-        /// Where the message ends.
+        /// The position at which the message ends.
         at: usize,
-        /// Bytes left over.
+        /// The number of trailing bytes.
         left: usize,
     },
-    /// No API has this number.
+    /// The API key is unknown.
     UnknownApi {
-        /// The number.
+        /// The unknown API key.
         key: i16,
     },
-    /// The API is not served in this version.
+    /// The codec does not support this version of the API.
     Version {
         /// The API.
         api: ApiKey,
-        /// The version.
+        /// The unsupported version.
         version: i16,
     },
 }
@@ -122,38 +121,38 @@ impl fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// Why a message cannot be written in a version. Always a fault of the caller.
+/// The reason why a message cannot be encoded in a version. It is always the caller's mistake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EncodeError {
-    /// A field holds a value that the version cannot carry.
+    /// A field is set, but does not exist in this version.
     NoField {
-        /// `Struct.field`.
+        /// The field's name, as `Struct.field`.
         field: &'static str,
-        /// The version.
+        /// The version that lacks the field.
         version: i16,
     },
-    /// Null where the version does not allow it.
+    /// A field is null, which this version does not allow.
     Null {
-        /// `Struct.field`.
+        /// The field's name, as `Struct.field`.
         field: &'static str,
     },
-    /// A string longer than 32767 bytes, or anything longer than a 32-bit length can say.
+    /// A string is longer than 32767 bytes, or another value is too long for a 32-bit length.
     TooLong {
-        /// `Struct.field`.
+        /// The field's name, as `Struct.field`.
         field: &'static str,
-        /// Its length.
+        /// The value's length.
         length: usize,
     },
-    /// A frame longer than a 32-bit length can say.
+    /// The frame is too long for a 32-bit length.
     FrameTooLong {
-        /// Its length.
+        /// The frame's length in bytes.
         length: usize,
     },
-    /// The API is not served in this version.
+    /// The codec does not support this version of the API.
     Version {
         /// The API.
         api: ApiKey,
-        /// The version.
+        /// The unsupported version.
         version: i16,
     },
 }

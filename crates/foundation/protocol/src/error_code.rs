@@ -1,13 +1,13 @@
-//! Kafka's error codes, those of 4.4: number, name, whether a retry may help (as Kafka's own clients see it), and what
-//! it means in our words. Codes of newer brokers are carried unchanged.
+//! The error codes of Kafka 4.4. Each has its number, its name, whether Kafka's own clients treat it as retriable, and a description in
+//! Klamm's words. Unknown codes from newer brokers pass through unchanged.
 
 use std::fmt;
 
-/// An error code as it stands in a message. Zero is success.
+/// A Kafka error code, as it appears in a message. Zero means success.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ErrorCode(pub i16);
 
-struct Row {
+struct ErrorInfo {
     code: i16,
     name: &'static str,
     retriable: bool,
@@ -15,21 +15,21 @@ struct Row {
 }
 
 macro_rules! errors {
-    ($($code:literal $name:ident $fate:ident $text:literal)*) => {
+    ($($code:literal $name:ident $retry_policy:ident $text:literal)*) => {
         impl ErrorCode {
             $(#[doc = $text] pub const $name: Self = Self($code);)*
 
-            /// Every code that Kafka 4.4 knows, ascending.
+            /// All error codes of Kafka 4.4, in ascending order.
             pub const ALL: &[Self] = &[$(Self::$name),*];
         }
 
-        const ROWS: &[Row] = &[
-            $(Row { code: $code, name: stringify!($name), retriable: fate::$fate, text: $text },)*
+        const ERROR_TABLE: &[ErrorInfo] = &[
+            $(ErrorInfo { code: $code, name: stringify!($name), retriable: is_retriable::$retry_policy, text: $text },)*
         ];
     };
 }
 
-mod fate {
+mod is_retriable {
     #![allow(non_upper_case_globals)]
     pub(super) const fail: bool = false;
     pub(super) const retry: bool = true;
@@ -51,7 +51,7 @@ impl ErrorCode {
         self.row().map_or("UNKNOWN", |row| row.name)
     }
 
-    /// What it means, as a phrase.
+    /// Returns a short description of the error.
     pub fn text(self) -> &'static str {
         self.row().map_or("an error this version does not know", |row| row.text)
     }
@@ -61,9 +61,9 @@ impl ErrorCode {
         self.row().is_some_and(|row| row.retriable)
     }
 
-    fn row(self) -> Option<&'static Row> {
-        // The codes have no gaps and begin at -1; a test says so.
-        let row = usize::try_from(i32::from(self.0) + 1).ok().and_then(|at| ROWS.get(at));
+    fn row(self) -> Option<&'static ErrorInfo> {
+        // The codes are contiguous from -1, as a test checks, so a code plus 1 is its index.
+        let row = usize::try_from(i32::from(self.0) + 1).ok().and_then(|at| ERROR_TABLE.get(at));
         debug_assert!(row.is_none_or(|row| row.code == self.0));
         row
     }
@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn codes_have_no_gaps() {
-        assert!(ROWS.iter().map(|row| row.code).eq(-1..=136));
+        assert!(ERROR_TABLE.iter().map(|row| row.code).eq(-1..=136));
         assert_eq!(ErrorCode(6), ErrorCode::NOT_LEADER_OR_FOLLOWER);
         assert!(ErrorCode(6).is_retriable() && !ErrorCode(1).is_retriable());
         assert_eq!((ErrorCode(137).name(), ErrorCode(i16::MIN).name()), ("UNKNOWN", "UNKNOWN"));

@@ -16,9 +16,8 @@ impl RequestHeader<'_> {
     }
 }
 
-/// Reads the header of a request. The body follows it. The header may name a version that the broker does not
-/// serve. The caller must answer such a request: ApiVersions with a response of version 0, any other API by
-/// closing the connection.
+/// Reads the header of a request. The body follows it. The header may name a version that the broker does not serve. The caller must handle
+/// that case: for ApiVersions with a response of version 0, and for any other API by closing the connection.
 ///
 /// # Errors
 /// The API is unknown, or the bytes are not a header.
@@ -41,11 +40,11 @@ pub fn decode_response_header(
     ResponseHeader::decode(d, api.response_header_version(version))
 }
 
-/// A whole response: length, header, body. The segments follow each other on the wire. Beside it the first error that the
-/// body has, else `NONE`.
+/// Encodes a complete response frame: length, header and body. Returns the segments to send in order, and the first error code in the body,
+/// or `NONE` if there is none.
 ///
 /// # Errors
-/// If the version cannot carry the body.
+/// If the version cannot encode the body.
 pub fn encode_response_frame<M: Message>(
     version: i16,
     correlation_id: i32,
@@ -58,10 +57,10 @@ pub fn encode_response_frame<M: Message>(
     Ok((e.finish_frame()?, error))
 }
 
-/// A whole request: length, header, body. The segments are sent one after the other.
+/// Encodes a complete request frame: length, header and body. Returns the segments to send in order.
 ///
 /// # Errors
-/// The version cannot encode the body.
+/// If the version cannot encode the body.
 pub fn encode_request_frame<R: Request>(
     version: i16,
     correlation_id: i32,

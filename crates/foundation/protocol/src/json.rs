@@ -1,17 +1,17 @@
-//! Messages as JSON, in the form of Kafka's own converters (field names, base64, which fields are left out).
-//! For comparison and display; records show as their size.
+//! Converts messages to JSON as Kafka's own converters do, with the same field names, base64 encoding and omitted fields. It is meant for
+//! comparison and display, so record batches appear only as their size.
 
 use crate::{Blob, ErrorCode, Records, Str, Uuid};
 pub use serde_json::Value;
 use serde_json::{Map, json};
 
-/// Shows itself as JSON, in the form that a version has.
+/// A value that can be converted to JSON, with the fields of a given protocol version.
 pub trait ToJson {
-    /// The JSON of this value.
+    /// Returns this value as JSON.
     fn to_json(&self, version: i16) -> Value;
 }
 
-/// Collects the fields of a struct.
+/// Builds the JSON object for a struct's fields.
 #[derive(Default)]
 pub(crate) struct Object(Map<String, Value>);
 

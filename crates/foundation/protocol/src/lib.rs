@@ -1,17 +1,15 @@
 //! The Kafka protocol: generated messages and their codec. It has no I/O.
 //!
-//! One struct for each message serves all versions. [`Decode`] borrows from the frame, and never allocates
-//! more than the budget of its [`Decoder`]. [`Encode`] collects segments and copies no records.
+//! One struct for each message serves all versions. [`Decode`] borrows from the frame, and never allocates more than the budget of its
+//! [`Decoder`]. [`Encode`] collects segments and copies no records.
 //!
-//! - A server calls [`decode_request_header`] and `T::decode_all`, and answers with
-//!   [`encode_response_frame`].
+//! - A server calls [`decode_request_header`] and `T::decode_all`, and responds with [`encode_response_frame`].
 //! - A client calls [`encode_request_frame`], [`decode_response_header`] and `T::decode_all`.
 //!
 //! The decoding functions expect a frame without its 4-byte length. The encoding functions add the length.
 //!
-//! `cargo run -p xtask -- protocol` generates the messages from `schema/*.kmsg`. This crate checks only the
-//! form of messages, not their meaning. It knows Kafka's default values and no others. Record batches are in
-//! the crate `records`.
+//! `cargo run -p xtask -- protocol` generates the messages from `schema/*.kmsg`. This crate checks only the form of messages, not their
+//! meaning. It knows Kafka's default values and no others. Record batches are in the crate `records`.
 
 mod api;
 mod decoder;

@@ -1,16 +1,16 @@
-//! What all messages have in common, so that generic code can be written over them.
+//! The traits that all messages implement, for code that is generic over messages.
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder};
 
-/// Read from a frame. Borrows from it; allocates within the decoder's budget; never panics.
+/// A value that can be decoded from a frame. Decoding borrows from the frame, allocates only within the decoder's budget, and never panics.
 pub trait Decode<'a>: Sized {
-    /// Reads one value. A message (but not a part of one) refuses versions that its API does not serve.
+    /// Reads one value. A top-level message, unlike a nested struct, refuses versions that its API does not support.
     ///
     /// # Errors
-    /// What is wrong with the bytes, and where.
+    /// If the bytes are invalid. The error has the cause and the position.
     fn decode(d: &mut Decoder<'a>, version: i16) -> Result<Self, DecodeError>;
 
-    /// The fewest bytes that a value can take.
+    /// Returns the minimum encoded size of a value in this version, in bytes.
     fn size_min(version: i16) -> usize;
 
     /// Reads a value that takes up all remaining bytes.
@@ -24,7 +24,7 @@ pub trait Decode<'a>: Sized {
     }
 }
 
-/// Written to a frame.
+/// A value that can be encoded into a frame.
 pub trait Encode {
     /// Appends the value.
     ///
@@ -35,7 +35,7 @@ pub trait Encode {
 
 /// A request or a response.
 pub trait Message: Encode {
-    /// Its API.
+    /// The API that the message belongs to.
     const API: ApiKey;
 
     /// How long the client should wait (KIP-219); 0 in a message without such a field.
@@ -43,16 +43,16 @@ pub trait Message: Encode {
         0
     }
 
-    /// Tells the client how long it should wait. A message without such a field stays as it is.
+    /// Sets how long the client should wait. It has no effect on a message without such a field.
     fn set_throttle_time_ms(&mut self, _ms: i32) {}
 }
 
-/// A request, and what answers it.
+/// A request message, with the type of its response.
 ///
 /// ```
 /// use klamm_protocol::{Decode, DecodeError, Decoder, Request, decode_response_header};
 ///
-/// fn answer<'r, R: Request>(frame: &'r [u8], version: i16) -> Result<(i32, R::Response<'r>), DecodeError> {
+/// fn decode_response<'r, R: Request>(frame: &'r [u8], version: i16) -> Result<(i32, R::Response<'r>), DecodeError> {
 ///     let mut d = Decoder::trusting(frame);
 ///     let header = decode_response_header(&mut d, R::API, version)?;
 ///     Ok((header.correlation_id, R::Response::decode_all(d, version)?))

@@ -1,16 +1,16 @@
-//! Seeded random messages, valid in a version: for round trips, fuzzing and simulation.
-//! The same seed gives the same message. Half of all values are edges (zero, extremes, empty, null).
+//! Generates random messages that are valid in a given version, for round-trip tests, fuzzing and simulation. The same seed produces the
+//! same message. Half of all values are edge cases (zero, extremes, empty, null).
 
 use crate::{Blob, ErrorCode, Records, Str, Uuid};
 use bytes::Bytes;
 
-/// A random value that a version can carry.
+/// A type whose values can be generated at random.
 pub trait Sample: Sized {
-    /// Draws one.
+    /// Generates a random value that `version` can encode.
     fn sample(g: &mut Gen, version: i16) -> Self;
 }
 
-/// A seeded source of random numbers (SplitMix64), and a limit for the size of what is drawn.
+/// A seeded random number generator (SplitMix64), with a budget that limits the size of the generated values.
 #[derive(Debug, Clone)]
 pub struct Gen {
     state: u64,
@@ -18,7 +18,7 @@ pub struct Gen {
 }
 
 impl Gen {
-    /// From a seed. What is drawn from it has some hundred array elements at most.
+    /// Creates a generator from a seed. All values that it generates have at most a few hundred array elements in total.
     pub fn new(seed: u64) -> Self {
         Self { state: seed, elements_left: 300 }
     }
@@ -32,7 +32,7 @@ impl Gen {
         bits ^ (bits >> 31)
     }
 
-    /// A number below `end`; 0 if that is 0.
+    /// Returns a random number below `end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: usize) -> usize {
         usize::try_from(self.bits() % (end.max(1) as u64)).unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! The field types that Rust has no word for: borrowed text and bytes, uuid, records.
+//! The protocol's non-primitive field types: borrowed text and bytes, UUIDs, and record batches.
 
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -19,7 +19,7 @@ impl Uuid {
     pub const ZERO: Self = Self([0; 16]);
 }
 
-/// As Kafka writes it: base64 for URLs, without padding.
+/// Formats the id as Kafka does: URL-safe base64 without padding.
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -38,17 +38,18 @@ impl fmt::Debug for Uuid {
     }
 }
 
-/// Record batches, opaque here. Decoding gives `Borrowed`; encoding appends `Segments` without copying them.
+/// The bytes of record batches, which this crate does not parse. Decoding yields `Borrowed`. Encoding shares large `Segments` without
+/// copying.
 #[derive(Clone)]
 pub enum Records<'a> {
-    /// A part of the frame.
+    /// A slice of the decoded frame.
     Borrowed(&'a [u8]),
-    /// Pieces that follow each other, shared with whoever holds them.
+    /// Consecutive reference-counted buffers.
     Segments(Vec<Bytes>),
 }
 
 impl Records<'_> {
-    /// How many bytes there are.
+    /// Returns the total length in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Borrowed(bytes) => bytes.len(),
@@ -56,12 +57,12 @@ impl Records<'_> {
         }
     }
 
-    /// Whether there is no byte.
+    /// Whether the length is zero.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The pieces, in order.
+    /// Returns the bytes as consecutive slices.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         let (borrowed, segments) = match self {
             Self::Borrowed(bytes) => (Some(*bytes), &[][..]),
@@ -92,7 +93,7 @@ impl Default for Records<'_> {
     }
 }
 
-/// Equal bytes, however they are cut.
+/// Compares the bytes, regardless of how they are split into segments.
 impl PartialEq for Records<'_> {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.pieces().flatten().eq(other.pieces().flatten())
@@ -107,7 +108,7 @@ impl From<Bytes> for Records<'_> {
     }
 }
 
-/// Length only: records are long and not text.
+/// Shows only the length, because record batches are large and binary.
 impl fmt::Debug for Records<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Records({} bytes)", self.len())

@@ -1,5 +1,5 @@
-//! What decoding really allocates, for good and for hostile frames: at most 3 x frame + 1 MiB, so that with the frame
-//! itself the promise of 4 x frame + 1 MiB holds. A binary of its own, with one test: it counts all allocations.
+//! Measures the memory that decoding allocates, for valid and hostile frames. The limit is 3 x frame + 1 MiB, which with the frame itself
+//! makes the promised 4 x frame + 1 MiB. The test counts all allocations, so it has a binary of its own.
 
 #[allow(dead_code, reason = "this test uses a part of the table")]
 #[path = "all/codec.rs"]
@@ -11,7 +11,7 @@ use peak_alloc::PeakAlloc;
 #[global_allocator]
 static ALLOCATED: PeakAlloc = PeakAlloc;
 
-/// The most that decoding holds at once, in bytes.
+/// Returns the peak memory use of decoding `frame`, in bytes.
 fn peak(codec: &codec::Codec, frame: &[u8], version: i16) -> usize {
     let before = ALLOCATED.current_usage();
     ALLOCATED.reset_peak_usage();
@@ -20,13 +20,13 @@ fn peak(codec: &codec::Codec, frame: &[u8], version: i16) -> usize {
 }
 
 #[test]
-fn decoding_keeps_its_budget() {
+fn decoding_stays_within_its_memory_budget() {
     let mut g = Gen::new(9);
-    let mut most = 0;
+    let mut peak_percent = 0;
     for codec in codec::all() {
         for version in codec.versions() {
             let mut frames: Vec<Vec<u8>> = (0..6).map(|seed| (codec.round_trip)(seed, version)).collect();
-            // Long frames of one value: as much array as the form allows.
+            // Long frames of one repeated byte, which decode to arrays that are as large as the format allows.
             frames.extend([0, 1, 2, 0x0f].map(|value| vec![value; 300_000]));
             for count in [10_000_i32, 60_000, 250_000] {
                 for prefix in [0, 2, 4, 6, 8, 12] {
@@ -39,7 +39,7 @@ fn decoding_keeps_its_budget() {
                     let peak = peak(&codec, frame, version);
                     let allowed = 3 * frame.len() + (1 << 20);
                     assert!(peak <= allowed, "{} v{version}: {peak} of {allowed} bytes", codec.name);
-                    most = most.max(peak * 100 / allowed);
+                    peak_percent = peak_percent.max(peak * 100 / allowed);
                     let at = g.below(frame.len().min(64));
                     if let Some(byte) = frame.get_mut(at) {
                         *byte = [0x7f, 0xff, g.bits() as u8][flips];
@@ -48,7 +48,7 @@ fn decoding_keeps_its_budget() {
             }
         }
     }
-    assert!(most > 90, "the hostile frames came near the budget: {most} %");
+    assert!(peak_percent > 90, "the hostile frames came near the budget: {peak_percent} %");
 }
 
 fn uvarint(mut value: u32) -> Vec<u8> {

@@ -1,9 +1,7 @@
-//! Builds a batch record by record: for tests, the simulator and tools, and for compaction and transaction
-//! markers later.
+//! Builds a batch record by record, for tests, the simulator, tools, compaction and transaction markers.
 //!
-//! Contract: the batch that `build` returns passes `validate` and contains exactly the pushed records. If
-//! clients may not send such a batch, it passes with `Limits::broker`. Offset deltas count up from 0 unless
-//! the caller sets them.
+//! Contract: the batch that `build` returns passes `validate` and contains exactly the pushed records. If clients may not send such a
+//! batch, it passes with `Limits::broker`. Offset deltas count up from 0 unless the caller sets them.
 
 use bytes::Bytes;
 
@@ -17,7 +15,7 @@ use crate::{
 /// A header's key and value.
 pub type HeaderRef<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// A batch in the making.
+/// A builder for one record batch.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     compression: Compression,
@@ -29,7 +27,7 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// An empty batch at offset 0, without producer.
+    /// Creates a builder for an empty batch at offset 0, without a producer id.
     pub fn new(compression: Compression) -> BatchBuilder {
         let header = BatchHeader {
             base_offset: 0,
@@ -74,26 +72,27 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes it part of a transaction.
+    /// Marks the batch as transactional.
     pub fn transactional(mut self) -> BatchBuilder {
         self.header.attributes = self.header.attributes.with_transactional(true);
         self
     }
 
-    /// Makes it a control batch.
+    /// Marks the batch as a control batch.
     pub fn control(mut self) -> BatchBuilder {
         self.header.attributes = self.header.attributes.with_control(true);
         self
     }
 
-    /// Gives all records the broker's time, in milliseconds.
+    /// Sets the timestamp type to `LogAppendTime`, so that all records have the broker's time `now_ms`.
     pub fn append_time(mut self, now_ms: i64) -> BatchBuilder {
         self.append_time_ms = Some(now_ms);
         self.header.attributes = self.header.attributes.with_timestamp_type(TimestampType::LogAppendTime);
         self
     }
 
-    /// Sets the delete horizon in milliseconds (KIP-534), which takes the base timestamp's place. Before the first push.
+    /// Sets the delete horizon in milliseconds (KIP-534), which replaces the base timestamp. It must be called before the first record is
+    /// pushed.
     pub fn delete_horizon(mut self, horizon_ms: i64) -> BatchBuilder {
         assert!(self.header.record_count == 0, "deltas count from the horizon");
         self.base_timestamp = Some(horizon_ms);
@@ -101,7 +100,8 @@ impl BatchBuilder {
         self
     }
 
-    /// Keeps the batch's old end, whatever records are left in it (compaction). May leave it empty.
+    /// Sets the last offset delta explicitly, so that a compacted batch keeps its original offset range. The batch may then have no
+    /// records.
     pub fn last_offset_delta(mut self, last_offset_delta: i32) -> BatchBuilder {
         self.last_offset_delta = Some(last_offset_delta);
         self
@@ -118,7 +118,7 @@ impl BatchBuilder {
         self.push_at(self.header.last_offset_delta + 1, timestamp_ms, key, value, headers);
     }
 
-    /// Appends a record at `offset_delta`, which must be above all before it.
+    /// Appends a record at `offset_delta`, which must be greater than that of every earlier record.
     pub fn push_at(
         &mut self,
         offset_delta: i32,
@@ -177,12 +177,12 @@ impl BatchBuilder {
         self.header.max_timestamp = self.header.max_timestamp.max(timestamp_ms);
     }
 
-    /// Records so far.
+    /// Returns the number of records pushed so far.
     pub fn record_count(&self) -> i32 {
         self.header.record_count
     }
 
-    /// Size so far, uncompressed, with the head.
+    /// Returns the batch's current uncompressed size in bytes, including the header.
     pub fn bytes(&self) -> usize {
         HEAD_BYTES + self.payload.len()
     }
@@ -208,15 +208,15 @@ impl BatchBuilder {
         if i32::try_from(bytes).is_err() {
             return Err(BatchError::TooLarge { bytes, bytes_max: i32::MAX as usize });
         }
-        let packed = match header.attributes.codec()? {
+        let compressed = match header.attributes.codec()? {
             Codec::None => self.payload,
             _ => compress(self.compression, &self.payload)?,
         };
-        close(header, &packed)
+        close(header, &compressed)
     }
 }
 
-/// Sets length and CRC of `header` to those of `payload`, and joins them. Errors: `TooLarge` above 2 GiB.
+/// Joins `header` and `payload` into a batch, and fills in its length and CRC. Errors: `TooLarge` above 2 GiB.
 pub(crate) fn close(mut header: BatchHeader, payload: &[u8]) -> Result<Bytes, BatchError> {
     let bytes = HEAD_BYTES + payload.len();
     let too_large = |_| BatchError::TooLarge { bytes, bytes_max: i32::MAX as usize };

@@ -26,10 +26,10 @@ use crate::{BatchError, RecordFault};
 /// How a payload is compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// gzip
+    /// gzip (RFC 1952).
     Gzip,
     /// Snappy, raw or framed like snappy-java ("xerial").
     Snappy,
@@ -40,15 +40,15 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// All of them, by id.
+    /// All codecs, in the order of their ids.
     pub const ALL: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-    /// The id in the attribute bits.
+    /// Returns the codec's id, as it appears in a batch's attributes.
     pub fn id(self) -> u8 {
         self as u8
     }
 
-    /// The codec of an id. Errors: `UnknownCodec`.
+    /// Returns the codec with this id. Errors: `UnknownCodec`.
     pub fn from_id(id: u8) -> Result<Codec, BatchError> {
         Codec::ALL.get(usize::from(id)).copied().ok_or(BatchError::UnknownCodec { id })
     }
@@ -64,7 +64,7 @@ impl Codec {
         }
     }
 
-    /// The levels that Kafka's topic configuration allows; `None` where there are none.
+    /// Returns the levels that Kafka's topic configuration allows, or `None` for a codec without levels.
     pub fn levels(self) -> Option<RangeInclusive<i32>> {
         match self {
             Codec::None | Codec::Snappy => None,
@@ -84,7 +84,7 @@ impl fmt::Display for Codec {
 impl FromStr for Codec {
     type Err = ();
 
-    /// By Kafka's name; "uncompressed" is another name of "none".
+    /// Parses Kafka's name of a codec. "uncompressed" is an alias of "none".
     fn from_str(name: &str) -> Result<Codec, ()> {
         if name == "uncompressed" {
             return Ok(Codec::None);
@@ -101,13 +101,13 @@ pub struct Compression {
 }
 
 impl Compression {
-    /// With the codec's own default level.
+    /// Selects `codec` at its default level.
     pub fn of(codec: Codec) -> Compression {
         Compression { codec, level: None }
     }
 
-    /// With a level. -1 is the default for gzip, as in Kafka. LZ4 levels are accepted and change nothing: the library
-    /// here has one. Errors: `Level`.
+    /// Selects `codec` at `level`. For gzip, -1 selects the default, as in Kafka. LZ4 levels are accepted but have no effect, because the
+    /// library has only one. Errors: `Level`.
     pub fn with_level(codec: Codec, level: i32) -> Result<Compression, BatchError> {
         if codec == Codec::Gzip && level == -1 {
             return Ok(Compression::of(codec));
@@ -129,45 +129,45 @@ impl Compression {
     }
 }
 
-/// How far a payload may inflate.
+/// The limits on the decompressed size of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecompressCap {
-    /// Most bytes of output.
+    /// The maximum decompressed size, in bytes.
     pub bytes_max: usize,
-    /// Most bytes of output for each byte of input, applied above `RATIO_FREE_BYTES`.
+    /// The maximum ratio of decompressed to compressed size. It applies only to output above `RATIO_FREE_BYTES`.
     pub ratio_max: usize,
 }
 
 impl DecompressCap {
-    /// Output below this is never refused for its ratio: a small batch of equal records is honest at 10,000 : 1.
+    /// Output up to this size is exempt from the ratio limit, because a small batch of identical records can legitimately reach 10,000 : 1.
     pub const RATIO_FREE_BYTES: usize = 1 << 20;
 
-    /// At most `bytes_max`, at any ratio up to 1024 (gzip cannot exceed 1032).
+    /// Creates a limit of `bytes_max` bytes and a ratio of 1024 (gzip cannot exceed 1032).
     pub const fn of_bytes(bytes_max: usize) -> DecompressCap {
         DecompressCap { bytes_max, ratio_max: 1024 }
     }
 
-    /// Most bytes of output for `input_bytes` of input.
+    /// Returns the maximum decompressed size for `input_bytes` of compressed input.
     pub fn limit_bytes(self, input_bytes: usize) -> usize {
         self.bytes_max.min(input_bytes.saturating_mul(self.ratio_max).max(Self::RATIO_FREE_BYTES))
     }
 }
 
 impl Default for DecompressCap {
-    /// 64 MiB.
+    /// Returns a limit of 64 MiB.
     fn default() -> DecompressCap {
         DecompressCap::of_bytes(64 << 20)
     }
 }
 
-/// Why a codec stopped.
+/// The reason why compression or decompression failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// At the cap.
-    Cap,
-    /// At bad bytes.
+    /// The output exceeded the size limit.
+    LimitExceeded,
+    /// The input is invalid, or the codec failed, as the text describes.
     Bad(&'static str),
-    /// The sink found a bad record, at this index.
+    /// The sink found an invalid record at this index.
     Record(u32, RecordFault),
 }
 
@@ -185,7 +185,7 @@ pub(crate) fn stream(codec: Codec, payload: &[u8], limit_bytes: usize, sink: Sin
     }
 }
 
-/// Copies a decoder's output into a sink. `bad` is the result if the decoder fails.
+/// Copies a decoder's output into a sink. Returns the error `bad` if the decoder fails.
 fn drain(mut decoder: impl Read, bad: Fault, sink: Sink<'_>) -> Result<(), Fault> {
     let mut chunk = vec![0; 32 << 10];
     loop {
@@ -233,7 +233,7 @@ pub fn compress(compression: Compression, payload: &[u8]) -> Result<Vec<u8>, Bat
 
 pub(crate) fn error(codec: Codec, fault: Fault, bytes: usize, bytes_max: usize) -> BatchError {
     match fault {
-        Fault::Cap => BatchError::Inflated { codec, bytes, bytes_max },
+        Fault::LimitExceeded => BatchError::Inflated { codec, bytes, bytes_max },
         Fault::Bad(what) => BatchError::Payload { codec, what },
         Fault::Record(index, fault) => BatchError::Record { index, fault },
     }

@@ -7,19 +7,19 @@ use bytes::Bytes;
 
 use crate::{BatchBuilder, BatchError, Codec, Compression, Limits, Record, ValidBatch, single, validate};
 
-/// The kinds of control record, from their key.
+/// The type of a control record, as its key specifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {
-    /// 0: a transaction ends without effect.
+    /// Type 0: the transaction is aborted.
     Abort,
-    /// 1: a transaction takes effect.
+    /// Type 1: the transaction is committed.
     Commit,
-    /// Any other: leader change, snapshot marks, versions of KRaft.
+    /// Any other type, such as KRaft's leader changes, snapshot headers and footers, and version records.
     Other(i16),
 }
 
 impl ControlType {
-    /// From a control record's key (version, type). `None` if it is too short.
+    /// Parses a control record's key, which has a version and a type. Returns `None` if the key is too short.
     pub fn read(key: &[u8]) -> Option<ControlType> {
         let [_, _, high, low] = *key.first_chunk::<4>()?;
         Some(match i16::from_be_bytes([high, low]) {
@@ -30,17 +30,17 @@ impl ControlType {
     }
 }
 
-/// The end of a transaction in one partition.
+/// The commit or abort marker that ends a transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTxnMarker {
-    /// Commit or abort.
+    /// True for a commit, and false for an abort.
     pub commit: bool,
     /// Epoch of the transaction coordinator.
     pub coordinator_epoch: i32,
 }
 
 impl EndTxnMarker {
-    /// The marker in a record of a control batch. `None` for other kinds, and for malformed ones.
+    /// Parses the marker in a record of a control batch. Returns `None` for other control types and for malformed records.
     pub fn read(record: &Record<'_>) -> Option<EndTxnMarker> {
         let commit = match ControlType::read(record.key?)? {
             ControlType::Commit => true,
@@ -51,7 +51,7 @@ impl EndTxnMarker {
         Some(EndTxnMarker { commit, coordinator_epoch: i32::from_be_bytes(epoch) })
     }
 
-    /// A control batch with this marker, at offset 0. `now_ms` in milliseconds.
+    /// Builds a control batch with this marker, at offset 0 and with the timestamp `now_ms`.
     ///
     /// Errors: `Producer` or `Transactional` if the producer id is negative.
     pub fn batch(self, producer_id: i64, producer_epoch: i16, now_ms: i64) -> Result<ValidBatch, BatchError> {

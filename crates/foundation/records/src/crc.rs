@@ -14,7 +14,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 pub struct Crc32c(Digest);
 
 impl Crc32c {
-    /// Of no bytes yet.
+    /// Creates a checksum of no bytes.
     pub fn new() -> Crc32c {
         Crc32c(Digest::new(CrcAlgorithm::Crc32Iscsi))
     }
@@ -25,7 +25,7 @@ impl Crc32c {
         self
     }
 
-    /// The CRC of all slices so far; more may follow.
+    /// Returns the CRC of all slices so far. More slices may still be added.
     pub fn value(&self) -> u32 {
         self.0.finalize() as u32
     }
@@ -48,25 +48,25 @@ pub(crate) fn crc32c_of_changed_prefix(whole: u32, old: &[u8], new: &[u8], rest_
     let mut difference = crc32c(old) ^ crc32c(new);
     for (bit, power) in POWERS[3..].iter().enumerate() {
         if rest_bytes >> bit & 1 == 1 {
-            difference = times(*power, difference);
+            difference = multiply_mod(*power, difference);
         }
     }
     whole ^ difference
 }
 
-/// x^(2^n) modulo the polynomial, for n up to bit 31 of a length in bytes (three more in bits).
+/// x^(2^n) modulo the CRC polynomial, for each n. A length in bytes has 32 bits, and converting it to bits adds three more.
 const POWERS: [u32; 35] = {
     let mut powers = [1 << 30; 35];
     let mut n = 1;
     while n < powers.len() {
-        powers[n] = times(powers[n - 1], powers[n - 1]);
+        powers[n] = multiply_mod(powers[n - 1], powers[n - 1]);
         n += 1;
     }
     powers
 };
 
-/// The product modulo Castagnoli's polynomial, coefficients reflected: the highest bit is that of x^0.
-const fn times(a: u32, b: u32) -> u32 {
+/// Multiplies two polynomials modulo Castagnoli's polynomial. The coefficients are reflected: the highest bit is that of x^0.
+const fn multiply_mod(a: u32, b: u32) -> u32 {
     let (mut product, mut shifted, mut bit) = (0, b, 32);
     while bit > 0 {
         bit -= 1;
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn slices_equal_the_whole() {
+    fn incremental_crc_equals_single_crc() {
         let bytes: Vec<u8> = (0..1000u32).map(|i| (i * 7) as u8).collect();
         for cut in [0, 1, 61, 512, 999, 1000] {
             let mut crc = Crc32c::new();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn powers_reach_beyond_what_a_test_can_hold() {
+    fn changed_prefix_agrees_with_checksum_combine_for_huge_lengths() {
         let combine = |difference: u32, bytes: u32| {
             crc_fast::checksum_combine(CrcAlgorithm::Crc32Iscsi, difference.into(), 0, bytes.into()) as u32
         };

@@ -1,13 +1,14 @@
-//! Cuts a batch at an offset.
+//! Truncates a batch at an offset.
 
 use crate::{
     BatchBuilder, BatchError, Compression, DecompressCap, Limits, RecordIter, TimestampType, ValidBatch,
     decompress, single, validate,
 };
 
-/// The records of a batch before an offset that lies within it, as a batch of their own. It has no producer: nobody repeats it.
+/// Returns a new batch with the records of `batch` that precede `offset`, which must lie within the batch. The new batch has no producer
+/// id, because no producer will retry it.
 ///
-/// Errors: those of [`decompress`], and those of a record that is damaged.
+/// Errors: those of [`decompress`], and those of a corrupt record.
 pub fn before(batch: &ValidBatch, offset: i64, cap: DecompressCap) -> Result<ValidBatch, BatchError> {
     let header = batch.header();
     let end = offset - header.base_offset;
@@ -33,7 +34,7 @@ mod tests {
     use crate::{Codec, PatchedHead};
 
     #[test]
-    fn what_comes_before_stays_as_it_is() {
+    fn preserves_the_records_before_the_offset() {
         for codec in [Codec::None, Codec::Lz4] {
             let mut builder = BatchBuilder::new(Compression::of(codec)).producer(5, 0, 7);
             for i in 0..10 {

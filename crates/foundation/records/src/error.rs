@@ -6,7 +6,7 @@
 
 use crate::Codec;
 
-/// The answer an error deserves. The comments name Kafka's error code.
+/// The category of a batch error, which determines the response. Each variant's documentation names Kafka's error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorClass {
     /// Damaged bytes: CORRUPT_MESSAGE (2), retriable.
@@ -19,26 +19,26 @@ pub enum ErrorClass {
     InvalidProducerEpoch,
     /// MESSAGE_TOO_LARGE (10).
     TooLarge,
-    /// UNSUPPORTED_FOR_MESSAGE_FORMAT (43). Kafka itself answers INVALID_RECORD to old magic in a produce request.
+    /// UNSUPPORTED_FOR_MESSAGE_FORMAT (43). Kafka itself responds with INVALID_RECORD to an old magic byte in a produce request.
     UnsupportedFormat,
     /// UNSUPPORTED_COMPRESSION_TYPE (76).
     UnsupportedCodec,
 }
 
-/// What is wrong with one record.
+/// The reason why a single record is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RecordFault {
     /// The payload ends within the record.
     Truncated,
     /// A varint is longer than its type, or carries bits beyond it.
     Varint,
-    /// The length of the record is negative, or differs from that of its fields.
+    /// The record's length is negative, or differs from the total length of its fields.
     Length,
     /// The length of the key is below -1 or beyond the record.
     Key,
     /// The length of the value is below -1 or beyond the record.
     Value,
-    /// A header count, key or value is negative or beyond the record.
+    /// The header count, or the length of a header's key or value, is negative or extends beyond the record.
     Headers,
     /// Offset deltas do not increase, or leave `0..=last_offset_delta`.
     OffsetDelta,
@@ -46,21 +46,21 @@ pub enum RecordFault {
     Trailing,
 }
 
-/// A batch, or a records field, that is not accepted. `at` counts bytes from the start of the records field.
+/// The reason why a batch or a records field is refused. `at` counts bytes from the start of the records field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError {
-    /// Fewer bytes than the batch needs.
+    /// The input ends before the batch does.
     #[error("batch at byte {at} needs {need_bytes} bytes, {have_bytes} are there")]
     Truncated {
         /// Start of the batch.
         at: usize,
-        /// Bytes the batch needs, as far as its head tells.
+        /// The number of bytes that the batch needs, as far as its header shows.
         need_bytes: usize,
-        /// Bytes there are.
+        /// The number of bytes available.
         have_bytes: usize,
     },
-    /// The length field is negative or leaves no room for the head.
+    /// The length field is negative, or too small for the header.
     #[error("batch at byte {at} has length {batch_length}, below the header's 49")]
     Length {
         /// Start of the batch.
@@ -68,7 +68,7 @@ pub enum BatchError {
         /// The length field.
         batch_length: i32,
     },
-    /// Any message format but 2.
+    /// The message format is not version 2.
     #[error("batch at byte {at} has magic {magic}; only 2 is supported")]
     Magic {
         /// Start of the batch.
@@ -76,12 +76,12 @@ pub enum BatchError {
         /// The magic byte.
         magic: i8,
     },
-    /// The stored CRC is not that of the bytes.
+    /// The stored CRC does not match the batch's bytes.
     #[error("batch says CRC32C {stored:#010x}, its bytes have {computed:#010x}")]
     Crc {
-        /// In the head.
+        /// The CRC in the batch's header.
         stored: u32,
-        /// Of the bytes.
+        /// The CRC computed from the batch's bytes.
         computed: u32,
     },
     /// A records field without a batch, where one is needed.
@@ -90,25 +90,25 @@ pub enum BatchError {
     /// A records field with more than one batch, where one is allowed.
     #[error("more than one record batch; a second begins at byte {at}")]
     SecondBatch {
-        /// Where the second begins.
+        /// The position at which the second batch starts.
         at: usize,
     },
     /// The batch is above `max.message.bytes`.
     #[error("batch of {bytes} bytes is above the {bytes_max} allowed")]
     TooLarge {
-        /// Its size.
+        /// The batch's size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The size limit in bytes.
         bytes_max: usize,
     },
-    /// Decompression went beyond its cap and was stopped.
+    /// The decompressed payload exceeds its size limit, so decompression was stopped.
     #[error("{codec} payload of {bytes} bytes inflates beyond {bytes_max} bytes")]
     Inflated {
-        /// How it is compressed.
+        /// The payload's codec.
         codec: Codec,
         /// Compressed size.
         bytes: usize,
-        /// Where decompression stopped.
+        /// The limit at which decompression stopped.
         bytes_max: usize,
     },
     /// A codec id that no version of Kafka has, or one left out of this build.
@@ -117,26 +117,26 @@ pub enum BatchError {
         /// Bits 0-2 of the attributes.
         id: u8,
     },
-    /// The compressed payload is not what its codec writes.
+    /// The payload is not valid data of its codec.
     #[error("{codec} payload: {what}")]
     Payload {
-        /// How it is said to be compressed.
+        /// The codec that the batch's attributes declare.
         codec: Codec,
-        /// What is wrong.
+        /// A description of the defect.
         what: &'static str,
     },
-    /// Record count and last offset delta contradict each other or the origin's rules.
+    /// The record count and the last offset delta contradict each other, or break the rules for the batch's origin.
     #[error("batch counts {record_count} records, its last offset delta is {last_offset_delta}")]
     Count {
-        /// The count field.
+        /// The header's record count.
         record_count: i32,
-        /// The delta field.
+        /// The header's last offset delta.
         last_offset_delta: i32,
     },
-    /// A client must send base offset 0; no batch may have a negative one or one whose last offset overflows.
+    /// The base offset is invalid. A client must send 0, and no batch may have a negative base offset or a last offset that overflows.
     #[error("base offset {base_offset} is not allowed here")]
     BaseOffset {
-        /// The field.
+        /// The header's base offset.
         base_offset: i64,
     },
     /// Clients may not write control batches.
@@ -150,33 +150,33 @@ pub enum BatchError {
         "producer id {producer_id}, epoch {producer_epoch}, base sequence {base_sequence} are inconsistent"
     )]
     Producer {
-        /// The id.
+        /// The header's producer id.
         producer_id: i64,
-        /// The epoch.
+        /// The header's producer epoch.
         producer_epoch: i16,
-        /// The first sequence.
+        /// The header's base sequence.
         base_sequence: i32,
     },
-    /// Epochs of producers begin with 0, so a negative one is below that of every producer.
+    /// The producer epoch is negative. Epochs start at 0, so it is older than that of any producer.
     #[error("batch of producer {producer_id} has epoch {producer_epoch}; epochs begin with 0")]
     ProducerEpoch {
-        /// The id.
+        /// The header's producer id.
         producer_id: i64,
-        /// The epoch.
+        /// The negative producer epoch.
         producer_epoch: i16,
     },
     /// A transactional batch needs a producer id.
     #[error("transactional batch without a producer id")]
     Transactional,
-    /// Clients may not say that the broker set the timestamps.
+    /// Clients may not set the timestamp type `LogAppendTime`.
     #[error("timestamps of type LogAppendTime from a client are not allowed")]
     AppendTime,
     /// One record is malformed.
     #[error("record {index} of the batch: {fault:?}")]
     Record {
-        /// Which, from 0.
+        /// The record's index in the batch, from 0.
         index: u32,
-        /// What is wrong.
+        /// The defect of the record.
         fault: RecordFault,
     },
     /// A compression level outside the codec's range.
@@ -184,13 +184,13 @@ pub enum BatchError {
     Level {
         /// The codec.
         codec: Codec,
-        /// The level asked for.
+        /// The requested level.
         level: i32,
     },
 }
 
 impl BatchError {
-    /// Which kind of answer this deserves.
+    /// Returns the category of this error, which determines Kafka's error code in the response.
     pub fn class(&self) -> ErrorClass {
         use BatchError::*;
         match self {

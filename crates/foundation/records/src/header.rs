@@ -6,54 +6,54 @@
 
 use crate::{BatchError, Codec};
 
-/// Bytes of the head: everything before the records.
+/// The size of a batch's header, which is everything before the records.
 pub const HEAD_BYTES: usize = 61;
-/// Bytes before those that `batch_length` counts: base offset and the length itself.
+/// The size of the two fields that `batch_length` does not count: the base offset and the length itself.
 pub const LENGTH_PREFIX_BYTES: usize = 12;
-/// The only message format here.
+/// The magic byte of the only supported message format.
 pub const MAGIC: i8 = 2;
 /// The timestamp of a record that has none. Records from before 1970 have lower ones.
 pub const NO_TIMESTAMP: i64 = -1;
 
-/// Where each field begins, in bytes from the start of the batch.
+/// The position of each header field, in bytes from the start of the batch.
 pub mod field {
-    /// i64
+    /// The position of the base offset (`i64`).
     pub const BASE_OFFSET: usize = 0;
-    /// i32, bytes after this field
+    /// The position of the batch length (`i32`), which counts the bytes after this field.
     pub const BATCH_LENGTH: usize = 8;
-    /// i32
+    /// The position of the partition leader epoch (`i32`).
     pub const PARTITION_LEADER_EPOCH: usize = 12;
-    /// i8, at the same place in all formats
+    /// The position of the magic byte (`i8`), which is the same in all message formats.
     pub const MAGIC: usize = 16;
-    /// u32, CRC32C of all bytes from `ATTRIBUTES` on
+    /// The position of the CRC32C (`u32`), which covers all bytes from `ATTRIBUTES` on.
     pub const CRC: usize = 17;
-    /// i16
+    /// The position of the attributes (`i16`).
     pub const ATTRIBUTES: usize = 21;
-    /// i32
+    /// The position of the last offset delta (`i32`).
     pub const LAST_OFFSET_DELTA: usize = 23;
-    /// i64, milliseconds
+    /// The position of the base timestamp (`i64`, in milliseconds).
     pub const BASE_TIMESTAMP: usize = 27;
-    /// i64, milliseconds
+    /// The position of the maximum timestamp (`i64`, in milliseconds).
     pub const MAX_TIMESTAMP: usize = 35;
-    /// i64
+    /// The position of the producer id (`i64`).
     pub const PRODUCER_ID: usize = 43;
-    /// i16
+    /// The position of the producer epoch (`i16`).
     pub const PRODUCER_EPOCH: usize = 51;
-    /// i32
+    /// The position of the base sequence (`i32`).
     pub const BASE_SEQUENCE: usize = 53;
-    /// i32
+    /// The position of the record count (`i32`).
     pub const RECORD_COUNT: usize = 57;
 }
 
 const _: () = assert!(field::RECORD_COUNT + 4 == HEAD_BYTES);
 const _: () = assert!(field::BATCH_LENGTH + 4 == LENGTH_PREFIX_BYTES);
 
-/// Who set the timestamps.
+/// The source of a batch's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TimestampType {
-    /// The producer: each record has its own.
+    /// The producer set the timestamps, and each record has its own.
     CreateTime,
-    /// The broker: all records have the batch's `max_timestamp`.
+    /// The broker set the timestamp, and all records have the batch's `max_timestamp`.
     LogAppendTime,
 }
 
@@ -68,12 +68,12 @@ impl Attributes {
     const CONTROL: i16 = 0x20;
     const DELETE_HORIZON: i16 = 0x40;
 
-    /// Bits 0-2. Errors: `UnknownCodec` for 5 to 7.
+    /// Returns the compression codec (bits 0-2). Errors: `UnknownCodec` for ids 5 to 7.
     pub fn codec(self) -> Result<Codec, BatchError> {
         Codec::from_id((self.0 & Self::CODEC_MASK) as u8)
     }
 
-    /// Bit 3.
+    /// Returns the timestamp type (bit 3).
     pub fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::LOG_APPEND_TIME == 0 {
             TimestampType::CreateTime
@@ -82,42 +82,42 @@ impl Attributes {
         }
     }
 
-    /// Bit 4: part of a transaction.
+    /// Whether the batch is part of a transaction (bit 4).
     pub fn is_transactional(self) -> bool {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
-    /// Bit 5: transaction markers and the like, not shown to consumers.
+    /// Whether this is a control batch (bit 5), such as a transaction marker. Consumers do not deliver those to applications.
     pub fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
 
-    /// Bit 6: the base timestamp is the delete horizon (KIP-534).
+    /// Whether the base timestamp holds the delete horizon (bit 6, KIP-534).
     pub fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
 
-    /// With another codec.
+    /// Returns these attributes with the codec replaced.
     pub fn with_codec(self, codec: Codec) -> Attributes {
         Attributes((self.0 & !Self::CODEC_MASK) | i16::from(codec.id()))
     }
 
-    /// With another timestamp type.
+    /// Returns these attributes with the timestamp type replaced.
     pub fn with_timestamp_type(self, timestamp_type: TimestampType) -> Attributes {
         self.with_bit(Self::LOG_APPEND_TIME, timestamp_type == TimestampType::LogAppendTime)
     }
 
-    /// Transactional or not.
+    /// Returns these attributes with the transactional flag set or cleared.
     pub fn with_transactional(self, on: bool) -> Attributes {
         self.with_bit(Self::TRANSACTIONAL, on)
     }
 
-    /// Control or not.
+    /// Returns these attributes with the control flag set or cleared.
     pub fn with_control(self, on: bool) -> Attributes {
         self.with_bit(Self::CONTROL, on)
     }
 
-    /// With or without the delete horizon.
+    /// Returns these attributes with the delete horizon flag set or cleared.
     pub fn with_delete_horizon(self, on: bool) -> Attributes {
         self.with_bit(Self::DELETE_HORIZON, on)
     }
@@ -127,20 +127,20 @@ impl Attributes {
     }
 }
 
-/// The head of a batch, parsed. Timestamps are in milliseconds since 1970, [`NO_TIMESTAMP`] for none.
+/// The parsed header of a batch. Timestamps are in milliseconds since the Unix epoch, or [`NO_TIMESTAMP`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// Offset of the first record (of the first before compaction).
+    /// The offset of the batch's original first record, even if compaction has removed that record.
     pub base_offset: i64,
-    /// Bytes after the length field: the batch's size less 12.
+    /// The number of bytes after the length field, which is the batch's size minus 12.
     pub batch_length: i32,
-    /// Epoch of the leader that appended; clients send -1 or anything.
+    /// The epoch of the leader that appended the batch. Clients send -1 or an arbitrary value.
     pub partition_leader_epoch: i32,
-    /// CRC32C from the attributes on.
+    /// The CRC32C of everything from the attributes to the end of the batch.
     pub crc: u32,
     /// Codec and flags.
     pub attributes: Attributes,
-    /// Last offset less base offset; outlives the last record under compaction.
+    /// The last offset minus the base offset. It stays the same if compaction removes the last record.
     pub last_offset_delta: i32,
     /// Timestamp of the first record, or the delete horizon; record deltas count from it.
     pub base_timestamp: i64,
@@ -152,12 +152,12 @@ pub struct BatchHeader {
     pub producer_epoch: i16,
     /// Sequence of the first record; meaningless without producer id, -1 in control batches.
     pub base_sequence: i32,
-    /// Records in the batch.
+    /// The number of records in the batch.
     pub record_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the head. Errors: `Magic` (with `at` 0) for any magic but 2.
+    /// Parses a batch's header. Errors: `Magic` (with `at` 0) for any magic but 2.
     pub fn parse(head: &[u8; HEAD_BYTES]) -> Result<BatchHeader, BatchError> {
         let magic = i8::from_be_bytes(get(head, field::MAGIC));
         if magic != MAGIC {
@@ -179,7 +179,7 @@ impl BatchHeader {
         })
     }
 
-    /// Writes the head, with magic 2.
+    /// Encodes the header, with magic 2.
     pub fn encode(&self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
         put(&mut head, field::BASE_OFFSET, self.base_offset.to_be_bytes());
@@ -213,7 +213,7 @@ impl BatchHeader {
         self.last_offset().wrapping_add(1)
     }
 
-    /// Whether an idempotent or transactional producer wrote it.
+    /// Whether an idempotent or transactional producer wrote the batch.
     pub fn has_producer_id(&self) -> bool {
         self.producer_id >= 0
     }
@@ -230,7 +230,7 @@ impl BatchHeader {
     }
 }
 
-/// `sequence + by`, where sequences wrap from `i32::MAX` to 0. Both must not be negative.
+/// Returns `sequence + by`, where sequences wrap from `i32::MAX` to 0. Neither argument may be negative.
 pub fn next_sequence(sequence: i32, by: i32) -> i32 {
     debug_assert!(sequence >= 0 && by >= 0);
     sequence.wrapping_add(by) & i32::MAX
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn any_head_survives() {
+    fn arbitrary_header_round_trips() {
         let mut head = [0u8; HEAD_BYTES];
         for (i, byte) in head.iter_mut().enumerate() {
             *byte = (i * 37 + 11) as u8;
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_are_bits() {
+    fn attributes_set_the_expected_bits() {
         let all = Attributes(0)
             .with_codec(Codec::Zstd)
             .with_timestamp_type(TimestampType::LogAppendTime)

@@ -1,26 +1,26 @@
-//! All messages as one table of functions, so that a test is a loop.
+//! A table of functions for each message type, so that a test can loop over all messages.
 
 use klamm_protocol::sample::{Gen, Sample};
 use klamm_protocol::{ApiKey, Decode, DecodeError, Decoder, Encode, EncodeError, Encoder};
 use klamm_protocol::{consumer_protocol, headers, json::ToJson};
 use serde_json::Value;
 
-/// What decoded bytes become: bytes again, and JSON.
-type Again = (Vec<u8>, Value);
+/// A decoded message, both encoded again and converted to JSON.
+type Reencoded = (Vec<u8>, Value);
 
-/// One message type.
+/// The test functions for one message type.
 pub(crate) struct Codec {
     pub(crate) name: &'static str,
     pub(crate) versions: (i16, i16),
     pub(crate) flexible_since: Option<i16>,
-    /// A random message, encoded, decoded, compared, encoded again, compared. Gives the bytes.
+    /// Checks that a random message survives encoding, decoding and encoding again. Returns its bytes.
     pub(crate) round_trip: fn(u64, i16) -> Vec<u8>,
-    /// The message of defaults.
+    /// Encodes the message with all default values.
     pub(crate) default: fn(i16) -> Result<Vec<u8>, EncodeError>,
-    /// Decoded; gives the budget it took.
+    /// Decodes a message, and returns how much of the memory budget that used.
     pub(crate) decode: fn(&[u8], i16) -> Result<usize, DecodeError>,
-    /// Decoded, and encoded again; as JSON too.
-    pub(crate) again: fn(&[u8], i16) -> Result<Again, DecodeError>,
+    /// Decodes a message, encodes it again, and also converts it to JSON.
+    pub(crate) reencode: fn(&[u8], i16) -> Result<Reencoded, DecodeError>,
 }
 
 impl Codec {
@@ -69,7 +69,7 @@ macro_rules! codec {
                 d.finish()?;
                 Ok(used)
             },
-            again: |bytes, version| {
+            reencode: |bytes, version| {
                 let message = Type::decode_all(Decoder::trusting(bytes), version)?;
                 Ok((
                     encode(&message, version).expect("what was decoded can be encoded"),

@@ -1,9 +1,9 @@
-//! Headers and frames: which header version goes with which API, and the facts of the table of APIs.
+//! Tests of headers and frames, of each API's header versions, and of the table of APIs.
 
 use klamm_protocol::*;
 
 #[test]
-fn a_request_and_its_answer() {
+fn request_and_response_frames_round_trip() {
     for version in ApiKey::Heartbeat.versions() {
         let request = HeartbeatRequest { group_id: "g".into(), ..Default::default() };
         let frame = encode_request_frame(version, 77, Some("client"), &request).expect("fits").concat();
@@ -39,7 +39,7 @@ fn header_versions() {
 }
 
 #[test]
-fn versions_that_are_not_served() {
+fn refuses_unsupported_versions_and_unknown_apis() {
     // Metadata v99: the header can be read, the body is refused.
     let mut d = Decoder::new(&[0, 3, 0, 99, 0, 0, 0, 1, 0xff, 0xff, 0, 1, 2, 3]);
     let header = decode_request_header(&mut d).expect("a header");
@@ -51,7 +51,7 @@ fn versions_that_are_not_served() {
 
 /// The stable versions of the broker APIs of Kafka 4.4, without those that `golden.rs` names as left out.
 #[test]
-fn what_is_served() {
+fn supports_the_expected_api_versions() {
     let listed = "0:3-13 1:4-18 2:1-11 3:0-13 8:2-10 9:1-10 10:0-6 11:0-9 12:0-4 13:0-5 14:0-5 15:0-6 16:0-5 17:0-1 18:0-5 \
         19:2-7 20:1-6 21:0-2 22:0-5 23:2-4 24:0-5 25:0-4 26:0-5 27:1-2 28:0-6 29:1-3 30:1-3 31:1-3 32:1-4 33:0-2 34:1-2 \
         35:1-5 36:0-2 37:0-3 38:1-3 39:1-2 40:1-2 41:1-3 42:0-3 43:0-2 44:0-1 45:0-1 46:0-0 47:0-0 48:0-1 49:0-1 50:0-0 \
@@ -64,7 +64,7 @@ fn what_is_served() {
 }
 
 #[test]
-fn uuids_read_as_kafka_writes_them() {
+fn uuids_display_as_in_kafka() {
     assert_eq!(Uuid::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
     assert_eq!(Uuid([0xff; 16]).to_string(), "_____________________w");
 }

@@ -1,4 +1,4 @@
-//! Against Kafka's own Java library: the bytes and the JSON of `testing/conformance/golden` (see its README).
+//! Compares the codec with the bytes and JSON that Kafka's Java library produced, in `testing/conformance/golden` (see its README).
 
 use crate::codec::{Codec, all};
 use flate2::read::GzDecoder;
@@ -29,7 +29,7 @@ fn golden_bytes() {
     GzDecoder::new(GOLDEN).read_to_string(&mut text).expect("gzip of text");
     let codecs: BTreeMap<&str, Codec> = all().into_iter().map(|codec| (codec.name, codec)).collect();
     let mut seen = BTreeSet::new();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for line in text.lines() {
         let [name, version, case, hex, json] = line.split('\t').collect::<Vec<_>>()[..] else {
             panic!("not five columns: {line}");
@@ -39,7 +39,7 @@ fn golden_bytes() {
             Some(codec) => {
                 seen.insert((codec.name, version));
                 if let Err(difference) = compare(codec, version, &bytes(hex), json) {
-                    wrong.push(format!("{name} v{version} {case}: {difference}"));
+                    mismatches.push(format!("{name} v{version} {case}: {difference}"));
                 }
             }
             None => {
@@ -49,36 +49,36 @@ fn golden_bytes() {
         }
     }
     assert!(
-        wrong.is_empty(),
+        mismatches.is_empty(),
         "{} differ, the first ones:\n{}",
-        wrong.len(),
-        wrong[..wrong.len().min(20)].join("\n")
+        mismatches.len(),
+        mismatches[..mismatches.len().min(20)].join("\n")
     );
     let served = codecs.values().flat_map(|codec| codec.versions().map(|version| (codec.name, version)));
     assert_eq!(seen, served.collect(), "messages and versions with golden bytes");
 }
 
 fn compare(codec: &Codec, version: i16, bytes: &[u8], json: &str) -> Result<(), String> {
-    let (again, found) = (codec.again)(bytes, version).map_err(|e| e.to_string())?;
+    let (reencoded, found) = (codec.reencode)(bytes, version).map_err(|e| e.to_string())?;
     let renamed = RENAMED.iter().filter(|(message, ..)| *message == codec.name);
-    let json = renamed.fold(json.to_owned(), |json, &(_, kafkas, ours)| json.replace(kafkas, ours));
+    let json = renamed.fold(json.to_owned(), |json, &(_, kafka_name, ours)| json.replace(kafka_name, ours));
     let expected: Value = serde_json::from_str(&json).map_err(|e| e.to_string())?;
     if let Some(difference) = difference("", &expected, &found) {
         return Err(difference);
     }
-    if again == bytes { Ok(()) } else { Err("other bytes when encoded again".to_owned()) }
+    if reencoded == bytes { Ok(()) } else { Err("other bytes when encoded again".to_owned()) }
 }
 
-/// Our name of a field in Kafka's JSON, where records are shown by their size, under another name.
-fn our_name(kafkas: &str) -> String {
-    match kafkas {
+/// Maps a field name in Kafka's JSON to this codec's name. Kafka shows records by their size, under a name that ends in `SizeInBytes`.
+fn our_name(kafka_name: &str) -> String {
+    match kafka_name {
         "requestApiKey" => "apiKey".to_owned(),
         "requestApiVersion" => "apiVersion".to_owned(),
         name => name.trim_end_matches("SizeInBytes").to_owned(),
     }
 }
 
-/// Where two values differ.
+/// Describes the first difference between two JSON values, or returns `None` if they are equal. `at` is the path of both values.
 fn difference(at: &str, expected: &Value, found: &Value) -> Option<String> {
     match (expected, found) {
         (Value::Object(expected), Value::Object(found)) => {
@@ -94,7 +94,7 @@ fn difference(at: &str, expected: &Value, found: &Value) -> Option<String> {
             let mut pairs = expected.iter().zip(found).enumerate();
             pairs.find_map(|(i, (expected, found))| difference(&format!("{at}[{i}]"), expected, found))
         }
-        // serde_json reads floats to within a last digit or two; the bytes are compared exactly.
+        // serde_json may parse the last digits of a float inexactly. The encoded bytes are still compared exactly.
         _ if expected.is_f64() && expected.as_f64().zip(found.as_f64()).is_some_and(|(a, b)| close(a, b)) => {
             None
         }

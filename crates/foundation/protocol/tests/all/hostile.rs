@@ -1,4 +1,5 @@
-//! No input panics, or takes more memory than its budget; what is cut, too long or unknown is noticed or skipped.
+//! Tests with malformed input. No input may panic or exceed the memory budget. Truncated or overlong input is refused, and unknown tags are
+//! skipped.
 
 use crate::codec::all;
 use klamm_protocol::sample::Gen;
@@ -44,8 +45,8 @@ fn flipped_bytes_never_panic() {
                         }
                     }
                     if (codec.decode)(&bytes, version).is_ok() {
-                        // Whatever was accepted can be said again.
-                        (codec.again)(&bytes, version).expect("accepted before");
+                        // Every message that decodes must also encode again.
+                        (codec.reencode)(&bytes, version).expect("accepted before");
                     }
                 }
             }
@@ -74,14 +75,14 @@ fn unknown_tagged_fields_are_skipped() {
             let mut tagged = bytes.clone();
             assert_eq!(tagged.pop(), Some(0), "{} v{version} ends with no tagged fields", codec.name);
             tagged.extend([2, 0xe8, 0x07, 3, 1, 2, 3, 0xe9, 0x07, 0]);
-            let (again, _) =
-                (codec.again)(&tagged, version).unwrap_or_else(|e| panic!("{}: {e}", codec.name));
-            assert_eq!(again, bytes, "{} v{version}", codec.name);
+            let (reencoded, _) =
+                (codec.reencode)(&tagged, version).unwrap_or_else(|e| panic!("{}: {e}", codec.name));
+            assert_eq!(reencoded, bytes, "{} v{version}", codec.name);
         }
     }
 }
 
-/// Metadata v1: topics. Version 9: the same, flexible.
+/// Decodes an invalid Metadata request, and returns the error. Versions 1 and 9 both start with the topics array, and 9 is flexible.
 fn metadata(bytes: &[u8], version: i16) -> DecodeError {
     MetadataRequest::decode_all(Decoder::new(bytes), version).expect_err("a hostile frame")
 }
@@ -113,7 +114,7 @@ fn memory_is_budgeted() {
 }
 
 #[test]
-fn bad_strings() {
+fn invalid_strings_are_refused() {
     let heartbeat = |bytes: &[u8]| HeartbeatRequest::decode_all(Decoder::new(bytes), 0).expect_err("hostile");
     assert_eq!(heartbeat(&[0, 3, b'a', 0xff, b'b']), DecodeError::Utf8 { at: 3 });
     assert_eq!(heartbeat(&[0xff, 0xff]), DecodeError::Null { at: 0 });
@@ -124,7 +125,7 @@ fn bad_strings() {
 }
 
 #[test]
-fn bad_tagged_fields() {
+fn invalid_tagged_fields_are_refused() {
     let header = |tags: &[u8]| {
         let bytes = [&[0, 18, 0, 3, 0, 0, 0, 1, 0xff, 0xff][..], tags].concat();
         decode_request_header(&mut Decoder::new(&bytes)).map(|header| header.correlation_id)

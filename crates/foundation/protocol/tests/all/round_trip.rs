@@ -1,4 +1,4 @@
-//! Every message in every version: what is encoded is decoded again; what a version lacks is refused or dropped.
+//! Round trips of every message in every version. A field that a version lacks is either refused or dropped.
 
 use crate::codec::{all, encode};
 use klamm_protocol::{Decode, Decoder, EncodeError, Records, metadata, *};
@@ -6,7 +6,7 @@ use klamm_protocol::{Decode, Decoder, EncodeError, Records, metadata, *};
 const SEEDS: u64 = 40;
 
 #[test]
-fn samples_survive() {
+fn random_messages_round_trip() {
     for codec in all() {
         for version in codec.versions() {
             for seed in 0..SEEDS {
@@ -17,18 +17,18 @@ fn samples_survive() {
 }
 
 #[test]
-fn defaults_survive() {
+fn default_messages_round_trip() {
     for codec in all() {
         for version in codec.versions() {
             let bytes = (codec.default)(version).unwrap_or_else(|e| panic!("{} v{version}: {e}", codec.name));
-            let (again, _) = (codec.again)(&bytes, version).unwrap_or_else(|e| panic!("{}: {e}", codec.name));
-            assert_eq!(bytes, again, "{} v{version}", codec.name);
+            let (reencoded, _) = (codec.reencode)(&bytes, version).unwrap_or_else(|e| panic!("{}: {e}", codec.name));
+            assert_eq!(bytes, reencoded, "{} v{version}", codec.name);
         }
     }
 }
 
 #[test]
-fn fields_the_version_lacks() {
+fn fields_that_a_version_lacks_are_refused_or_dropped() {
     let by_id = vec![metadata::MetadataRequestTopic { name: None, ..Default::default() }];
     let request = MetadataRequest { topics: Some(by_id), ..Default::default() };
     assert_eq!(encode(&request, 9), Err(EncodeError::Null { field: "MetadataRequestTopic.name" }));

@@ -1,4 +1,4 @@
-//! gzip (RFC 1952), one or more members. Streams: output grows only with what was really inflated.
+//! gzip (RFC 1952), with one or more members. Decompression is streamed, so the output buffer grows only with the bytes actually inflated.
 
 use std::io::{Read, Write};
 
@@ -16,7 +16,7 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fa
     let mut out = Vec::new();
     let one_more = (limit_bytes as u64).saturating_add(1);
     MultiGzDecoder::new(input).take(one_more).read_to_end(&mut out).map_err(|_| BAD)?;
-    if out.len() > limit_bytes { Err(Fault::Cap) } else { Ok(out) }
+    if out.len() > limit_bytes { Err(Fault::LimitExceeded) } else { Ok(out) }
 }
 
 pub(super) fn compress(payload: &[u8], level: Option<i32>) -> Result<Vec<u8>, Fault> {

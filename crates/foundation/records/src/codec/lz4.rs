@@ -17,9 +17,9 @@ use super::{Fault, Sink};
 
 const MAGIC: [u8; 4] = 0x184d_2204u32.to_le_bytes();
 const WINDOW_BYTES: usize = 64 << 10;
-const STORED: u32 = 1 << 31;
+const UNCOMPRESSED_FLAG: u32 = 1 << 31;
 
-struct Head {
+struct FrameDescriptor {
     checksum_matches: bool,
     linked: bool,
     block_checksum_bytes: usize,
@@ -31,7 +31,7 @@ struct Head {
 struct Block<'a> {
     bytes: &'a [u8],
     is_compressed: bool,
-    /// Empty if the frame has no block checksums.
+    /// The block's checksum, which is empty if the frame has no block checksums.
     checksum: &'a [u8],
 }
 
@@ -43,7 +43,7 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fa
         if block.is_compressed {
             inflate(block.bytes, head.linked, head.block_bytes_max, &mut out, limit_bytes)?;
         } else if block.bytes.len() > limit_bytes - out.len() {
-            return Err(Fault::Cap);
+            return Err(Fault::LimitExceeded);
         } else {
             out.extend_from_slice(block.bytes);
         }
@@ -52,7 +52,7 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fa
     Ok(out)
 }
 
-/// Holds one block at a time.
+/// Decompresses a frame into `sink`, with only one block in memory at a time.
 pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), Fault> {
     let mut rest = input;
     let head = head(&mut rest)?;
@@ -88,22 +88,22 @@ pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result
     Ok(())
 }
 
-/// `None` at the end mark.
-fn next_block<'a>(rest: &mut &'a [u8], head: &Head) -> Result<Option<Block<'a>>, Fault> {
+/// Reads the next block, or returns `None` at the frame's end mark.
+fn next_block<'a>(rest: &mut &'a [u8], head: &FrameDescriptor) -> Result<Option<Block<'a>>, Fault> {
     let size = u32::from_le_bytes(array(rest)?);
     if size == 0 {
         return Ok(None);
     }
-    let bytes = take(rest, (size & !STORED) as usize)?;
+    let bytes = take(rest, (size & !UNCOMPRESSED_FLAG) as usize)?;
     let checksum = take(rest, head.block_checksum_bytes)?;
     if bytes.len() > head.block_bytes_max {
         return Err(Fault::Bad("block above the frame's block size"));
     }
-    Ok(Some(Block { bytes, is_compressed: size & STORED == 0, checksum }))
+    Ok(Some(Block { bytes, is_compressed: size & UNCOMPRESSED_FLAG == 0, checksum }))
 }
 
 /// Checks what follows the end mark, and returns the content checksum, which may be empty.
-fn trailer<'a>(mut rest: &'a [u8], head: &Head, content_bytes: usize) -> Result<&'a [u8], Fault> {
+fn trailer<'a>(mut rest: &'a [u8], head: &FrameDescriptor, content_bytes: usize) -> Result<&'a [u8], Fault> {
     let checksum = take(&mut rest, head.content_checksum_bytes)?;
     if !rest.is_empty() {
         return Err(Fault::Bad("bytes after the frame"));
@@ -114,7 +114,7 @@ fn trailer<'a>(mut rest: &'a [u8], head: &Head, content_bytes: usize) -> Result<
     Ok(checksum)
 }
 
-fn head(rest: &mut &[u8]) -> Result<Head, Fault> {
+fn head(rest: &mut &[u8]) -> Result<FrameDescriptor, Fault> {
     if array(rest)? != MAGIC {
         return Err(Fault::Bad("not an LZ4 frame"));
     }
@@ -134,7 +134,7 @@ fn head(rest: &mut &[u8]) -> Result<Head, Fault> {
     let content_bytes = if flag(3) { Some(u64::from_le_bytes(array(rest)?)) } else { None };
     let hash = XxHash32::oneshot(0, &descriptor[..descriptor.len() - rest.len()]);
     let [checksum] = array(rest)?;
-    Ok(Head {
+    Ok(FrameDescriptor {
         checksum_matches: checksum == hash.to_le_bytes()[1],
         linked: !flag(5),
         block_checksum_bytes: if flag(4) { 4 } else { 0 },
@@ -152,22 +152,22 @@ fn inflate(
     limit: usize,
 ) -> Result<(), Fault> {
     let start = out.len();
-    // One byte of LZ4 extends a match by 255 bytes at most; 64 covers the first token.
-    let room_bytes =
+    // Bound the output size: one byte of LZ4 extends a match by at most 255 bytes, and 64 covers the first token.
+    let capacity =
         block_bytes_max.min(block.len().saturating_mul(255).saturating_add(64)).min(limit - start);
-    out.resize(start + room_bytes, 0);
-    let (before, room) = out.split_at_mut(start);
+    out.resize(start + capacity, 0);
+    let (before, output) = out.split_at_mut(start);
     let result = if linked && start > 0 {
-        decompress_into_with_dict(block, room, &before[start.saturating_sub(WINDOW_BYTES)..])
+        decompress_into_with_dict(block, output, &before[start.saturating_sub(WINDOW_BYTES)..])
     } else {
-        decompress_into(block, room)
+        decompress_into(block, output)
     };
     match result {
         Ok(bytes) => {
             out.truncate(start + bytes);
             Ok(())
         }
-        Err(DecompressError::OutputTooSmall { .. }) if room_bytes == limit - start => Err(Fault::Cap),
+        Err(DecompressError::OutputTooSmall { .. }) if capacity == limit - start => Err(Fault::LimitExceeded),
         Err(_) => Err(Fault::Bad("damaged block")),
     }
 }

@@ -8,7 +8,7 @@ use super::{Fault, Sink};
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const HEAD_BYTES: usize = 16; // magic, version, lowest compatible version
-const BLOCK_BYTES: usize = 32 << 10; // snappy-java's default
+const BLOCK_BYTES: usize = 32 << 10; // snappy-java's default block size
 
 pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
     let mut out = Vec::new();
@@ -16,7 +16,8 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fa
     Ok(out)
 }
 
-/// Holds one chunk at a time. A raw block is a single chunk: any part of it may refer to any earlier one.
+/// Decompresses into `sink`, with one chunk in memory at a time. A raw block is a single chunk, because any part may refer to any earlier
+/// one.
 pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), Fault> {
     let mut out = Vec::new();
     for_each_chunk(input, |compressed| {
@@ -33,7 +34,7 @@ fn for_each_chunk(input: &[u8], mut visit: impl FnMut(&[u8]) -> Result<(), Fault
     let mut rest = input;
     while !rest.is_empty() {
         if rest.starts_with(MAGIC) {
-            // Streams may be joined; as a length the magic would be negative.
+            // Streams may be concatenated. The magic can't be mistaken for a chunk length, because it would be negative.
             rest = rest.get(HEAD_BYTES..).ok_or(Fault::Bad("cut short in the stream head"))?;
             continue;
         }
@@ -54,7 +55,7 @@ fn chunk(compressed: &[u8], out: &mut Vec<u8>, limit_bytes: usize) -> Result<(),
     }
     let start = out.len();
     if bytes > limit_bytes - start {
-        return Err(Fault::Cap);
+        return Err(Fault::LimitExceeded);
     }
     out.resize(start + bytes, 0);
     match snap::raw::Decoder::new().decompress(compressed, &mut out[start..]) {

@@ -1,4 +1,4 @@
-//! Each codec: round trips, caps, damage.
+//! Tests of each codec: round trips, size limits and corrupt input.
 
 use super::*;
 
@@ -11,23 +11,23 @@ fn samples() -> Vec<Vec<u8>> {
 #[test]
 fn round_trip_at_every_level() {
     for codec in Codec::ALL {
-        let mut ways = vec![Compression::of(codec)];
+        let mut settings = vec![Compression::of(codec)];
         if let Some(levels) = codec.levels() {
-            ways.extend(
+            settings.extend(
                 [1, *levels.end().min(&12)].map(|level| Compression::with_level(codec, level).unwrap()),
             );
         }
-        for way in ways {
+        for compression in settings {
             for sample in samples() {
-                let packed = Bytes::from(compress(way, &sample).unwrap());
-                assert_eq!(decompress(codec, &packed, DecompressCap::default()).unwrap(), sample, "{way:?}");
+                let packed = Bytes::from(compress(compression, &sample).unwrap());
+                assert_eq!(decompress(codec, &packed, DecompressCap::default()).unwrap(), sample, "{compression:?}");
             }
         }
     }
 }
 
 #[test]
-fn the_cap_is_exact() {
+fn size_limit_is_exact() {
     for codec in Codec::ALL.into_iter().skip(1) {
         for sample in samples().into_iter().filter(|sample| !sample.is_empty()) {
             let packed = Bytes::from(compress(Compression::of(codec), &sample).unwrap());
@@ -40,7 +40,7 @@ fn the_cap_is_exact() {
 }
 
 #[test]
-fn the_ratio_is_capped_above_its_free_bytes() {
+fn ratio_limit_applies_only_to_large_output() {
     for codec in [Codec::Gzip, Codec::Lz4] {
         let packed = |bytes| Bytes::from(compress(Compression::of(codec), &vec![0; bytes]).unwrap());
         let cap = DecompressCap { bytes_max: usize::MAX, ratio_max: 10 };
@@ -54,8 +54,8 @@ fn raw_snappy_is_read_too() {
     let raw = Bytes::from(snap::raw::Encoder::new().compress_vec(b"as librdkafka writes it").unwrap());
     let cap = DecompressCap::default();
     assert_eq!(decompress(Codec::Snappy, &raw, cap).unwrap(), &b"as librdkafka writes it"[..]);
-    let lie = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]);
-    assert!(matches!(decompress(Codec::Snappy, &lie, cap), Err(BatchError::Payload { .. })));
+    let false_size = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]);
+    assert!(matches!(decompress(Codec::Snappy, &false_size, cap), Err(BatchError::Payload { .. })));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn zstd_in_rust_agrees_with_libzstd() {
             zstd_rust::stream(&two, &mut sink).unwrap();
             zstd_c::stream(&two, &mut sink).unwrap();
             assert_eq!(streamed, sample.repeat(4));
-            assert!(bytes == 0 || zstd_rust::decompress(&two, bytes - 1) == Err(Fault::Cap));
+            assert!(bytes == 0 || zstd_rust::decompress(&two, bytes - 1) == Err(Fault::LimitExceeded));
         }
     }
     let packed = zstd_c::compress(&b"truncate me, please; ".repeat(50), None).unwrap();

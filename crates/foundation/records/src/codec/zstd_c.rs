@@ -1,10 +1,10 @@
 //! Zstandard with libzstd.
 //!
-//! `decompress` makes one pass into a buffer that doubles up to the limit, and so needs no window. Doubling costs at most
-//! one more pass, and it holds at most twice as much as the frame has proved to contain.
+//! `decompress` decodes in one pass into a buffer, so it needs no window. If the buffer is too small, it retries with twice the size, up to
+//! the limit. The retries cost at most one more pass in total, and the buffer is at most twice as large as the frame has proved to be.
 //!
-//! `stream` reserves the window that the frame's header asks for, up to 128 MiB like Java's decoder. It touches only as
-//! much of it as it has decompressed.
+//! `stream` reserves the window that the frame's header requests, up to 128 MiB like Java's decoder. It touches only as much of the window
+//! as it has decompressed.
 
 use std::cell::Cell;
 
@@ -12,30 +12,30 @@ use zstd::zstd_safe::{CCtx, DCtx, InBuffer, OutBuffer, get_error_name, get_frame
 
 use super::{Fault, Sink};
 
-/// A thread keeps a context up to this size, which covers the window of the default level.
+/// A thread caches a decompression context up to this size, which covers the window of the default level.
 const CACHED_BYTES_MAX: usize = 3 << 20;
-const FIRST_BYTES: usize = 64 << 10;
-/// How much of a frame's own claim is believed, for each byte of input.
-const CLAIM_RATIO_MAX: usize = 16;
+const INITIAL_CAPACITY_BYTES: usize = 64 << 10;
+/// A frame's declared content size is trusted only up to this multiple of the input size.
+const TRUSTED_RATIO_MAX: usize = 16;
 /// `ZSTD_error_dstSize_tooSmall`, as libzstd returns it.
 const TOO_SMALL: usize = 70usize.wrapping_neg();
 
 pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
     if input.is_empty() {
-        return Err(Fault::Bad("no frame")); // libzstd takes nothing for no frames
+        return Err(Fault::Bad("no frame")); // libzstd accepts empty input as zero frames
     }
-    let claim = get_frame_content_size(input).ok().flatten().and_then(|bytes| usize::try_from(bytes).ok());
-    let believed_bytes = claim.unwrap_or(0).min(input.len().saturating_mul(CLAIM_RATIO_MAX));
-    let guess_bytes = believed_bytes.max(FIRST_BYTES).max(input.len().saturating_mul(4));
+    let declared_bytes = get_frame_content_size(input).ok().flatten().and_then(|bytes| usize::try_from(bytes).ok());
+    let trusted_bytes = declared_bytes.unwrap_or(0).min(input.len().saturating_mul(TRUSTED_RATIO_MAX));
+    let guess_bytes = trusted_bytes.max(INITIAL_CAPACITY_BYTES).max(input.len().saturating_mul(4));
     let mut capacity = guess_bytes.min(limit_bytes);
     let mut context = DCtx::try_create().ok_or(Fault::Bad("no memory for zstd"))?;
     loop {
         let mut out = Vec::with_capacity(capacity);
-        // The allocator may give more than asked for; the cap is on the content.
+        // The allocator may provide more capacity than requested, so check the output size against the limit.
         match context.decompress(&mut out, input) {
-            Ok(bytes) if bytes > limit_bytes => return Err(Fault::Cap),
+            Ok(bytes) if bytes > limit_bytes => return Err(Fault::LimitExceeded),
             Ok(_) => return Ok(out),
-            Err(TOO_SMALL) if capacity >= limit_bytes => return Err(Fault::Cap),
+            Err(TOO_SMALL) if capacity >= limit_bytes => return Err(Fault::LimitExceeded),
             Err(TOO_SMALL) => capacity = capacity.saturating_mul(2).min(limit_bytes),
             Err(code) => return Err(Fault::Bad(get_error_name(code))),
         }
@@ -43,7 +43,7 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fa
 }
 
 thread_local! {
-    /// A context between two frames. Creating one costs more than decompressing a small batch.
+    /// The thread's cached decompression context. Creating one costs more than decompressing a small batch.
     static CONTEXT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
 }
 

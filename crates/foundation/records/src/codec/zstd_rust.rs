@@ -1,7 +1,7 @@
-//! Zstandard without C, for clients. It is slower than libzstd, and has one level.
+//! Zstandard in pure Rust, for clients. It is slower than libzstd, and has one level.
 //!
-//! A frame's window fills before any of it comes out, so memory is bounded by the limit plus 128 MiB. Brokers, which read
-//! what strangers send, use libzstd.
+//! The decoder fills a frame's window before it emits any output, so memory use is bounded by the limit plus 128 MiB. Brokers read
+//! untrusted input, and therefore use libzstd.
 
 use std::io::Read as _;
 
@@ -21,7 +21,7 @@ pub(super) fn decompress(mut input: &[u8], limit_bytes: usize) -> Result<Vec<u8>
         let one_more = ((limit_bytes - out.len()) as u64).saturating_add(1);
         frame.take(one_more).read_to_end(&mut out).map_err(|_| BAD)?;
         if out.len() > limit_bytes {
-            return Err(Fault::Cap);
+            return Err(Fault::LimitExceeded);
         }
         if input.is_empty() {
             return Ok(out);
