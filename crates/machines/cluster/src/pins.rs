@@ -31,7 +31,7 @@ impl Cluster {
         self.pins.get(&shard).copied().filter(|broker| self.may_pin(shard, *broker))
     }
 
-    /// Whether [`Command::RemoveLapsedPins`](crate::Command::RemoveLapsedPins) has something to do.
+    /// Returns true if there are lapsed pins for [`Command::RemoveLapsedPins`](crate::Command::RemoveLapsedPins) to remove.
     pub fn has_lapsed_pins(&self) -> bool {
         self.pins.keys().any(|shard| self.pin_of(*shard).is_none())
     }

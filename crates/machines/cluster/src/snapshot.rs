@@ -210,7 +210,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         MOVE => {
             let partition = PartitionId::from_bytes(key.array()?);
             if cluster.partition(partition).is_none() {
-                return Err(Corrupt::MissingReferent("a move of a partition that is not there"));
+                return Err(Corrupt::MissingReferent("a move of an unknown partition"));
             }
             let (to, number) = (ShardId(input.u32()?), input.u64()?);
             cluster.start_move(partition, PartitionMove { to, number });
@@ -225,7 +225,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         }
         LISTENERS => {
             let broker = cluster.brokers.get_mut(&key.i32()?);
-            let broker = broker.ok_or(Corrupt::MissingReferent("listeners of a broker that is not there"))?;
+            let broker = broker.ok_or(Corrupt::MissingReferent("listeners of an unknown broker"))?;
             Arc::make_mut(broker).registration.listeners = brokers::decode_listeners(&mut input)?;
         }
         ACL => cluster.acls.add(security::decode_acl(&mut key)?),
@@ -247,7 +247,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         },
         OWNER => {
             let shard = cluster.shards.get_mut(&ShardId(key.u32()?));
-            let shard = shard.ok_or(Corrupt::MissingReferent("an owner of a shard that is not there"))?;
+            let shard = shard.ok_or(Corrupt::MissingReferent("an owner of an unknown shard"))?;
             (shard.owner, shard.epoch) = (Some(input.i32()?), Epoch(input.u32()?));
             shard.handovers = input.u32()?;
         }

@@ -1,6 +1,6 @@
-//! The configurations of topics: Kafka's names, the forms of their values, and the rules between them.
+//! The configurations of topics: Kafka's names, the types of their values, and the constraints between them.
 //!
-//! Values are kept as Kafka reports them: `' +5 '` becomes `5`, `delete , compact` becomes `delete,compact`.
+//! Values are stored in the canonical form that Kafka reports: `' +5 '` becomes `5`, `delete , compact` becomes `delete,compact`.
 
 mod double;
 mod form;
@@ -10,27 +10,27 @@ use std::collections::BTreeMap;
 
 use klamm_model::{LevelTooLow, StorageClass};
 
-pub use form::{Form, InvalidValue};
+pub use form::{ValueType, InvalidValue};
 pub use table::{CONFIGS, Config, REPLICATION_FACTOR, STORAGE_CLASS};
 
-/// The configurations that a topic sets itself, by name. All others have the broker's defaults.
+/// A topic's configuration overrides, by name. All other configurations have the broker's defaults.
 pub type Configs = BTreeMap<String, String>;
 
-/// The most bytes that the configurations of a topic may take, as [`configs_bytes`] counts them. This is a little more than
-/// the longest value that Kafka's own messages carry. A change of one configuration is recorded with all the others.
+/// The limit on the total size of a topic's configurations, as [`configs_bytes`] counts it. It is a little more than the longest value that
+/// Kafka's own messages carry. The record of a change to one configuration contains all the others too.
 pub const CONFIGS_BYTES_MAX: usize = 48 << 10;
 
-/// The bytes that configurations take in a record, without their count.
+/// Returns the encoded size of configurations in a record, excluding their count.
 pub fn configs_bytes(configs: &Configs) -> usize {
     configs.iter().map(|(name, value)| name.len() + value.len() + 8).sum()
 }
 
-/// A topic configuration by its name.
+/// Returns the definition of the topic configuration with this name.
 pub fn find(name: &str) -> Option<&'static Config> {
-    CONFIGS.iter().find(|known| known.name == name)
+    CONFIGS.iter().find(|config| config.name == name)
 }
 
-/// The items of a list, without empty ones.
+/// Splits a list value into its items, and omits empty ones.
 pub(crate) fn list(value: &str) -> Vec<&str> {
     form::items(value).into_iter().filter(|item| !item.is_empty()).collect()
 }
@@ -38,13 +38,13 @@ pub(crate) fn list(value: &str) -> Vec<&str> {
 const COMPACTION_LAG_MIN: &str = "min.compaction.lag.ms";
 const COMPACTION_LAG_MAX: &str = "max.compaction.lag.ms";
 
-/// Why a set of configurations is rejected. Where Kafka has the same check, the message is Kafka's.
+/// The reason that a set of configurations is rejected. Where Kafka has the same check, the message is Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidConfigs {
-    /// Topics have no configuration of this name.
+    /// There is no topic configuration with this name.
     #[error("Unknown topic config name: {}", .0.escape_debug())]
     UnknownName(String),
-    /// A value has the wrong form.
+    /// A value is invalid for its configuration's type.
     #[error(transparent)]
     Value(#[from] InvalidValue),
     /// `remote.storage.enable` is true.
@@ -82,15 +82,15 @@ pub enum InvalidConfigs {
     FormatLevel(#[from] LevelTooLow),
 }
 
-/// Brings configurations into their canonical form.
+/// Validates configurations, and returns them in their canonical form.
 ///
 /// # Errors
-/// If a name is unknown, a value has the wrong form, values contradict each other, or there are too many bytes.
+/// If a name is unknown, a value is invalid, values contradict each other, or their total size exceeds the limit.
 pub fn check(configs: &Configs) -> Result<Configs, InvalidConfigs> {
     let mut canonical = Configs::new();
     for (name, value) in configs {
         let config = find(name).ok_or_else(|| InvalidConfigs::UnknownName(name.clone()))?;
-        canonical.insert(name.clone(), config.form.canonical(name, value)?);
+        canonical.insert(name.clone(), config.value_type.canonical(name, value)?);
     }
     if canonical.get("remote.storage.enable").is_some_and(|value| value == "true") {
         return Err(InvalidConfigs::TieredStorage);
@@ -152,10 +152,10 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_in_order_and_its_defaults_are_canonical() {
+    fn the_table_is_sorted_and_its_defaults_are_canonical() {
         assert!(CONFIGS.is_sorted_by_key(|config| config.name));
         for config in CONFIGS.iter().filter(|config| config.name != STORAGE_CLASS) {
-            assert_eq!(config.form.canonical(config.name, config.default).as_deref(), Ok(config.default));
+            assert_eq!(config.value_type.canonical(config.name, config.default).as_deref(), Ok(config.default));
         }
     }
 }

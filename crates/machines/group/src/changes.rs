@@ -1,15 +1,15 @@
-//! The difference between two states of the groups, in committed offsets and classic generations. States that descend from each
-//! other share most of their memory, so this takes time in proportion to what changed.
+//! Computes the difference between two states of the groups, in committed offsets and classic generations. A state shares most of its
+//! memory with its earlier versions, so the time taken is proportional to the size of the change.
 
 use imbl::{OrdMap, ordmap::DiffItem};
 use klamm_model::TopicName;
 
 use crate::{CommittedOffset, Generation, GroupId, Groups};
 
-/// One difference.
+/// One difference between two states of the groups.
 #[derive(Debug, Clone, Copy)]
 pub enum GroupChange<'a> {
-    /// A group has another offset for a partition. Offsets of open transactions don't count.
+    /// A group's committed offset for a partition changed. Pending offsets of open transactions are not included.
     Offset {
         /// The group.
         group: &'a GroupId,
@@ -17,19 +17,19 @@ pub enum GroupChange<'a> {
         topic: &'a TopicName,
         /// The partition.
         partition: i32,
-        /// The offset; None if it was deleted.
+        /// The new committed offset; None if it was deleted.
         committed: Option<&'a CommittedOffset>,
     },
-    /// A classic group has another generation.
+    /// A classic group's generation changed.
     Generation {
         /// The group.
         group: &'a GroupId,
-        /// The generation.
+        /// The new generation.
         generation: &'a Generation,
-        /// When it was recorded, wall clock.
+        /// The wall-clock time at which the generation was recorded.
         since_ms: i64,
     },
-    /// A classic group or consumer group is gone, or a classic one became a consumer group.
+    /// A classic group or consumer group was deleted, or a classic group became a consumer group.
     Ended {
         /// The group.
         group: &'a GroupId,
@@ -37,7 +37,7 @@ pub enum GroupChange<'a> {
 }
 
 impl GroupChange<'_> {
-    /// When it happened, wall clock; None for deletions, of which the state keeps nothing.
+    /// Returns the wall-clock time of the change. None for deletions, whose time is not stored.
     pub fn time_ms(&self) -> Option<i64> {
         match self {
             Self::Offset { committed, .. } => committed.map(|committed| committed.committed_ms),
@@ -70,11 +70,12 @@ fn differences<'a, K: Ord + Clone, V: PartialEq + Clone>(
 }
 
 impl Groups {
-    /// What changed since an earlier state, by group. A group's offsets come before its generation or its end.
+    /// Returns the changes since an earlier state, sorted by group. A group's offset changes come before its new generation or its
+    /// deletion.
     pub fn changes_since<'a>(&'a self, earlier: &'a Self) -> Vec<GroupChange<'a>> {
         let mut changes = Vec::new();
         for (group, before, after) in differences(Some(&earlier.groups), Some(&self.groups)) {
-            let topics = differences(before.map(|known| &known.offsets), after.map(|known| &known.offsets));
+            let topics = differences(before.map(|state| &state.offsets), after.map(|state| &state.offsets));
             for (topic, old, new) in topics {
                 for (&partition, _, committed) in differences(old, new) {
                     let committed = committed.map(|committed| &**committed);

@@ -1,4 +1,4 @@
-//! Pieces that records and snapshots of this crate are made of. They change only with a new tag or version.
+//! Encoders and decoders for the values in this crate's records and snapshots. A layout may change only with a new tag or version.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ pub(crate) fn put_list<T>(out: &mut PayloadWriter, items: &[T], put: impl Fn(&mu
     items.iter().for_each(|item| put(out, item));
 }
 
-/// A counted list, whose items take at least `bytes_min` each.
+/// Decodes a list that is prefixed with its length. `bytes_min` is the smallest encoded size of an item.
 pub(crate) fn list<T, C: FromIterator<T>>(
     input: &mut PayloadReader,
     bytes_min: usize,

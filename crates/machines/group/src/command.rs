@@ -1,4 +1,4 @@
-//! What the machine is asked, and what it answers.
+//! The commands of the group machine, and its replies.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,16 +9,16 @@ use crate::{
     ShareReply, ShareRequest, Transaction,
 };
 
-/// In whose name offsets are committed.
+/// The identity under which offsets are committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Committer {
-    /// A member, in this generation.
+    /// A member of a classic group, in this generation.
     Member(i32),
-    /// A consumer that manages its partitions itself, or an administrator; only in a group without members.
+    /// A consumer that assigns its partitions itself, or an administrator. Allowed only in a group without members.
     Simple,
-    /// A producer that does not say for which member (before KIP-447).
+    /// A transactional producer that does not identify the member (before KIP-447).
     Producer,
-    /// Anyone, for a consumer group. Only the machine knows its members.
+    /// Any committer to a consumer group (KIP-848). The machine validates it, because only the machine knows that group's members.
     Consumer(ConsumerCommitter),
 }
 
@@ -31,129 +31,129 @@ pub struct NewOffset {
     pub topic_id: TopicId,
     /// The partition.
     pub partition: i32,
-    /// The offset.
+    /// The offset of the next record to consume.
     pub offset: Offset,
     /// The leader epoch of the last consumed record, or -1.
     pub leader_epoch: i32,
-    /// The client's own words; empty if there are none.
+    /// The client's free-form metadata; empty if it sent none.
     pub metadata: Arc<str>,
 }
 
 /// Which offsets of a group may expire.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Expiry {
-    /// All: nobody is in the group.
+pub enum ExpiryScope {
+    /// All offsets may expire, because the group has no members.
     Empty,
-    /// Those of other topics than these, which the members are subscribed to.
+    /// The members are subscribed to these topics. Only the offsets of other topics may expire.
     Subscribed(Arc<BTreeSet<String>>),
 }
 
-/// What the machine is asked.
+/// A command to the group machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// The epoch of the coordinator that asks; None if any may (it must then be harmless at any time).
+    /// The epoch of the coordinator that submits the command. None skips the epoch check, so the request must be safe in any epoch.
     pub epoch: Option<Epoch>,
-    /// What is asked.
+    /// The operation to perform.
     pub request: Request,
 }
 
-/// The requests.
+/// An operation on the groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// A generation is complete, or the group is empty.
-    Complete {
+    /// Stores a classic group's generation, after its rebalance has completed or the group has become empty.
+    StoreGeneration {
         /// The group.
         group: GroupId,
-        /// The generation.
+        /// The generation to store.
         generation: Generation,
     },
-    /// A request of a consumer group's member, or the end of its session.
+    /// A request from a member of a consumer group, or the expiry of its session.
     Consumer(Box<ConsumerRequest>),
     /// A request about a share group's members or start offsets.
     Share(Box<ShareRequest>),
     /// A partition leader acquires and acknowledges records of a share group.
     Deliver(Box<Delivery>),
-    /// Commit offsets.
+    /// Commits offsets.
     Commit {
         /// The group.
         group: GroupId,
-        /// In whose name.
+        /// The identity under which the offsets are committed.
         committer: Committer,
-        /// How long they are kept, in milliseconds, if the client says so.
+        /// How long the offsets are retained, in milliseconds, if the client specifies it.
         retention_ms: Option<i64>,
-        /// The transaction with whose end they take effect; None for at once.
+        /// The transaction whose commit makes the offsets take effect. None if they take effect immediately.
         transaction: Option<Transaction>,
-        /// The offsets.
+        /// The offsets to commit.
         offsets: Vec<NewOffset>,
     },
-    /// A transaction ended in which offsets may have been committed.
+    /// Ends a transaction that may have pending offsets in this group.
     EndTransaction {
         /// The group.
         group: GroupId,
         /// The transaction.
         transaction: Transaction,
-        /// Whether the offsets take effect.
+        /// True to apply the pending offsets, false to discard them.
         commit: bool,
     },
-    /// Forget offsets; those that are not there don't matter.
+    /// Deletes committed offsets. Partitions without one are ignored.
     DeleteOffsets {
         /// The group.
         group: GroupId,
-        /// Of these partitions.
+        /// The partitions whose offsets are deleted.
         partitions: Vec<(TopicName, i32)>,
     },
-    /// Forget a group and its offsets.
+    /// Deletes a group and its offsets.
     DeleteGroup {
         /// The group.
         group: GroupId,
     },
-    /// Forget all offsets of a topic that is gone; those of a later topic of the same name stay.
-    ForgetTopic {
+    /// Deletes all committed offsets of a deleted topic. The offsets of a newer topic with the same name are kept.
+    DeleteTopicOffsets {
         /// The topic's name.
         topic: TopicName,
-        /// Its id.
+        /// The deleted topic's id.
         id: TopicId,
     },
-    /// Forget the offsets that open transactions commit for a topic that is gone. It needs
+    /// Deletes the pending offsets that open transactions have for a deleted topic. It needs
     /// [`FormatLevel::FORGET_PENDING_OFFSETS`](klamm_model::FormatLevel::FORGET_PENDING_OFFSETS).
-    ForgetPendingOffsets {
+    DeletePendingOffsets {
         /// The topic's name.
         topic: TopicName,
-        /// Its id.
+        /// The deleted topic's id.
         id: TopicId,
     },
-    /// Forget offsets that are due, and empty groups that have none.
+    /// Deletes expired offsets, and empty groups that have no offsets left.
     Expire {
-        /// The groups to look at.
-        groups: Vec<(GroupId, Expiry)>,
-        /// How long offsets are kept, in milliseconds (`offsets.retention.minutes`).
+        /// The groups to check, each with the offsets that may expire.
+        groups: Vec<(GroupId, ExpiryScope)>,
+        /// How long offsets are retained, in milliseconds (`offsets.retention.minutes`).
         retention_ms: i64,
     },
 }
 
 impl Request {
-    /// The command that asks for it in an epoch.
-    pub(crate) fn within(self, epoch: Epoch) -> Command {
+    /// Wraps the request in a command that is valid only in this coordinator epoch.
+    pub(crate) fn with_epoch(self, epoch: Epoch) -> Command {
         Command { epoch: Some(epoch), request: self }
     }
 }
 
-/// What the machine answers.
+/// The group machine's reply to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// It is done.
+    /// The command succeeded.
     Done,
-    /// The offsets were not committed.
+    /// The request was rejected with this error, and changed nothing.
     Refused(GroupError),
-    /// To [`Request::Expire`]: the groups, of those that are empty, that are not there (any more).
-    Gone(Vec<GroupId>),
-    /// To [`Request::Consumer`].
+    /// The reply to [`Request::Expire`]: those of the request's empty groups that no longer exist.
+    Expired(Vec<GroupId>),
+    /// The reply to [`Request::Consumer`].
     Consumer(Box<ConsumerReply>),
-    /// To [`Request::Share`].
+    /// The reply to [`Request::Share`].
     Share(Box<ShareReply>),
-    /// To [`Request::Deliver`], in the order of its partitions.
+    /// The reply to [`Request::Deliver`], in the order of its partitions.
     Delivered(Vec<Delivered>),
-    /// The asking coordinator's epoch is over.
+    /// The command's epoch is not the shard's current epoch, so its coordinator is fenced.
     Fenced,
     /// The disk is full, and the command needs space.
     Full,

@@ -1,11 +1,11 @@
-//! Consumer groups (KIP-848): the broker assigns partitions, and members reconcile one by one in their heartbeats.
+//! Consumer groups (KIP-848): the broker assigns partitions, and each member reconciles its assignment through its heartbeats.
 //!
-//! All their state is the machine's. A request is decided on a [`draft::Draft`] of its group, and the difference becomes one
-//! record. So a response leaves only after what it says is durable, and a refused record changes nothing. The coordinator
-//! adds the timers (`coordinator/consumers.rs`).
+//! All their state is in the state machine. A request is applied to a [`draft::Draft`] of its group, and the difference becomes one record.
+//! So a response is sent only after the state that it reports is durable, and a rejected record changes nothing. The coordinator adds the
+//! timers (`coordinator/consumers.rs`).
 //!
-//! Invariants: a member gets a partition only while no other holds it. A member's epoch is at most the assignment epoch,
-//! which is at most the group's epoch.
+//! Invariants: a member gets a partition only while no other member holds it. A member's epoch is at most the assignment epoch, which is at
+//! most the group's epoch.
 
 mod assignor;
 mod classic;

@@ -35,7 +35,7 @@ mod tests;
 mod transactional;
 
 pub use changes::GroupChange;
-pub use command::{Command, Committer, Expiry, NewOffset, Reply, Request};
+pub use command::{Command, Committer, ExpiryScope, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,
     ConsumerMember, ConsumerProgress, ConsumerReply, ConsumerRequest, Held, LEAVE_EPOCH, MemberState,

@@ -9,7 +9,7 @@ use klamm_machine::{SPACE_AS_ENCODED, ReplayContext, Corrupt, Decision, Machine,
 use klamm_model::{Bug, TopicId, TopicName, planted};
 
 use crate::{
-    Command, CommittedOffset, Committer, Expiry, Generation, Group, GroupError, GroupId, GroupRecord, Groups,
+    Command, CommittedOffset, Committer, ExpiryScope, Generation, Group, GroupError, GroupId, GroupRecord, Groups,
     NewOffset, Reply, Request, Transaction, snapshot, transactional,
 };
 
@@ -48,13 +48,13 @@ impl Group {
 
     /// Returns the partitions whose offsets have expired. For an empty group, the retention time counts from when it became empty
     /// (KIP-211).
-    fn due(&self, expiry: &Expiry, wall_ms: i64, retention_ms: i64) -> Vec<(TopicName, i32)> {
+    fn due(&self, expiry: &ExpiryScope, wall_ms: i64, retention_ms: i64) -> Vec<(TopicName, i32)> {
         let since_ms = match expiry {
-            Expiry::Empty if self.has_members() => return Vec::new(),
-            Expiry::Empty => (self.generation.is_some() || self.consumer.is_some()).then_some(self.since_ms),
-            Expiry::Subscribed(_) => None,
+            ExpiryScope::Empty if self.has_members() => return Vec::new(),
+            ExpiryScope::Empty => (self.generation.is_some() || self.consumer.is_some()).then_some(self.since_ms),
+            ExpiryScope::Subscribed(_) => None,
         };
-        let is_subscribed = |topic: &TopicName| matches!(expiry, Expiry::Subscribed(topics) if topics.contains(topic.as_str()));
+        let is_subscribed = |topic: &TopicName| matches!(expiry, ExpiryScope::Subscribed(topics) if topics.contains(topic.as_str()));
         let is_expired = |offset: &CommittedOffset| match offset.expire_ms {
             Some(expire_ms) => wall_ms >= expire_ms,
             None => wall_ms.saturating_sub(since_ms.unwrap_or(offset.committed_ms)) >= retention_ms,
@@ -111,19 +111,19 @@ impl Groups {
         Decision::record(GroupRecord::OffsetsDeleted { group, partitions }, Reply::Done)
     }
 
-    fn expire(&self, candidates: Vec<(GroupId, Expiry)>, retention_ms: i64, wall_ms: i64) -> GroupDecision {
+    fn expire(&self, candidates: Vec<(GroupId, ExpiryScope)>, retention_ms: i64, wall_ms: i64) -> GroupDecision {
         let (mut offsets, mut groups, mut gone) = (Vec::new(), Vec::new(), Vec::new());
         for (id, expiry) in candidates {
             let is_open = self.transactional.is_open(&id);
             let Some(group) = self.get(id.as_str()) else {
-                gone.extend((expiry == Expiry::Empty && !is_open).then_some(id));
+                gone.extend((expiry == ExpiryScope::Empty && !is_open).then_some(id));
                 continue;
             };
             let mut expired = group.due(&expiry, wall_ms, retention_ms);
             // Keep offsets with a pending transactional commit: if the transaction aborts, its consumer resumes from the committed offset.
             expired.retain(|(topic, partition)| !self.transactional.is_unstable(&id, topic, *partition));
             let all_expired = expired.len() == group.offsets.values().map(|offsets| offsets.len()).sum::<usize>();
-            if all_expired && expiry == Expiry::Empty && !group.has_members() && !is_open {
+            if all_expired && expiry == ExpiryScope::Empty && !group.has_members() && !is_open {
                 gone.push(id.clone());
                 groups.push(id);
             } else if !expired.is_empty() {
@@ -131,9 +131,9 @@ impl Groups {
             }
         }
         if offsets.is_empty() && groups.is_empty() && !self.transactional.has_old(wall_ms) {
-            return Decision::reply(Reply::Gone(gone));
+            return Decision::reply(Reply::Expired(gone));
         }
-        Decision::record(GroupRecord::Expired { offsets, groups }, Reply::Gone(gone))
+        Decision::record(GroupRecord::Expired { offsets, groups }, Reply::Expired(gone))
     }
 
     fn group_mut(&mut self, id: &GroupId) -> &mut Group {
@@ -181,7 +181,7 @@ impl Machine for Groups {
             return Decision::reply(Reply::Fenced);
         }
         match command.request {
-            Request::Complete { group, generation } => {
+            Request::StoreGeneration { group, generation } => {
                 let known = self.get(group.as_str()).and_then(|known| known.generation.as_ref());
                 if known.is_some_and(|known| known.id > generation.id) {
                     return Decision::reply(Reply::Fenced);
@@ -228,13 +228,13 @@ impl Machine for Groups {
                 }
                 _ => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
             },
-            Request::ForgetTopic { topic, id } => {
+            Request::DeleteTopicOffsets { topic, id } => {
                 match self.with_topic(&topic, id).is_empty() && self.share_groups_with_topic(id).is_empty() {
                     true => Decision::reply(Reply::Done),
                     false => Decision::record(GroupRecord::TopicForgotten { topic, id }, Reply::Done),
                 }
             }
-            Request::ForgetPendingOffsets { topic, id } => {
+            Request::DeletePendingOffsets { topic, id } => {
                 match self.transactional.with_topic(&topic, id).is_empty() {
                     true => Decision::reply(Reply::Done),
                     false => {
@@ -249,8 +249,8 @@ impl Machine for Groups {
     fn space_bytes(command: &Command) -> Option<u64> {
         match &command.request {
             // Recording an empty group must succeed on a full disk, because its members have already left.
-            Request::Complete { generation, .. } if generation.members.is_empty() => None,
-            Request::Complete { group, generation } => {
+            Request::StoreGeneration { generation, .. } if generation.members.is_empty() => None,
+            Request::StoreGeneration { group, generation } => {
                 let Generation { protocol_type, protocol, leader, members, .. } = generation;
                 let names = [
                     group.as_str(),
@@ -277,8 +277,8 @@ impl Machine for Groups {
             Request::EndTransaction { .. }
             | Request::DeleteOffsets { .. }
             | Request::DeleteGroup { .. }
-            | Request::ForgetTopic { .. }
-            | Request::ForgetPendingOffsets { .. }
+            | Request::DeleteTopicOffsets { .. }
+            | Request::DeletePendingOffsets { .. }
             | Request::Expire { .. } => None,
         }
     }

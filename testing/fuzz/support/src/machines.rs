@@ -170,16 +170,16 @@ fn groups() -> Vec<klamm_group::Command> {
         commit: true,
     };
     let requests = vec![
-        Request::Complete { group: "g".into(), generation },
+        Request::StoreGeneration { group: "g".into(), generation },
         commit("g", Committer::Member(1), None, vec![offset("a", 0), offset("a", 1), offset("b", 0)]),
         commit("simple", Committer::Simple, Some(1000), vec![offset("a", 0)]),
         pending(1),
         end(1),
         pending(2),
-        Request::Complete { group: "gone".into(), generation: empty },
+        Request::StoreGeneration { group: "gone".into(), generation: empty },
         Request::DeleteOffsets { group: "simple".into(), partitions: vec![(topic("a"), 0)] },
         Request::DeleteGroup { group: "gone".into() },
-        Request::ForgetTopic { topic: topic("b"), id: TOPIC },
+        Request::DeleteTopicOffsets { topic: topic("b"), id: TOPIC },
     ];
     requests.into_iter().map(|request| klamm_group::Command { epoch: Some(EPOCH), request }).collect()
 }

@@ -51,7 +51,7 @@ impl Harness {
         self.0.move_of(partition).is_none()
     }
 
-    fn loads(&self) -> Vec<u32> {
+    fn partition_counts(&self) -> Vec<u32> {
         self.0.shards().map(|(_, shard)| shard.partitions).collect()
     }
 }
@@ -67,7 +67,7 @@ fn partitions_follow_their_topics_class() {
     );
     set_class(&mut harness, "memory").unwrap();
     assert_eq!(harness.place_misplaced(), [(0, MEMORY), (1, MEMORY), (2, MEMORY)]);
-    assert_eq!(harness.loads(), [3, 3, 0], "until it has moved, both shards need their stores");
+    assert_eq!(harness.partition_counts(), [3, 3, 0], "until it has moved, both shards need their stores");
     assert!(harness.complete_move(1, None));
     let topic = harness.0.topic(TOPIC).unwrap();
     assert_eq!((topic.partitions[1].shard, topic.partitions[1].reserved_end), (MEMORY, 77));
@@ -94,7 +94,7 @@ fn partitions_follow_their_topics_class() {
     assert_eq!(harness.0.memory_epoch(), Epoch(9));
     assert_eq!(restored(&harness.0), harness.0);
     harness.submit(Command::DeleteTopic(TOPIC));
-    assert_eq!(harness.loads(), [0, 0, 0]);
+    assert_eq!(harness.partition_counts(), [0, 0, 0]);
     assert_eq!((harness.0.moves().count(), harness.0.misplaced().count()), (0, 0));
 }
 
@@ -167,17 +167,17 @@ fn partitions_are_reassigned_within_their_class() {
         "asked twice"
     );
     assert!(harness.complete_move(0, None));
-    assert_eq!(harness.loads(), [2, 0, 0, 1]);
+    assert_eq!(harness.partition_counts(), [2, 0, 0, 1]);
 
     harness.submit(reassign(&[(0, DISK)]));
     harness.submit(reassign(&[(0, other)]));
-    assert_eq!((harness.0.moves().count(), harness.loads()), (0, vec![2, 0, 0, 1]), "it stays where it is");
+    assert_eq!((harness.0.moves().count(), harness.partition_counts()), (0, vec![2, 0, 0, 1]), "it stays where it is");
 
     // A change of the storage class overrides a pending reassignment.
     harness.submit(reassign(&[(0, DISK)]));
     set_class(&mut harness, "memory").unwrap();
     assert_eq!(harness.place_misplaced(), [(0, MEMORY), (1, MEMORY), (2, MEMORY)]);
-    assert_eq!((harness.0.reassignments().count(), harness.loads()), (0, vec![2, 3, 0, 1]));
+    assert_eq!((harness.0.reassignments().count(), harness.partition_counts()), (0, vec![2, 3, 0, 1]));
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! Numbers as Java's `Double` reads and writes them: Kafka reports configurations in this form.
+//! Parses and formats numbers like Java's `Double`, because Kafka reports configurations in that format.
 
-/// Reads what `Double.parseDouble` reads: decimal and hexadecimal numbers, `NaN`, `Infinity`, a suffix `f` or `d`.
+/// Parses the same syntax as `Double.parseDouble`: decimal and hexadecimal numbers, `NaN`, `Infinity`, and a suffix `f` or `d`.
 pub(super) fn parse(text: &str) -> Option<f64> {
     let (sign, rest) = match text.strip_prefix('-') {
         Some(rest) => (-1.0, rest),
@@ -13,7 +13,7 @@ pub(super) fn parse(text: &str) -> Option<f64> {
             let digits = rest.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(rest);
             match digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
                 Some(hexadecimal) => parse_hexadecimal(hexadecimal)?,
-                // Rust also reads "inf" and a second sign.
+                // Check the first character, because Rust's parser also accepts "inf" and a second sign.
                 None if digits.starts_with(|c: char| c.is_ascii_digit() || c == '.') => {
                     digits.parse().ok()?
                 }
@@ -24,7 +24,7 @@ pub(super) fn parse(text: &str) -> Option<f64> {
     Some(sign * number)
 }
 
-/// `1.8p-3`, without its sign and `0x`: the exponent is required and counts powers of two.
+/// Parses a hexadecimal float such as `1.8p-3`, without its sign and `0x`. The exponent is required, and is a power of two.
 fn parse_hexadecimal(text: &str) -> Option<f64> {
     let (digits, exponent) = text.split_once(['p', 'P'])?;
     let exponent: i32 = exponent.parse().ok()?;
@@ -40,8 +40,8 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
     Some(number * 2.0_f64.powi(shift))
 }
 
-/// Writes what `Double.toString` writes.
-pub(super) fn text(number: f64) -> String {
+/// Formats a number like `Double.toString`.
+pub(super) fn to_java_string(number: f64) -> String {
     if number.is_nan() {
         return "NaN".to_owned();
     }
@@ -59,9 +59,9 @@ pub(super) fn text(number: f64) -> String {
     }
 }
 
-/// What Apache Kafka 4.2 reported for the same values.
+/// The expected strings are those that Apache Kafka 4.2 reported for the same values.
 #[test]
-fn doubles_are_those_of_java() {
+fn parses_and_formats_doubles_like_java() {
     for (raw, expected) in [
         ("0x1p-1", "0.5"),
         ("0x0.8p0", "0.5"),
@@ -80,7 +80,7 @@ fn doubles_are_those_of_java() {
         ("NaN", "NaN"),
         ("Infinity", "Infinity"),
     ] {
-        assert_eq!(parse(raw).map(text).as_deref(), Some(expected), "{raw}");
+        assert_eq!(parse(raw).map(to_java_string).as_deref(), Some(expected), "{raw}");
     }
     for raw in ["", "0x1", "inf", "nan", "--1", "+-1", "1 2", "0xp1", "f", "."] {
         assert!(parse(raw).is_none(), "{raw}");

@@ -1,35 +1,35 @@
-//! The forms of configuration values: which values Kafka accepts, and how it writes them after parsing.
+//! The types of configuration values: which values Kafka accepts, and how it formats them after parsing.
 
 use std::fmt;
 
 use super::double;
 
-/// The form of a configuration value.
+/// The type of a configuration value, with its valid range.
 #[derive(Debug)]
-pub enum Form {
+pub enum ValueType {
     /// `true` or `false`.
     Bool,
-    /// A whole number of 32 bits, from this minimum.
+    /// A 32-bit integer with this minimum.
     Int(i64),
-    /// A whole number of 64 bits, from this minimum.
+    /// A 64-bit integer with this minimum.
     Long(i64),
     /// A number from 0 to 1.
     Ratio,
-    /// A whole number of 32 bits within bounds, such as a compression level.
+    /// A 32-bit integer within these inclusive bounds, such as a compression level.
     Level(i64, i64),
-    /// A level of gzip: 1 to 9, or -1.
+    /// A gzip compression level: 1 to 9, or -1.
     Gzip,
     /// One of these words.
     OneOf(&'static [&'static str]),
-    /// A list of these words, each once.
-    SomeOf(&'static [&'static str]),
-    /// A list of partition:broker, or `*`.
+    /// A list of any of these words. Duplicates are removed.
+    ListOf(&'static [&'static str]),
+    /// A list of `partition:broker` pairs, or `*`.
     Replicas,
     /// Any text.
     Text,
 }
 
-/// A value does not have the form of its configuration. It is displayed with Kafka's message.
+/// The error of a value that is invalid for its configuration. It is displayed with Kafka's message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct InvalidValue {
     name: String,
@@ -41,7 +41,7 @@ pub struct InvalidValue {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Violation {
     NotBool,
-    /// The value is not a number of the type that Kafka gives this name.
+    /// The value is not a number of the type with this Kafka name, such as `INT`.
     NotNumber(&'static str),
     BelowMinimum(i64),
     AboveMaximum(i64),
@@ -74,7 +74,7 @@ impl fmt::Display for InvalidValue {
     }
 }
 
-/// The items of a list, as Kafka splits it.
+/// Splits a list value into its items, as Kafka does.
 pub(crate) fn items(value: &str) -> Vec<&str> {
     match value.trim() {
         "" => Vec::new(),
@@ -82,10 +82,10 @@ pub(crate) fn items(value: &str) -> Vec<&str> {
     }
 }
 
-impl Form {
-    /// Whether the value is a list, to which IncrementalAlterConfigs can append.
+impl ValueType {
+    /// Returns true if the value is a list, to which IncrementalAlterConfigs can append.
     pub fn is_list(&self) -> bool {
-        matches!(self, Self::SomeOf(_) | Self::Replicas)
+        matches!(self, Self::ListOf(_) | Self::Replicas)
     }
 
     /// Parses `raw` and returns the value as Kafka writes it.
@@ -100,9 +100,9 @@ impl Form {
             violation,
         };
         let no_number = |kind: &'static str| invalid(raw, Violation::NotNumber(kind));
-        let within = |number: i64, least: i64, most: i64| match number.to_string() {
-            text if number < least => Err(invalid(&text, Violation::BelowMinimum(least))),
-            text if number > most => Err(invalid(&text, Violation::AboveMaximum(most))),
+        let within = |number: i64, min: i64, max: i64| match number.to_string() {
+            text if number < min => Err(invalid(&text, Violation::BelowMinimum(min))),
+            text if number > max => Err(invalid(&text, Violation::AboveMaximum(max))),
             text => Ok(text),
         };
         let int = || value.parse::<i32>().map(i64::from).map_err(|_| no_number("INT"));
@@ -111,16 +111,16 @@ impl Form {
                 value if value == "true" || value == "false" => Ok(value),
                 _ => Err(invalid(raw, Violation::NotBool)),
             },
-            Self::Int(least) => within(int()?, *least, i32::MAX.into()),
-            Self::Long(least) => within(value.parse().map_err(|_| no_number("LONG"))?, *least, i64::MAX),
-            Self::Level(least, most) => within(int()?, *least, *most),
+            Self::Int(min) => within(int()?, *min, i32::MAX.into()),
+            Self::Long(min) => within(value.parse().map_err(|_| no_number("LONG"))?, *min, i64::MAX),
+            Self::Level(min, max) => within(int()?, *min, *max),
             Self::Gzip => match int()? {
                 level if level == -1 || (1..=9).contains(&level) => Ok(level.to_string()),
                 level => Err(invalid(&level.to_string(), Violation::NotGzipLevel)),
             },
             Self::Ratio => {
                 let ratio = double::parse(value).ok_or_else(|| no_number("DOUBLE"))?;
-                let text = double::text(ratio);
+                let text = double::to_java_string(ratio);
                 match ratio {
                     _ if ratio > 1.0 => Err(invalid(&text, Violation::AboveMaximum(1))),
                     _ if ratio < 0.0 => Err(invalid(&text, Violation::BelowMinimum(0))),
@@ -130,7 +130,7 @@ impl Form {
             Self::Text => Ok(value.to_owned()),
             Self::OneOf(words) if words.contains(&value) => Ok(value.to_owned()),
             Self::OneOf(words) => Err(invalid(value, Violation::NotOneOf(words))),
-            Self::SomeOf(words) => {
+            Self::ListOf(words) => {
                 let mut list = Vec::new();
                 let all = items(value);
                 if all.contains(&"") {
@@ -148,10 +148,10 @@ impl Form {
             }
             Self::Replicas => {
                 let list = items(value);
-                let whole = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-                let pair =
-                    |item: &&str| item.split_once(':').is_some_and(|(index, id)| whole(index) && whole(id));
-                if list == ["*"] || list.iter().all(|item| item.is_empty() || pair(item)) {
+                let is_integer = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+                let is_pair =
+                    |item: &&str| item.split_once(':').is_some_and(|(index, id)| is_integer(index) && is_integer(id));
+                if list == ["*"] || list.iter().all(|item| item.is_empty() || is_pair(item)) {
                     return Ok(list.join(","));
                 }
                 Err(invalid(&format!("[{}]", list.join(", ")), Violation::NotReplicaList))
@@ -164,12 +164,12 @@ impl Form {
 mod tests {
     use crate::topic_config::find;
 
-    /// What Apache Kafka answered to the same values.
+    /// The expected results are Apache Kafka's responses to the same values.
     #[test]
     fn values_are_canonical() {
         let check = |name: &str, raw: &str, expected: Option<&str>| {
-            let form = &find(name).expect("a known name").form;
-            assert_eq!(form.canonical(name, raw).ok().as_deref(), expected, "{name}={raw:?}");
+            let value_type = &find(name).expect("a known name").value_type;
+            assert_eq!(value_type.canonical(name, raw).ok().as_deref(), expected, "{name}={raw:?}");
         };
         for (raw, expected) in
             [(" 5 ", Some("5")), ("+5", Some("5")), ("007", Some("7")), ("-0", Some("0")), ("-1", Some("-1"))]

@@ -1,5 +1,6 @@
-//! The assignors. Each gives every partition of a subscribed topic to one of its subscribers, and leaves a partition with its
-//! previous member unless the balance needs it elsewhere. Their time is about linear in partitions and subscriptions.
+//! The server-side assignors. Each assigns every partition of a subscribed topic to one of its subscribers, and is sticky: a partition
+//! stays with its previous member unless the balance requires a move. Their running time is about linear in the number of partitions and
+//! subscriptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,28 +8,28 @@ use klamm_model::{PartitionId, TopicId};
 
 use super::Partitions;
 
-/// How often the uniform assignor goes through the topics of differing subscriptions to even out the load.
+/// The most passes that the uniform assignor makes over the topics to even out the load, when subscriptions differ.
 const ROUNDS_MAX: usize = 16;
 
-/// A way to assign partitions.
+/// A strategy for assigning partitions to the members of a consumer group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assignor {
-    /// Members get equally many partitions, as far as their subscriptions allow.
+    /// Members get the same number of partitions, as far as their subscriptions allow.
     #[default]
     Uniform,
-    /// Each topic is spread on its own. Topics with the same subscribers and partition count are co-partitioned.
+    /// Each topic is spread separately. Topics with the same subscribers and partition count are co-partitioned.
     Range,
 }
 
-/// A member, as assignors see it.
+/// A member's subscription and previous target assignment, as input to an assignor.
 pub(crate) struct Subscriber<'a> {
-    /// Its topics that exist.
+    /// The subscribed topics that exist.
     pub(crate) topics: BTreeSet<TopicId>,
     pub(crate) previous: &'a Partitions,
 }
 
 impl Assignor {
-    /// The name on the wire.
+    /// Returns the assignor's name in Kafka's protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
@@ -36,7 +37,7 @@ impl Assignor {
         }
     }
 
-    /// Reads a name, or the name of Kafka's class.
+    /// Parses an assignor's short name, or the name of its Java class in Kafka.
     pub fn parse(name: &str) -> Option<Self> {
         match name {
             "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some(Self::Uniform),
@@ -45,7 +46,7 @@ impl Assignor {
         }
     }
 
-    /// The members' targets, in their order. `counts` has the number of partitions of each subscribed topic.
+    /// Returns each member's target assignment, in the order of `members`. `counts` has the number of partitions of each subscribed topic.
     pub(crate) fn assign(
         self,
         counts: &BTreeMap<TopicId, i32>,
@@ -55,14 +56,14 @@ impl Assignor {
             _ if members.is_empty() => Vec::new(),
             Self::Range => range(counts, members),
             Self::Uniform if members.iter().all(|member| member.topics.len() == counts.len()) => {
-                homogeneous(counts, members)
+                assign_homogeneous(counts, members)
             }
-            Self::Uniform => heterogeneous(counts, members),
+            Self::Uniform => assign_heterogeneous(counts, members),
         }
     }
 }
 
-/// Splits `units` into shares that differ by one at most, and keeps as much of the previous shares as that allows.
+/// Splits `units` into shares whose sizes differ by at most one, and keeps as much of the previous shares as that allows.
 fn even_out<U: Ord + Copy>(mut units: BTreeSet<U>, previous: Vec<BTreeSet<U>>) -> Vec<Vec<U>> {
     let (quota, mut extra) = (units.len() / previous.len(), units.len() % previous.len());
     let (mut shares, mut larger) = (Vec::new(), Vec::new());
@@ -82,8 +83,9 @@ fn even_out<U: Ord + Copy>(mut units: BTreeSet<U>, previous: Vec<BTreeSet<U>>) -
     shares
 }
 
-/// All members have all topics. Partitions are ordered by index first, so that each member gets some of each topic.
-fn homogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
+/// Assigns partitions when all members subscribe to all topics. Partitions are ordered by index first, so that each member gets some of
+/// each topic.
+fn assign_homogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
     let units = counts.iter().flat_map(|(topic, count)| (0..*count).map(|index| (index, *topic)));
     let previous = |member: &Subscriber<'_>| member.previous.iter().map(|id| (id.index, id.topic)).collect();
     let shares = even_out(units.collect(), members.iter().map(previous).collect());
@@ -92,99 +94,101 @@ fn homogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> V
     shares.into_iter().map(partitions).collect()
 }
 
-/// The positions of each topic's subscribers among the members.
+/// Returns the subscribers of each topic, as indexes into `members`.
 fn subscribers(members: &[Subscriber<'_>]) -> BTreeMap<TopicId, Vec<usize>> {
     let mut subscribers = BTreeMap::<_, Vec<_>>::new();
-    for (at, member) in members.iter().enumerate() {
-        member.topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(at));
+    for (member_index, member) in members.iter().enumerate() {
+        member.topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(member_index));
     }
     subscribers
 }
 
-/// The indexes of a topic's partitions in a set.
+/// Returns the indexes of a topic's partitions in a set.
 fn indexes(partitions: &Partitions, topic: TopicId) -> impl Iterator<Item = i32> + '_ {
     let all = PartitionId { topic, index: 0 }..=PartitionId { topic, index: i32::MAX };
     partitions.range(all).map(|partition| partition.index)
 }
 
 fn range(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
-    let mut alike = BTreeMap::<_, Vec<TopicId>>::new();
+    let mut co_partitioned = BTreeMap::<_, Vec<TopicId>>::new();
     for (topic, subscribers) in subscribers(members) {
-        alike.entry((counts[&topic], subscribers)).or_default().push(topic);
+        co_partitioned.entry((counts[&topic], subscribers)).or_default().push(topic);
     }
     let mut targets = vec![Partitions::new(); members.len()];
-    for ((count, subscribers), topics) in alike {
+    for ((count, subscribers), topics) in co_partitioned {
         let previous =
-            |at: &usize| topics.iter().flat_map(|topic| indexes(members[*at].previous, *topic)).collect();
+            |member_index: &usize| topics.iter().flat_map(|topic| indexes(members[*member_index].previous, *topic)).collect();
         let shares = even_out((0..count).collect(), subscribers.iter().map(previous).collect());
-        for (at, share) in subscribers.into_iter().zip(shares) {
+        for (member_index, share) in subscribers.into_iter().zip(shares) {
             for topic in &topics {
-                targets[at].extend(share.iter().map(|index| PartitionId { topic: *topic, index: *index }));
+                targets[member_index].extend(share.iter().map(|index| PartitionId { topic: *topic, index: *index }));
             }
         }
     }
     targets
 }
 
-/// The partitions of one topic, by the position of each subscriber.
+/// The partition indexes of one topic that each subscriber has, keyed by the subscriber's index among the members.
 type Shares = BTreeMap<usize, Vec<i32>>;
 
-/// Members have different topics. Free partitions go to the least loaded subscriber, those of rarely subscribed topics first.
-fn heterogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
+/// Assigns partitions when the members' subscriptions differ. Each unassigned partition goes to its least loaded subscriber, starting with
+/// the topics that have the fewest subscribers.
+fn assign_heterogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
     let mut loads = vec![0; members.len()];
     let mut topics = Vec::new();
     for (topic, subscribers) in subscribers(members) {
         let mut free: BTreeSet<i32> = (0..counts[&topic]).collect();
         let mut shares = Shares::new();
-        for at in subscribers {
+        for member_index in subscribers {
             let kept: Vec<i32> =
-                indexes(members[at].previous, topic).filter(|index| free.remove(index)).collect();
-            loads[at] += kept.len();
-            shares.insert(at, kept);
+                indexes(members[member_index].previous, topic).filter(|index| free.remove(index)).collect();
+            loads[member_index] += kept.len();
+            shares.insert(member_index, kept);
         }
         topics.push((topic, shares, free));
     }
     topics.sort_by_key(|(_, shares, _)| shares.len());
     for (_, shares, free) in &mut topics {
-        let mut by_load: BTreeSet<_> = shares.keys().map(|at| (loads[*at], *at)).collect();
+        let mut by_load: BTreeSet<_> = shares.keys().map(|member_index| (loads[*member_index], *member_index)).collect();
         for index in std::mem::take(free) {
-            let (_, at) = by_load.pop_first().expect("a topic has subscribers");
-            shares.entry(at).or_default().push(index);
-            loads[at] += 1;
-            by_load.insert((loads[at], at));
+            let (_, member_index) = by_load.pop_first().expect("a topic has subscribers");
+            shares.entry(member_index).or_default().push(index);
+            loads[member_index] += 1;
+            by_load.insert((loads[member_index], member_index));
         }
     }
     for _ in 0..ROUNDS_MAX {
-        let moves: usize = topics.iter_mut().map(|(_, shares, _)| relieve(shares, &mut loads)).sum();
+        let moves: usize = topics.iter_mut().map(|(_, shares, _)| rebalance_topic(shares, &mut loads)).sum();
         if moves == 0 {
             break;
         }
     }
     let mut targets = vec![Partitions::new(); members.len()];
     for (topic, shares, _) in topics {
-        for (at, share) in shares {
-            targets[at].extend(share.into_iter().map(|index| PartitionId { topic, index }));
+        for (member_index, share) in shares {
+            targets[member_index].extend(share.into_iter().map(|index| PartitionId { topic, index }));
         }
     }
     targets
 }
 
-/// Moves a topic's partitions from its most to its least loaded subscribers, while they differ by two. Returns how many.
-fn relieve(shares: &mut Shares, loads: &mut [usize]) -> usize {
-    let mut all: BTreeSet<_> = shares.keys().map(|at| (loads[*at], *at)).collect();
-    let mut donors: BTreeSet<_> = all.iter().copied().filter(|(_, at)| !shares[at].is_empty()).collect();
+/// Moves a topic's partitions from its most loaded to its least loaded subscribers, while their loads differ by at least two. Returns the
+/// number of moves.
+fn rebalance_topic(shares: &mut Shares, loads: &mut [usize]) -> usize {
+    let mut all: BTreeSet<_> = shares.keys().map(|member_index| (loads[*member_index], *member_index)).collect();
+    let mut donors: BTreeSet<_> = all.iter().copied().filter(|(_, member_index)| !shares[member_index].is_empty()).collect();
     let mut moves = 0;
     while let (Some(&(most, from)), Some(&(least, to))) = (donors.last(), all.first())
         && most > least + 1
     {
         let moved = shares.entry(from).or_default().pop();
         shares.entry(to).or_default().extend(moved);
-        for (at, load) in [(from, most - 1), (to, least + 1)] {
-            all.remove(&(loads[at], at));
-            donors.remove(&(loads[at], at));
-            loads[at] = load;
-            all.insert((load, at));
-            donors.extend((!shares[&at].is_empty()).then_some((load, at)));
+        for (member_index, load) in [(from, most - 1), (to, least + 1)] {
+            all.remove(&(loads[member_index], member_index));
+            donors.remove(&(loads[member_index], member_index));
+            loads[member_index] = load;
+            all.insert((load, member_index));
+            donors.extend((!shares[&member_index].is_empty()).then_some((load, member_index)));
         }
         moves += 1;
     }

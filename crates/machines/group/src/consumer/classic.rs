@@ -1,5 +1,5 @@
-//! Classic members in a consumer group. Their generation is their member epoch. They reconcile when they join, and a heartbeat
-//! tells them when to join. Nobody waits for another member, and none is the leader.
+//! Members that use the classic protocol in a consumer group. Their generation is their member epoch. They reconcile when they join, and a
+//! heartbeat response tells them when to rejoin. No member waits for another, and none is the leader.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ impl Draft<'_> {
             embedded::subscription(&protocol.metadata, self.topics).ok_or_else(inconsistent)?;
         let id = if join.member.is_empty() { join.new_member_id() } else { join.member.clone() };
         let (member, replaced) = self.admit_classic(join, &id).map_err(refused)?;
-        // A member that was removed must lose its partitions, or it would commit its old positions when it revokes them.
+        // A removed member that still claims partitions must be told that it lost them. Otherwise it would commit stale offsets when it
+        // revokes them.
         if replaced.is_none() && !join.member.is_empty() && !subscription.owned.is_empty() {
             return Err(refused(GroupError::UnknownMemberId));
         }
@@ -53,16 +54,16 @@ impl Draft<'_> {
         })
     }
 
-    /// The member that a join begins with, and whose place it takes.
+    /// Returns the initial state of a joining classic member, and the id of the member that it replaces, if any.
     fn admit_classic(
         &self,
         join: &Join,
         id: &MemberId,
     ) -> Result<(ConsumerMember, Option<MemberId>), GroupError> {
-        let bearer = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance));
-        match bearer {
-            Some(bearer) if join.member.is_empty() => {
-                Ok((successor(&self.group.members[bearer]), Some(bearer.clone())))
+        let holder = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance));
+        match holder {
+            Some(holder) if join.member.is_empty() => {
+                Ok((successor(&self.group.members[holder]), Some(holder.clone())))
             }
             _ if self.group.members.contains_key(id)
                 || (join.instance.is_some() && !join.member.is_empty()) =>
@@ -70,13 +71,13 @@ impl Draft<'_> {
                 Ok((self.classic_member(id, join.instance.as_ref())?, Some(id.clone())))
             }
             _ => {
-                self.check_room().map_err(|refusal| refusal.error)?;
+                self.check_capacity().map_err(|refusal| refusal.error)?;
                 Ok((ConsumerMember::default(), None))
             }
         }
     }
 
-    /// Whether the classic members would still have a protocol in common, which a downgrade needs.
+    /// Returns true if the classic members would still have a protocol in common after this join, which a downgrade needs.
     fn supports(&self, join: &Join) -> bool {
         let is_other = |id: &MemberId, profile: &Profile| {
             *id != join.member && (join.instance.is_none() || profile.instance != join.instance)
@@ -105,7 +106,7 @@ impl Draft<'_> {
         if sync.generation != progress.epoch {
             return Err(GroupError::IllegalGeneration);
         }
-        // A member that has to revoke partitions learns which from this response.
+        // A member that must revoke partitions is not rejected, because it learns from this response which ones to revoke.
         if progress.epoch < self.group.header.assignment_epoch && progress.state != MemberState::Unrevoked {
             return Err(GroupError::RebalanceInProgress);
         }
@@ -139,11 +140,11 @@ impl Draft<'_> {
         if must_join { Err(GroupError::RebalanceInProgress) } else { Ok(()) }
     }
 
-    /// Members of either protocol leave. A static member may be named by its instance id alone.
+    /// Removes members of either protocol for a LeaveGroup request. A static member may be identified by its instance id alone.
     pub(super) fn classic_leave(&mut self, leaving: &[Leaving]) -> Vec<Left> {
         let mut leave = |Leaving { member, instance }: &Leaving| {
-            let bearer = instance.as_ref().and_then(|instance| self.group.statics.get(instance));
-            let id = bearer.filter(|_| member.is_empty()).unwrap_or(member).clone();
+            let holder = instance.as_ref().and_then(|instance| self.group.statics.get(instance));
+            let id = holder.filter(|_| member.is_empty()).unwrap_or(member).clone();
             self.member(&id, instance.as_ref()).map_err(|refusal| refusal.error)?;
             self.remove(&id);
             Ok(())

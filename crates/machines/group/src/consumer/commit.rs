@@ -1,19 +1,19 @@
-//! Who may commit offsets in a consumer group. An earlier epoch is good for the partitions that the member has held since then
-//! (KIP-1251), because a commit and a heartbeat can overtake each other.
+//! Validates the member and the epoch of an offset commit in a consumer group. An earlier epoch is accepted for the partitions that the
+//! member has held since that epoch (KIP-1251), because a commit and a heartbeat can overtake each other.
 
 use klamm_model::PartitionId;
 
 use super::ConsumerGroup;
 use crate::{GroupError, InstanceId, MemberId, NewOffset};
 
-/// In whose name offsets of a consumer group are committed.
+/// The member and the epoch under which offsets of a consumer group are committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerCommitter {
     pub(crate) member: MemberId,
     pub(crate) instance: Option<InstanceId>,
     pub(crate) epoch: i32,
     /// Whether the request's version has member epochs (OffsetCommit v9, TxnOffsetCommit v6).
-    pub(crate) knows_epochs: bool,
+    pub(crate) supports_member_epochs: bool,
 }
 
 impl ConsumerGroup {
@@ -29,8 +29,8 @@ impl ConsumerGroup {
             return Ok(());
         }
         let member = self.members.get(&committer.member).ok_or(GroupError::UnknownMemberId)?;
-        let has_epochs = !member.profile.is_classic();
-        if has_epochs && !is_transactional && !committer.knows_epochs {
+        let uses_member_epochs = !member.profile.is_classic();
+        if uses_member_epochs && !is_transactional && !committer.supports_member_epochs {
             return Err(GroupError::UnsupportedVersion);
         }
         let progress = &member.progress;
@@ -42,17 +42,17 @@ impl ConsumerGroup {
         {
             return Ok(());
         }
-        Err(if has_epochs && committer.knows_epochs {
+        Err(if uses_member_epochs && committer.supports_member_epochs {
             GroupError::StaleMemberEpoch
         } else {
             GroupError::IllegalGeneration
         })
     }
 
-    /// Checks the member that an OffsetFetch names.
+    /// Validates the member id and the epoch of an OffsetFetch request.
     ///
     /// # Errors
-    /// If the group has no such member, or that has another epoch.
+    /// If the group has no such member, or the member has a different epoch.
     pub fn check_fetch(&self, member: &str, epoch: i32) -> Result<(), GroupError> {
         match self.members.get(member) {
             None => Err(GroupError::UnknownMemberId),

@@ -1,21 +1,21 @@
-//! The settings of consumer groups, under Kafka's names.
+//! The settings of consumer groups, which correspond to Kafka's `group.consumer.*` configurations.
 
 use super::Assignor;
 
 /// Settings of consumer groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerConfig {
-    /// How long a member may be silent, unless its group has its own value (`group.consumer.session.timeout.ms`).
+    /// The session timeout of members, unless their group overrides it (`group.consumer.session.timeout.ms`).
     pub session_timeout_ms: i32,
-    /// The longest session of any group (`group.consumer.max.session.timeout.ms`). Members get it after a failover.
+    /// The maximum session timeout of any group (`group.consumer.max.session.timeout.ms`). It applies to members after a failover.
     pub session_timeout_max_ms: i32,
-    /// How often members send heartbeats, unless their group has its own value (`group.consumer.heartbeat.interval.ms`).
+    /// The heartbeat interval of members, unless their group overrides it (`group.consumer.heartbeat.interval.ms`).
     pub heartbeat_interval_ms: i32,
-    /// How many members a group may have (`group.consumer.max.size`).
+    /// The maximum number of members in a group (`group.consumer.max.size`).
     pub members_max: usize,
-    /// The assignors that members may ask for; the first is the default (`group.consumer.assignors`).
+    /// The assignors that members may request; the first is the default (`group.consumer.assignors`).
     pub assignors: Vec<Assignor>,
-    /// Which groups with members may change their protocol (`group.consumer.migration.policy`).
+    /// The directions in which a non-empty group may change its protocol (`group.consumer.migration.policy`).
     pub migration: MigrationPolicy,
 }
 
@@ -32,21 +32,21 @@ impl Default for ConsumerConfig {
     }
 }
 
-/// Which groups with members may change their protocol. An empty group always may.
+/// The directions in which a non-empty group may change between the classic and the consumer protocol. An empty group always may.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// None.
+    /// A non-empty group can't change its protocol.
     Disabled,
-    /// Consumer groups, when only classic members are left.
+    /// A consumer group becomes a classic group when only classic members are left.
     Downgrade,
-    /// Classic groups, when a member of the consumer protocol joins.
+    /// A classic group becomes a consumer group when a member that uses the consumer protocol joins.
     Upgrade,
-    /// Both.
+    /// Both upgrades and downgrades are allowed.
     Bidirectional,
 }
 
 impl MigrationPolicy {
-    /// Reads Kafka's name of a policy, in any case.
+    /// Parses Kafka's name of a policy, ignoring case.
     pub fn parse(name: &str) -> Option<Self> {
         match name.trim().to_ascii_lowercase().as_str() {
             "disabled" => Some(Self::Disabled),

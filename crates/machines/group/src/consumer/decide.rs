@@ -1,4 +1,4 @@
-//! Decides a request about a consumer group: one record at most, and a reply with the group as it is afterwards.
+//! Decides a request for a consumer group. The result is at most one record, and a reply with the group's state before and after.
 
 use std::sync::Arc;
 
@@ -30,22 +30,22 @@ impl Groups {
             let after = changed(&|group| group.downgrade(&generation, wall_ms));
             Decision::record(GroupRecord::Downgraded { group: id.clone(), generation }, reply(outcome, after))
         };
-        let known = before.as_ref().and_then(|group| group.consumer.as_deref());
-        let old = known.cloned().unwrap_or_default();
+        let existing = before.as_ref().and_then(|group| group.consumer.as_deref());
+        let old = existing.cloned().unwrap_or_default();
         let mut draft = Draft::new(&id, old.clone(), &topics, &config, wall_ms);
-        match (known, upgrade) {
+        match (existing, upgrade) {
             (None, None) => return Decision::reply(reply(Outcome::NotConsumerGroup, before.clone())),
-            (None, Some(upgrade)) => draft.begin(upgrade),
-            (Some(group), _) if is_classic_takeover(group, &operation) => {
+            (None, Some(upgrade)) => draft.apply_upgrade(upgrade),
+            (Some(group), _) if is_classic_join_of_empty_group(group, &operation) => {
                 return downgrade(empty_generation(), Outcome::NotConsumerGroup);
             }
             (Some(_), _) => {}
         }
         let answer = draft.perform(&operation);
-        // A heartbeat that is refused leaves no new group behind.
+        // A rejected heartbeat must not create a new group.
         let is_refused = matches!(answer, Answer::ConsumerHeartbeat(Err(_)));
         let outcome = Outcome::Answered(answer);
-        let Some(change) = draft.change(&old).filter(|_| !is_refused) else {
+        let Some(change) = draft.change_since(&old).filter(|_| !is_refused) else {
             return Decision::reply(reply(outcome, before.clone()));
         };
         if let Some(generation) = draft.downgraded() {
@@ -56,13 +56,13 @@ impl Groups {
     }
 }
 
-/// A classic member that joins an empty group makes it a classic one, of any protocol type.
-fn is_classic_takeover(group: &ConsumerGroup, operation: &Operation) -> bool {
+/// Returns true if a classic member is joining an empty consumer group. The group then becomes a classic one, of any protocol type.
+fn is_classic_join_of_empty_group(group: &ConsumerGroup, operation: &Operation) -> bool {
     group.members.is_empty() && matches!(operation, Operation::ClassicJoin(_))
 }
 
 impl Draft<'_> {
-    fn begin(&mut self, upgrade: Upgrade) {
+    fn apply_upgrade(&mut self, upgrade: Upgrade) {
         let epoch = upgrade.generation.max(1);
         (self.group.header.epoch, self.group.header.assignment_epoch) = (epoch, epoch);
         self.group.header.topics_hash = self.topics_hash();
@@ -76,14 +76,14 @@ impl Draft<'_> {
             Operation::ClassicSync(sync) => Answer::Sync(self.classic_sync(sync)),
             Operation::ClassicHeartbeat(heartbeat) => Answer::Heartbeat(self.classic_heartbeat(heartbeat)),
             Operation::Leave(leaving) => Answer::Leave(Ok(self.classic_leave(leaving))),
-            Operation::Evict(member, why) => Answer::Leave(self.evict(member, *why).map(|()| Vec::new())),
+            Operation::Evict(member, reason) => Answer::Leave(self.evict(member, *reason).map(|()| Vec::new())),
         }
     }
 
-    fn evict(&mut self, id: &MemberId, why: Removal) -> Result<(), GroupError> {
+    fn evict(&mut self, id: &MemberId, reason: Removal) -> Result<(), GroupError> {
         let member = self.group.members.get(id).ok_or(GroupError::UnknownMemberId)?;
-        // Its confirmation may have been on the way when the timer ran out.
-        if why == Removal::RevocationTimeout && member.progress.state != MemberState::Unrevoked {
+        // The member may have confirmed the revocation while the timer was expiring.
+        if reason == Removal::RevocationTimeout && member.progress.state != MemberState::Unrevoked {
             return Err(GroupError::StaleMemberEpoch);
         }
         self.remove(id);

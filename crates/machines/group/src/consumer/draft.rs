@@ -1,4 +1,4 @@
-//! A copy of a consumer group that one request changes, and the group's target assignment.
+//! A working copy of a consumer group that one request changes, and the computation of the group's target assignment.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::{GroupConfig, GroupError, GroupId, InstanceId, MemberId};
 
-/// A group with more partitions and subscriptions than this gets new targets once in its assignment interval at most. Otherwise
-/// the joins of its members would cost the square of its size.
-const PROMPT_SIZE_MAX: usize = 20_000;
-/// The interval for a request that does not bring the group's own.
+/// A group with more partitions and subscriptions than this gets a new target assignment at most once in each assignment interval.
+/// Otherwise the cost of all its members' joins would be quadratic in its size.
+const IMMEDIATE_ASSIGNMENT_SIZE_MAX: usize = 20_000;
+/// The assignment interval for requests that do not carry the group's configured one.
 const ASSIGNMENT_INTERVAL_MS: i32 = 1_000;
 
 pub(super) struct Draft<'a> {
@@ -26,7 +26,7 @@ pub(super) struct Draft<'a> {
     wall_ms: i64,
     touched: BTreeSet<MemberId>,
     matches: Vec<(Pattern, TopicNames)>,
-    /// Whether members or subscriptions changed since the group's epoch rose.
+    /// True if members or subscriptions have changed since the group's epoch was last bumped.
     is_outdated: bool,
 }
 
@@ -52,13 +52,14 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Changes a member without a new epoch.
+    /// Sets a member, or removes it for None, without causing a new group epoch.
     pub(super) fn put(&mut self, id: &MemberId, member: Option<ConsumerMember>) {
         self.touched.insert(id.clone());
         self.group.set_member(id, member);
     }
 
-    /// Adds or changes a member. It takes the place of `replaced`, which may be itself.
+    /// Adds or updates a member, and marks the group as outdated if the subscription changed. The member replaces `replaced`, which may be
+    /// its own id.
     pub(super) fn subscribe(&mut self, id: &MemberId, member: ConsumerMember, replaced: Option<&MemberId>) {
         let before = replaced.and_then(|replaced| self.group.members.get(replaced));
         if replaced == Some(id) && before == Some(&member) {
@@ -89,7 +90,7 @@ impl<'a> Draft<'a> {
         self.is_outdated = true;
     }
 
-    /// A member; one with an instance id must be that id's present bearer.
+    /// Returns a copy of a member. If an instance id is given, the member must be that id's current holder.
     pub(super) fn member(
         &self,
         id: &MemberId,
@@ -98,34 +99,34 @@ impl<'a> Draft<'a> {
         if let Some(instance) = instance {
             let unknown =
                 || Refusal::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown."));
-            let bearer = self.group.statics.get(instance).ok_or_else(unknown)?;
-            if bearer != id {
-                let why =
-                    format!("Static member {id} with instance id {instance} was fenced by member {bearer}.");
-                return Err(Refusal::new(GroupError::FencedInstanceId, why));
+            let holder = self.group.statics.get(instance).ok_or_else(unknown)?;
+            if holder != id {
+                let message =
+                    format!("Static member {id} with instance id {instance} was fenced by member {holder}.");
+                return Err(Refusal::new(GroupError::FencedInstanceId, message));
             }
         }
         self.group.members.get(id).cloned().ok_or_else(|| {
-            let why = format!("Member {id} is not a member of group {}.", self.id);
-            Refusal::new(GroupError::UnknownMemberId, why)
+            let message = format!("Member {id} is not a member of group {}.", self.id);
+            Refusal::new(GroupError::UnknownMemberId, message)
         })
     }
 
-    /// Refuses one more member if the group is full.
-    pub(super) fn check_room(&self) -> Result<(), Refusal> {
+    /// Returns an error if the group has reached its maximum size.
+    pub(super) fn check_capacity(&self) -> Result<(), Refusal> {
         let members_max = self.config.consumer.members_max;
         if self.group.members.len() < members_max {
             return Ok(());
         }
-        let why = format!("The consumer group has reached its maximum capacity of {members_max} members.");
-        Err(Refusal::new(GroupError::GroupMaxSizeReached, why))
+        let message = format!("The consumer group has reached its maximum capacity of {members_max} members.");
+        Err(Refusal::new(GroupError::GroupMaxSizeReached, message))
     }
 
     pub(super) fn topics_hash(&self) -> u64 {
         self.topics.hash(self.group.subscribed.keys())
     }
 
-    /// Begins a new epoch if members, subscriptions or their topics changed.
+    /// Bumps the group's epoch if its members, their subscriptions or the subscribed topics have changed.
     pub(super) fn update_epoch(&mut self) {
         let hash = self.topics_hash();
         let header = &mut self.group.header;
@@ -137,13 +138,14 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Computes the members' targets, if they are of an earlier epoch and it is time.
+    /// Recomputes the members' target assignments if they are from an earlier epoch, unless the group is large and its assignment interval
+    /// has not elapsed.
     pub(super) fn update_targets(&mut self) {
         let group = self.group.clone();
         let size = group.holders.len() + group.members.len() * (1 + group.subscribed.len());
         let is_recent = (0..i64::from(self.assignment_interval_ms))
             .contains(&self.wall_ms.saturating_sub(group.header.assigned_ms));
-        if group.header.assignment_epoch == group.header.epoch || (size > PROMPT_SIZE_MAX && is_recent) {
+        if group.header.assignment_epoch == group.header.epoch || (size > IMMEDIATE_ASSIGNMENT_SIZE_MAX && is_recent) {
             return;
         }
         let existing = group.subscribed.keys().filter_map(|name| Some((name, self.topics.by_name(name)?)));
@@ -168,7 +170,7 @@ impl<'a> Draft<'a> {
             (header.epoch, self.wall_ms, assignor);
     }
 
-    /// The assignor that most members ask for. The order of the configuration breaks ties.
+    /// Returns the assignor that the most members request. The order in the configuration breaks ties.
     fn preferred_assignor(&self) -> Assignor {
         let votes = |assignor: &Assignor| {
             self.group.members.values().filter(|member| member.profile.assignor == Some(*assignor)).count()
@@ -176,8 +178,8 @@ impl<'a> Draft<'a> {
         self.config.consumer.assignors.iter().copied().rev().max_by_key(votes).unwrap_or_default()
     }
 
-    /// What makes the draft of `before`; None if nothing changed.
-    pub(super) fn change(&self, before: &ConsumerGroup) -> Option<ConsumerChange> {
+    /// Returns the change that turns `before` into this draft, or None if nothing changed.
+    pub(super) fn change_since(&self, before: &ConsumerGroup) -> Option<ConsumerChange> {
         let (mut removed, mut members) = (Vec::new(), Vec::new());
         for id in &self.touched {
             match (before.members.get(id), self.group.members.get(id)) {

@@ -69,7 +69,7 @@ impl Draft<'_> {
                 Ok((successor(existing), Some(id.clone())))
             }
             Some(existing) => Ok((existing.clone(), Some(id.clone()))),
-            None => self.check_room().map(|()| (ConsumerMember::default(), None)),
+            None => self.check_capacity().map(|()| (ConsumerMember::default(), None)),
         }
     }
 

@@ -114,7 +114,7 @@ impl Context {
         let ticket = self.next;
         self.next.0 += 1;
         self.writes.insert(ticket, pending);
-        self.give(Output::Submit(ticket, request.within(self.epoch)));
+        self.give(Output::Submit(ticket, request.with_epoch(self.epoch)));
         ticket
     }
 

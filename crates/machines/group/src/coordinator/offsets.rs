@@ -12,7 +12,7 @@ use super::{
 };
 use klamm_model::{Bug, planted};
 
-use crate::{CONSUMER, Committer, ConsumerCommitter, ConsumerGroup, Expiry, GroupError, GroupId, Request};
+use crate::{CONSUMER, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId, Request};
 
 /// The maximum number of groups that one command checks for expired offsets.
 const EXPIRY_GROUPS: usize = 256;
@@ -40,21 +40,21 @@ impl Group {
     }
 
     /// Returns which of the group's offsets may expire; None if all are in use, or if the subscriptions are unknown.
-    fn expiry(&self) -> Option<Expiry> {
+    fn expiry(&self) -> Option<ExpiryScope> {
         if self.is_deserted() {
-            return Some(Expiry::Empty);
+            return Some(ExpiryScope::Empty);
         }
         let readable = self.is(GroupState::Stable) && self.protocol_type.as_deref() == Some(CONSUMER);
         let topics = self.subscribed.as_ref().filter(|_| readable)?;
-        Some(Expiry::Subscribed(Arc::clone(topics)))
+        Some(ExpiryScope::Subscribed(Arc::clone(topics)))
     }
 }
 
 impl ConsumerGroup {
-    fn expiry(&self) -> Expiry {
+    fn expiry(&self) -> ExpiryScope {
         match self.members.is_empty() {
-            true => Expiry::Empty,
-            false => Expiry::Subscribed(Arc::new(self.subscribed.keys().map(ToString::to_string).collect())),
+            true => ExpiryScope::Empty,
+            false => ExpiryScope::Subscribed(Arc::new(self.subscribed.keys().map(ToString::to_string).collect())),
         }
     }
 }
@@ -68,7 +68,7 @@ impl Coordinator {
                 member: commit.member.clone(),
                 instance: commit.instance.clone(),
                 epoch: commit.generation,
-                knows_epochs: commit.knows_missing_group,
+                supports_member_epochs: commit.knows_missing_group,
             })),
             Some(group) => group.committer(&commit),
             None if self.shares.contains_key(&commit.group) => Err(GroupError::GroupIdNotFound),

@@ -105,7 +105,7 @@ impl Turn<'_> {
     pub(crate) fn record_empty(&mut self) {
         self.context.timers.cancel(&Timer::Emptied(self.id.clone()));
         let generation = self.group.record(|member| member.assignment.clone());
-        let request = Request::Complete { group: self.id.clone(), generation };
+        let request = Request::StoreGeneration { group: self.id.clone(), generation };
         let pending = Pending::Emptied { group: self.id.clone(), generation: self.group.generation };
         self.write(request, pending);
     }

@@ -22,7 +22,7 @@ impl Turn<'_> {
         match self.group.state {
             GroupState::Stable if self.group.select_protocol() == self.group.protocol => {
                 let generation = self.group.record(|member| member.assignment.clone());
-                let request = Request::Complete { group: self.id.clone(), generation };
+                let request = Request::StoreGeneration { group: self.id.clone(), generation };
                 let can_skip_assignment = join.can_skip_assignment;
                 let group = self.id.clone();
                 let replacement = Renamed { group, member, token, leader_before, can_skip_assignment, before };

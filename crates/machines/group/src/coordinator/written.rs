@@ -8,7 +8,7 @@ use crate::{GroupError, GroupId, Notice, Output, Reply};
 /// Converts a reply to a result. A missing reply means that the outcome is unknown and that the coordinator's epoch has ended.
 fn reply_to_result(reply: Option<&Reply>) -> Result<(), GroupError> {
     match reply {
-        Some(Reply::Done | Reply::Gone(_) | Reply::Consumer(_) | Reply::Share(_) | Reply::Delivered(_)) => {
+        Some(Reply::Done | Reply::Expired(_) | Reply::Consumer(_) | Reply::Share(_) | Reply::Delivered(_)) => {
             Ok(())
         }
         Some(Reply::Refused(error)) => Err(*error),
@@ -67,7 +67,7 @@ impl Coordinator {
                 _ => self.context.abandon_share(&pending),
             },
             Pending::Expire => {
-                if let Some(Reply::Gone(gone)) = reply {
+                if let Some(Reply::Expired(gone)) = reply {
                     gone.iter().for_each(|group| self.forget_if_gone(group, ticket));
                 }
                 let after = self.expiring.take();

@@ -48,7 +48,7 @@ fn ask(story: &mut Story, request: Request) -> Reply {
 }
 
 fn completed(story: &mut Story, generation: Generation) -> Reply {
-    ask(story, Request::Complete { group: "g".into(), generation })
+    ask(story, Request::StoreGeneration { group: "g".into(), generation })
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_topic_of_the_same_name_is_another() {
     };
     assert_eq!(read(&story, 0), [Some(5), Some(6), Some(7)]);
     assert_eq!(read(&story, 1), [Some(5), None, Some(7)]);
-    let forget = Request::ForgetTopic { topic: topic("t"), id: TopicId([1; 16]) };
+    let forget = Request::DeleteTopicOffsets { topic: topic("t"), id: TopicId([1; 16]) };
     story.decide(Command { epoch: None, request: forget });
     assert_eq!(read(&story, 0), [None, Some(6), None]);
     assert_eq!(story.machine.offsets("g").count(), 1);
@@ -107,7 +107,7 @@ fn a_topic_of_the_same_name_is_another() {
 #[test]
 fn only_what_needs_space_is_refused_on_a_full_disk() {
     let space = |request| Groups::space_bytes(&Command { epoch: None, request });
-    let complete = |generation| Request::Complete { group: "g".into(), generation };
+    let complete = |generation| Request::StoreGeneration { group: "g".into(), generation };
     assert_eq!(space(complete(generation(1, &[]))), None);
     assert_eq!(space(Request::DeleteGroup { group: "g".into() }), None);
     let long = "n".repeat(30_000);
@@ -122,7 +122,7 @@ fn only_what_needs_space_is_refused_on_a_full_disk() {
     *group = long.as_str().into();
     let records = [
         (
-            Request::Complete { group: long.as_str().into(), generation: long_names() },
+            Request::StoreGeneration { group: long.as_str().into(), generation: long_names() },
             GroupRecord::Completed { group: long.as_str().into(), generation: long_names() },
         ),
         (
@@ -212,7 +212,7 @@ fn a_snapshot_restores_the_state() {
     ask(&mut story, commit(Committer::Member(3), vec![offset("t", 1, 0, 5), offset("u", 2, 1, 6)]));
     ask(
         &mut story,
-        Request::Complete { group: "a group with a longer name".into(), generation: generation(1, &[]) },
+        Request::StoreGeneration { group: "a group with a longer name".into(), generation: generation(1, &[]) },
     );
     assert_snapshot(&story.machine);
     for (key, value) in story.machine.snapshot() {

@@ -303,7 +303,7 @@ impl Story {
             ["fails", "over"] => self.fail_over(),
             ["forgets", topic] => {
                 let request =
-                    Request::ForgetTopic { topic: TopicName::parse(topic).unwrap(), id: topic_id(topic) };
+                    Request::DeleteTopicOffsets { topic: TopicName::parse(topic).unwrap(), id: topic_id(topic) };
                 assert_eq!(self.decide(Command { epoch: None, request }), Reply::Done);
             }
             ["removes", instances] => {

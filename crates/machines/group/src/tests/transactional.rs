@@ -3,7 +3,7 @@
 use klamm_model::{Epoch, TopicId, TopicName};
 
 use super::story::{Story, assert_snapshot, check};
-use crate::{Command, Committer, Expiry, GroupConfig, GroupError, NewOffset, Reply, Request, Transaction};
+use crate::{Command, Committer, ExpiryScope, GroupConfig, GroupError, NewOffset, Reply, Request, Transaction};
 
 #[test]
 fn who_may_commit_in_a_transaction() {
@@ -66,7 +66,7 @@ fn offsets_take_effect_with_the_commit() {
     commit(&mut story, Some(1), 1, 6);
     assert_eq!(read(&story), [Some(1), None]);
     assert!(story.machine.is_unstable("g", &topic(), 1) && !story.machine.is_unstable("g", &topic(), 2));
-    let expire = Request::Expire { groups: vec![("g".into(), Expiry::Empty)], retention_ms: 0 };
+    let expire = Request::Expire { groups: vec![("g".into(), ExpiryScope::Empty)], retention_ms: 0 };
     ask(&mut story, expire);
     assert_eq!(read(&story), [Some(1), None], "an offset with a pending commit does not expire");
     assert!(story.machine.is_unstable("g", &topic(), 1), "it waits for the end");
@@ -101,7 +101,7 @@ fn a_group_that_is_gone_leaves_nothing_of_its_producers() {
     let mut story = Story::new(GroupConfig::default());
     commit(&mut story, Some(1), 0, 5);
     end(&mut story, 1, true);
-    let expire = || Request::Expire { groups: vec![("g".into(), Expiry::Empty)], retention_ms: 0 };
+    let expire = || Request::Expire { groups: vec![("g".into(), ExpiryScope::Empty)], retention_ms: 0 };
     ask(&mut story, expire());
     assert_eq!(read(&story), [None, None]);
     assert!(story.machine.transactional.has_old(i64::MAX), "a late commit is still refused");
@@ -114,9 +114,9 @@ fn a_group_that_is_gone_leaves_nothing_of_its_producers() {
 fn deleting_an_earlier_topic_of_the_name_keeps_pending_offsets() {
     let mut story = Story::new(GroupConfig::default());
     commit(&mut story, Some(1), 0, 5);
-    ask(&mut story, Request::ForgetPendingOffsets { topic: topic(), id: TopicId([2; 16]) });
+    ask(&mut story, Request::DeletePendingOffsets { topic: topic(), id: TopicId([2; 16]) });
     assert!(story.machine.is_unstable("g", &topic(), 0));
-    ask(&mut story, Request::ForgetPendingOffsets { topic: topic(), id: TopicId([1; 16]) });
+    ask(&mut story, Request::DeletePendingOffsets { topic: topic(), id: TopicId([1; 16]) });
     end(&mut story, 1, true);
     assert_eq!(read(&story), [None, None]);
 }
@@ -127,7 +127,7 @@ fn a_forgotten_topic_is_replayed_as_at_format_level_1() {
     let mut story = Story::new(GroupConfig::default());
     commit(&mut story, None, 1, 1);
     commit(&mut story, Some(1), 0, 5);
-    ask(&mut story, Request::ForgetTopic { topic: topic(), id: TopicId([1; 16]) });
+    ask(&mut story, Request::DeleteTopicOffsets { topic: topic(), id: TopicId([1; 16]) });
     assert_eq!(read(&story), [None, None]);
     assert!(story.machine.is_unstable("g", &topic(), 0));
 }

@@ -55,9 +55,9 @@ impl Parts {
                 let (id, mut requests) = (effect.topic, Vec::new());
                 // First, so that no transaction commits them in between.
                 if self.image.load().format_level() >= FormatLevel::FORGET_PENDING_OFFSETS {
-                    requests.push(Request::ForgetPendingOffsets { topic: name.clone(), id });
+                    requests.push(Request::DeletePendingOffsets { topic: name.clone(), id });
                 }
-                requests.push(Request::ForgetTopic { topic: name.clone(), id });
+                requests.push(Request::DeleteTopicOffsets { topic: name.clone(), id });
                 let groups = self.groups().get(&effect.shard).cloned().ok_or(ShardError::NotServing)?;
                 groups.shard.ready().await.map_err(|_| ShardError::NotServing)?;
                 for request in requests {

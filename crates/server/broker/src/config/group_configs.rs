@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use klamm_cluster::{
     ConfigChange, ConfigOwner, ConfigsChange,
-    topic_config::{Form, InvalidValue},
+    topic_config::{ValueType, InvalidValue},
 };
 use klamm_protocol::ErrorCode;
 
@@ -135,7 +135,7 @@ fn canonicalize(change: &mut ConfigsChange) -> Result<(), GroupConfigError> {
 
 fn canonical(name: &str, value: &str) -> Result<String, GroupConfigError> {
     if let Some(key) = NUMBER_KEYS.iter().find(|key| key.name == name) {
-        return Ok(Form::Int(key.least).canonical(name, value)?);
+        return Ok(ValueType::Int(key.least).canonical(name, value)?);
     }
     let Some(key) = TEXT_KEYS.iter().find(|key| key.name == name) else {
         return Err(match name.starts_with("streams.") {

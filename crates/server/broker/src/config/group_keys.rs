@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use klamm_cluster::{
     ConfigOwner,
-    topic_config::{Configs, Form},
+    topic_config::{Configs, ValueType},
 };
 
 use crate::{Broker, ConfigType, Setting, Tunables};
@@ -32,7 +32,7 @@ pub(crate) struct TextKey {
     pub(crate) name: &'static str,
     pub(crate) doc: &'static str,
     pub(crate) default: &'static str,
-    pub(crate) form: Form,
+    pub(crate) form: ValueType,
     pub(crate) kind: ConfigType,
 }
 
@@ -88,21 +88,21 @@ pub(crate) const OFFSET_RESET: TextKey = TextKey {
     name: "share.auto.offset.reset",
     doc: "Where a share group begins in a partition: latest, earliest, or by_duration:PnDTnHnMn.nS.",
     default: "latest",
-    form: Form::Text,
+    form: ValueType::Text,
     kind: ConfigType::String,
 };
 pub(crate) const ISOLATION: TextKey = TextKey {
     name: "share.isolation.level",
     doc: "Whether a share group gets the records of open and aborted transactions.",
     default: "read_uncommitted",
-    form: Form::OneOf(&["read_committed", "read_uncommitted"]),
+    form: ValueType::OneOf(&["read_committed", "read_uncommitted"]),
     kind: ConfigType::String,
 };
 pub(crate) const RENEWAL: TextKey = TextKey {
     name: "share.renew.acknowledge.enable",
     doc: "Whether the members of a share group may renew their locks.",
     default: "true",
-    form: Form::Bool,
+    form: ValueType::Bool,
     kind: ConfigType::Boolean,
 };
 /// The hidden entry that names the owner of the dead letters: an IP address, a space, and a principal as text.
@@ -111,14 +111,14 @@ pub(crate) const DEAD_LETTER_TOPIC: TextKey = TextKey {
     name: "errors.deadletterqueue.topic.name",
     doc: "The topic for the records that a share group gives up. Empty: none.",
     default: "",
-    form: Form::Text,
+    form: ValueType::Text,
     kind: ConfigType::String,
 };
 pub(crate) const DEAD_LETTER_COPIES: TextKey = TextKey {
     name: "errors.deadletterqueue.copy.record.enable",
     doc: "Whether a dead letter has the key and the value of its record.",
     default: "false",
-    form: Form::Bool,
+    form: ValueType::Bool,
     kind: ConfigType::Boolean,
 };
 

@@ -110,7 +110,7 @@ impl LogConfig {
     pub fn of_broker(settings: &[Setting]) -> Self {
         let mut log = Self::default();
         for config in CONFIGS {
-            let key = config.broker.into_iter();
+            let key = config.broker_key.into_iter();
             let value = key.flat_map(|key| synonyms(settings, key)).next().and_then(|(_, value, _)| value);
             if let Some(value) = value {
                 log.set(config.name, &value);

@@ -1,6 +1,6 @@
 //! The configurations of topics as DescribeConfigs and CreateTopics report them: each value with its source.
 
-use klamm_cluster::topic_config::{CONFIGS, Config, Configs, Form, STORAGE_CLASS};
+use klamm_cluster::topic_config::{CONFIGS, Config, Configs, ValueType, STORAGE_CLASS};
 use klamm_model::StorageClass;
 
 use crate::{
@@ -8,14 +8,14 @@ use crate::{
     config::entries::{ConfigType, Row, SOURCE_DEFAULT, SOURCE_TOPIC, Setting, synonyms},
 };
 
-fn kind(form: &Form) -> ConfigType {
+fn kind(form: &ValueType) -> ConfigType {
     match form {
-        Form::Bool => ConfigType::Boolean,
-        Form::Int(_) | Form::Level(..) | Form::Gzip => ConfigType::Int,
-        Form::Long(_) => ConfigType::Long,
-        Form::Ratio => ConfigType::Double,
-        Form::OneOf(_) | Form::Text => ConfigType::String,
-        Form::SomeOf(_) | Form::Replicas => ConfigType::List,
+        ValueType::Bool => ConfigType::Boolean,
+        ValueType::Int(_) | ValueType::Level(..) | ValueType::Gzip => ConfigType::Int,
+        ValueType::Long(_) => ConfigType::Long,
+        ValueType::Ratio => ConfigType::Double,
+        ValueType::OneOf(_) | ValueType::Text => ConfigType::String,
+        ValueType::ListOf(_) | ValueType::Replicas => ConfigType::List,
     }
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> imp
     CONFIGS.iter().filter(is_shown).map(move |config| {
         let own = own.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
         let is_set = |key: &&str| broker.settings.iter().any(|setting| setting.name == *key);
-        let below = match config.broker {
+        let below = match config.broker_key {
             Some(key) if is_set(&key) => synonyms(&broker.settings, key),
             Some(key) => vec![(key, Some(config.default.to_owned()), SOURCE_DEFAULT)],
             None => Vec::new(),
@@ -55,7 +55,7 @@ pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> imp
             read_only: is_klamms(config),
             sensitive: false,
             synonyms,
-            kind: kind(&config.form),
+            kind: kind(&config.value_type),
             doc: config.doc.trim_start(),
         }
     })
@@ -63,9 +63,9 @@ pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> imp
 
 /// The defaults of topics that the broker's settings do not have. Nobody can change them.
 pub(crate) fn unset_defaults(settings: &[Setting]) -> impl Iterator<Item = Row> {
-    let unset = |config: &&Config| config.broker.is_some_and(|key| settings.iter().all(|s| s.name != key));
+    let unset = |config: &&Config| config.broker_key.is_some_and(|key| settings.iter().all(|s| s.name != key));
     CONFIGS.iter().filter(unset).filter_map(|config| {
-        let (name, value) = (config.broker?, Some(config.default.to_owned()));
+        let (name, value) = (config.broker_key?, Some(config.default.to_owned()));
         Some(Row {
             name,
             value: value.clone(),
@@ -73,7 +73,7 @@ pub(crate) fn unset_defaults(settings: &[Setting]) -> impl Iterator<Item = Row> 
             read_only: true,
             sensitive: false,
             synonyms: vec![(name, value, SOURCE_DEFAULT)],
-            kind: kind(&config.form),
+            kind: kind(&config.value_type),
             doc: config.doc.trim_start(),
         })
     })

@@ -125,8 +125,8 @@ fn one(asked: &AlterableConfig<'_>, default: &dyn Fn() -> Option<String>) -> Res
 
 /// The default of a topic's list: the broker's, else Kafka's. None if it is no list.
 fn topic_list(asked: &AlterableConfig<'_>, settings: &[Setting]) -> Option<String> {
-    let config = topic_config::find(&asked.name).filter(|config| config.form.is_list())?;
-    let of_broker = config.broker.and_then(|key| synonyms(settings, key).into_iter().next());
+    let config = topic_config::find(&asked.name).filter(|config| config.value_type.is_list())?;
+    let of_broker = config.broker_key.and_then(|key| synonyms(settings, key).into_iter().next());
     Some(of_broker.and_then(|(_, value, _)| value).unwrap_or_else(|| config.default.to_owned()))
 }
 

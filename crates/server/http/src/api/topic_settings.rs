@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use axum::Json;
 use klamm_broker::{INSIDE, Operation, Principal, Resource};
 use klamm_client::{Client, ConfigOwner, Options, Place};
-use klamm_cluster::topic_config::{CONFIGS, Config, Form, REPLICATION_FACTOR};
+use klamm_cluster::topic_config::{CONFIGS, Config, ValueType, REPLICATION_FACTOR};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -63,9 +63,9 @@ pub(super) async fn configs(
             // DescribeConfigs leaves out Klamm's keys unless they are set. The default of the factor depends on the cluster.
             None => ((config.name != REPLICATION_FACTOR).then(|| config.default.to_owned()), false),
         };
-        let choices = match config.form {
-            Form::Bool => vec!["true", "false"],
-            Form::OneOf(words) => words.to_vec(),
+        let choices = match config.value_type {
+            ValueType::Bool => vec!["true", "false"],
+            ValueType::OneOf(words) => words.to_vec(),
             _ => Vec::new(),
         };
         Entry { name: config.name, value, own, description: config.doc.trim_start(), choices }

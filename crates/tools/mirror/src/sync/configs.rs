@@ -57,7 +57,7 @@ pub(super) fn translate(entries: &[Entry], defaults: &Configs) -> (Configs, Vec<
         }
         let canonical = match topic_config::find(name) {
             Some(_) if is_local(name) => Err(NotCopied::Local),
-            Some(config) => config.form.canonical(name, value).map_err(NotCopied::Invalid),
+            Some(config) => config.value_type.canonical(name, value).map_err(NotCopied::Invalid),
             None => Err(NotCopied::UnknownKey),
         };
         match canonical {

@@ -1,4 +1,4 @@
-//! Properties of the assignors, for any topics, subscriptions and previous assignment.
+//! Property tests of the assignors, with arbitrary topics, subscriptions and previous assignments.
 
 use proptest::{collection::vec, prelude::*};
 
@@ -8,7 +8,7 @@ fn id(topic: usize) -> TopicId {
     TopicId([topic as u8 + 1; 16])
 }
 
-/// Each bit of a member's mask is a topic.
+/// Runs an assignor, and checks that the result is valid. Bit `n` of a member's mask is set if the member subscribes to topic `n`.
 fn assign(assignor: Assignor, sizes: &[i32], masks: &[u8], previous: &[Partitions]) -> Vec<Partitions> {
     let none = Partitions::new();
     let subscriber = |(at, mask): (usize, &u8)| Subscriber {
@@ -38,7 +38,7 @@ fn spread(sizes: impl Iterator<Item = usize> + Clone) -> usize {
 
 proptest! {
     #[test]
-    fn any_change_gives_a_valid_assignment_that_stays(
+    fn any_change_gives_a_valid_and_stable_assignment(
         (sizes, masks) in (vec(1..20, 1..6), vec(any::<u8>(), 1..8)),
         (new_sizes, new_masks) in (vec(1..20, 1..6), vec(any::<u8>(), 1..8)),
     ) {
