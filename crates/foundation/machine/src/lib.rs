@@ -91,7 +91,7 @@ pub type SnapshotPair = (Bytes, Bytes);
 /// A state machine. Cloning it is cheap (copy on write): snapshots are taken from clones in the background.
 pub trait Machine: Clone + Default + Send + Sync + 'static {
     /// A short name for the machine's contents, such as `partitions`, for log lines.
-    const HOLDS: &'static str;
+    const CONTENTS: &'static str;
     /// Whether the machine's space-consuming commands store users' records. Such commands are the first to be refused when a disk fills up.
     const STORES_RECORDS: bool = false;
 

@@ -153,9 +153,9 @@ pub(crate) enum HandshakeError {
     VersionNotOffered(u16),
     #[error("broker {from} was refused: {reason}")]
     RefusedClient { from: BrokerId, reason: HelloError },
-    #[error("broker {from} gave no proof; has it another secret? {io_error}")]
+    #[error("broker {from} sent no proof; does it use a different secret? {io_error}")]
     NoClientProof { from: BrokerId, io_error: String },
-    #[error("it says that it is broker {0}, but does not know the secret")]
+    #[error("it claims to be broker {0}, but does not know the secret")]
     BadClientProof(BrokerId),
     /// The connection is for the second server of a shared port, whose backlog is full.
     #[error("this broker does not accept calls yet")]

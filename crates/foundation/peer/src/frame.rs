@@ -31,7 +31,7 @@ pub(crate) fn checksum(head: &[u8], body: &[Bytes]) -> [u8; CHECKSUM_BYTES] {
 
 /// The frame that carries a call's request to the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Request {
+pub(crate) struct RequestFrame {
     /// The call's id, which is unique within its connection.
     pub(crate) call: u64,
     pub(crate) kind: u16,
@@ -89,7 +89,7 @@ pub(crate) fn request_head(call: u64, kind: u16, within_ms: u32, body_bytes: usi
     head.freeze()
 }
 
-impl Request {
+impl RequestFrame {
     /// Converts a timeout to whole milliseconds, rounding up.
     pub(crate) fn within_ms(within: Duration) -> u32 {
         u32::try_from(within.as_micros().div_ceil(1000)).unwrap_or(u32::MAX)
@@ -262,7 +262,7 @@ mod tests {
 
         #[test]
         fn frames_do_not_depend_on_read_sizes(sizes in vec(size(), 0..8), pieces in vec(50..200_000_usize, 1..8)) {
-            let requests: Vec<_> = (0..).zip(sizes).map(|(call, size)| Request {
+            let requests: Vec<_> = (0..).zip(sizes).map(|(call, size)| RequestFrame {
                 call,
                 kind: 7,
                 within_ms: 1000,
@@ -271,7 +271,7 @@ mod tests {
             let stream: Vec<u8> = requests.iter().flat_map(|one| join_parts((one.head(), one.body.clone()))).collect();
             let (frames, error) = frames(&stream, &pieces);
             prop_assert_eq!(error, None);
-            let read: Result<Vec<_>, _> = frames.into_iter().map(Request::decode).collect();
+            let read: Result<Vec<_>, _> = frames.into_iter().map(RequestFrame::decode).collect();
             prop_assert_eq!(read, Ok(requests));
         }
 
@@ -283,7 +283,7 @@ mod tests {
                 for frame in frames(stream, &cuts).0 {
                     let length = (frame.len() as u32).to_be_bytes();
                     let sent = [&length[..], &frame].concat();
-                    if let Ok(request) = Request::decode(frame.clone()) {
+                    if let Ok(request) = RequestFrame::decode(frame.clone()) {
                         prop_assert_eq!(&join_parts((request.head(), request.body)), &sent);
                     }
                     if let Ok(response) = ResponseFrame::decode(frame) {
@@ -334,7 +334,7 @@ mod tests {
     fn invalid_frames_have_specific_errors() {
         let above = (REQUEST_HEADER_BYTES + BODY_BYTES_MAX + 1) as u32;
         assert_eq!(frames(&above.to_be_bytes(), &[1]), (vec![], Some(BadFrame::TooLong(above as usize))));
-        assert_eq!(Request::decode(Bytes::from_static(&[0; 13])), Err(BadFrame::TooShort));
+        assert_eq!(RequestFrame::decode(Bytes::from_static(&[0; 13])), Err(BadFrame::TooShort));
         assert_eq!(ResponseFrame::decode(Bytes::from_static(&[0; 8])), Err(BadFrame::TooShort));
         assert_eq!(ResponseFrame::decode(Bytes::from_static(&[9; 9])), Err(BadFrame::Outcome(9)));
     }
@@ -342,7 +342,7 @@ mod tests {
     #[test]
     fn timeout_is_rounded_up_to_milliseconds() {
         for (micros, ms) in [(0, 0), (1, 1), (1000, 1), (1001, 2), (u64::MAX, u32::MAX)] {
-            assert_eq!(Request::within_ms(Duration::from_micros(micros)), ms);
+            assert_eq!(RequestFrame::within_ms(Duration::from_micros(micros)), ms);
         }
     }
 }

@@ -21,7 +21,7 @@ use tokio::{
 use crate::{
     Limits, Member, PeerAddress,
     error::ConnectionError,
-    frame::{ResponseFrame, Outcome, Request, request_head},
+    frame::{ResponseFrame, Outcome, RequestFrame, request_head},
     handshake::{VERSIONS, client_handshake},
     phase,
     room::{CallPermit, CallLimiter},
@@ -159,7 +159,7 @@ async fn send(
 ) -> Result<(), ConnectionError> {
     loop {
         match timeout(idle_max, calls.recv()).await {
-            Ok(Some(call)) => put(&mut writer, call, waiting, clock).await?,
+            Ok(Some(call)) => write_call(&mut writer, call, waiting, clock).await?,
             Ok(None) => break,
             // Close the idle connection's queue. A caller that arrives from now on opens a new connection.
             Err(_) if limiter.is_empty() => calls.close(),
@@ -167,7 +167,7 @@ async fn send(
         }
         writer.linger().await;
         while let Ok(call) = calls.try_recv() {
-            put(&mut writer, call, waiting, clock).await?;
+            write_call(&mut writer, call, waiting, clock).await?;
         }
         writer.flush().await?;
     }
@@ -175,7 +175,7 @@ async fn send(
     Ok(())
 }
 
-async fn put(
+async fn write_call(
     writer: &mut FrameWriter,
     call: QueuedCall,
     waiting: &Mutex<InFlightCalls>,
@@ -194,7 +194,7 @@ async fn put(
         calls.sent.insert(call, SentCall { sent, due, responder, _permit: permit });
         call
     };
-    let within_ms = Request::within_ms(due.saturating_sub(sent));
+    let within_ms = RequestFrame::within_ms(due.saturating_sub(sent));
     let head = request_head(call, kind, within_ms, body.iter().map(Bytes::len).sum());
     writer.put(&head, &body).await
 }

@@ -12,7 +12,7 @@ use tokio::{
 
 use crate::{
     error::ConnectionError,
-    frame::{ResponseFrame, Outcome, Request},
+    frame::{ResponseFrame, Outcome, RequestFrame},
     handler::{PeerHandler, Response, ServerState},
     stream::{FrameReader, FrameWriter},
 };
@@ -90,10 +90,10 @@ async fn read_calls<H: PeerHandler>(
                 return ConnectionError::Idle;
             }
         };
-        let request = match frame.map(Request::decode) {
+        let request = match frame.map(RequestFrame::decode) {
             Ok(Ok(request)) => request,
             Ok(Err(error)) => return ConnectionError::Frame(error),
-            Err(why) => return why,
+            Err(error) => return error,
         };
         shared.handler.audit(address, request.kind, &request.body);
         let (shared, responses, size) = (Arc::clone(shared), responses.clone(), request.body.len());
@@ -110,7 +110,7 @@ async fn read_calls<H: PeerHandler>(
 }
 
 async fn handle<H: PeerHandler>(
-    request: Request,
+    request: RequestFrame,
     submitted: Option<Response>,
     from: BrokerId,
     shared: &ServerState<H>,

@@ -148,7 +148,7 @@ impl Cluster {
 }
 
 impl Machine for Cluster {
-    const HOLDS: &'static str = "metadata";
+    const CONTENTS: &'static str = "metadata";
 
     type Command = Command;
     type Reply = Reply;

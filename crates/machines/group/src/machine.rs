@@ -170,7 +170,7 @@ impl Groups {
 }
 
 impl Machine for Groups {
-    const HOLDS: &'static str = "groups";
+    const CONTENTS: &'static str = "groups";
 
     type Command = Command;
     type Reply = Reply;

@@ -188,7 +188,7 @@ impl Partitions {
 }
 
 impl Machine for Partitions {
-    const HOLDS: &'static str = "partitions";
+    const CONTENTS: &'static str = "partitions";
     const STORES_RECORDS: bool = true;
 
     type Command = Command;

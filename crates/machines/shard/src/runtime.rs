@@ -185,7 +185,7 @@ async fn take_over<M: Machine, V: View<M>>(
                 let elapsed = context.env.clock.monotonic().saturating_sub(started);
                 tracing::info!(
                     shard = shard.0,
-                    holds = M::HOLDS,
+                    holds = M::CONTENTS,
                     epoch = loaded.ownership.epoch.0,
                     entries_replayed = loaded.replayed,
                     took_ms = elapsed.as_millis() as u64,

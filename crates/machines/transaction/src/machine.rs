@@ -157,7 +157,7 @@ impl Transactions {
 }
 
 impl Machine for Transactions {
-    const HOLDS: &'static str = "transactions";
+    const CONTENTS: &'static str = "transactions";
 
     type Command = Command;
     type Reply = Reply;

@@ -69,7 +69,7 @@ async fn server_disconnects_a_caller_that_never_reads() {
     let mut raw = env.net.connect(&pair.two.address).await.expect("it listens");
     client_handshake(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await.expect("it is a broker");
     for call in 0..100_u64 {
-        let request = crate::frame::Request {
+        let request = crate::frame::RequestFrame {
             call,
             kind: BYTES,
             within_ms: 60_000,
@@ -80,7 +80,7 @@ async fn server_disconnects_a_caller_that_never_reads() {
     // The server writes responses until the connection's buffers are full, and then disconnects. The test detects that when a further call
     // can't be written.
     for call in 100..u64::MAX {
-        let request = crate::frame::Request { call, kind: ECHO, within_ms: 60_000, body: Bytes::new() };
+        let request = crate::frame::RequestFrame { call, kind: ECHO, within_ms: 60_000, body: Bytes::new() };
         if raw.write_all(&request.head()).await.is_err() {
             break;
         }

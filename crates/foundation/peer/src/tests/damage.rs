@@ -3,7 +3,7 @@
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::{frame::Request, handshake::client_handshake};
+use crate::{frame::RequestFrame, handshake::client_handshake};
 
 #[tokio::test]
 async fn a_damaged_call_is_not_handled() {
@@ -38,7 +38,7 @@ async fn a_broker_of_version_1_is_served_without_checksums() {
     let mut raw = env.net.connect(&pair.two.address).await.unwrap();
     assert_eq!(client_handshake(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await, Ok(1));
     for _ in 0..2 {
-        let request = Request { call: 5, kind: ECHO, within_ms: 60_000, body: "x".into() };
+        let request = RequestFrame { call: 5, kind: ECHO, within_ms: 60_000, body: "x".into() };
         raw.write_all(&[request.head(), request.body].concat()).await.unwrap();
         let mut response = [0; 18];
         raw.read_exact(&mut response).await.unwrap();

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use super::*;
-use crate::{Response, frame::Request, handshake::server_handshake, stream::FrameWriter};
+use crate::{Response, frame::RequestFrame, handshake::server_handshake, stream::FrameWriter};
 
 /// A handler that records the bodies of submitted calls.
 #[derive(Clone, Default)]
@@ -118,7 +118,7 @@ async fn frames_share_one_write_and_their_bodies_are_not_copied() {
     let writes = RecordingConnection::default();
     let connection: Box<dyn Connection> = Box::new(writes.clone());
     let mut writer = FrameWriter::new(tokio::io::split(connection).1, LONG_TIMEOUT, 2);
-    let request = Request { call: 1, kind: ECHO, within_ms: 1, body: vec![7; 16 << 10].into() };
+    let request = RequestFrame { call: 1, kind: ECHO, within_ms: 1, body: vec![7; 16 << 10].into() };
     for _ in 0..10 {
         writer.put(&request.head(), std::slice::from_ref(&request.body)).await.unwrap();
     }

@@ -57,7 +57,7 @@ impl Record for Either<GroupRecord, TransactionRecord> {
 }
 
 impl Machine for Coordinators {
-    const HOLDS: &'static str = "groups";
+    const CONTENTS: &'static str = "groups";
 
     type Command = Either<GroupCommand, TransactionCommand>;
     type Reply = Either<GroupReply, TransactionReply>;

@@ -170,7 +170,7 @@ fn overlay_skips_only_inconsistent_pairs() {
     struct Rejecting;
 
     impl Machine for Rejecting {
-        const HOLDS: &'static str = "nothing";
+        const CONTENTS: &'static str = "nothing";
         type Command = ();
         type Reply = ();
         type Record = <klamm_cluster::Cluster as Machine>::Record;
