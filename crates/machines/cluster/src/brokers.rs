@@ -152,8 +152,8 @@ impl Registration {
     }
 }
 
-pub(crate) fn broker_status_tag(standing: BrokerStatus) -> u8 {
-    match standing {
+pub(crate) fn broker_status_tag(status: BrokerStatus) -> u8 {
+    match status {
         BrokerStatus::Live => 0,
         BrokerStatus::Leaving => 1,
         BrokerStatus::Fenced => 2,
@@ -285,9 +285,9 @@ impl Cluster {
         self.brokers.insert(new.id, Arc::new(broker));
     }
 
-    pub(crate) fn replay_broker_status(&mut self, id: BrokerId, standing: BrokerStatus) {
+    pub(crate) fn replay_broker_status(&mut self, id: BrokerId, status: BrokerStatus) {
         if let Some(existing) = self.brokers.get_mut(&id) {
-            Arc::make_mut(existing).status = standing;
+            Arc::make_mut(existing).status = status;
         }
     }
 

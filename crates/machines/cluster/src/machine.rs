@@ -319,7 +319,7 @@ impl Machine for Cluster {
             ClusterRecord::ControllerSet { controller, secret } => {
                 (self.controller, self.secret) = (Some(*controller), Some(*secret));
             }
-            ClusterRecord::BrokerStatusSet(id, standing) => self.replay_broker_status(*id, *standing),
+            ClusterRecord::BrokerStatusSet(id, status) => self.replay_broker_status(*id, *status),
             ClusterRecord::Unregistered(id) => drop(self.brokers.remove(id)),
             ClusterRecord::Assigned(owners) => self.replay_owners(owners),
             ClusterRecord::Serving(shard, epoch) => {

@@ -342,10 +342,10 @@ impl Record for ClusterRecord {
                 out.i32(*controller);
                 out.raw(secret);
             }
-            Self::BrokerStatusSet(id, standing) => {
+            Self::BrokerStatusSet(id, status) => {
                 out.u8(BROKER_STATUS_SET);
                 out.i32(*id);
-                out.u8(brokers::broker_status_tag(*standing));
+                out.u8(brokers::broker_status_tag(*status));
             }
             Self::Unregistered(id) => {
                 out.u8(UNREGISTERED);

@@ -57,7 +57,7 @@ pub(crate) fn list<T, C: FromIterator<T>>(
 }
 
 pub(crate) fn put_count(out: &mut PayloadWriter, count: usize) {
-    out.u32(u32::try_from(count).expect("things are counted in 32 bits"));
+    out.u32(u32::try_from(count).expect("a count fits in 32 bits"));
 }
 
 pub(crate) fn topic(input: &mut PayloadReader) -> Result<TopicName, Corrupt> {

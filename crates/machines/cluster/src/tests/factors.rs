@@ -134,11 +134,11 @@ fn a_new_factor_moves_the_topic() {
 
 #[test]
 fn a_single_replica_stays_with_its_broker_and_new_partitions_avoid_it() {
-    for standing in [BrokerStatus::Leaving, BrokerStatus::Fenced] {
+    for status in [BrokerStatus::Leaving, BrokerStatus::Fenced] {
         let mut harness = with_single_replica_topic();
-        set_status(&mut harness, 2, standing);
+        set_status(&mut harness, 2, status);
         assert!(new_owners(&harness).is_empty());
-        assert_eq!(harness.0.lacks_quorum(homed(1, 2)), standing == BrokerStatus::Fenced);
+        assert_eq!(harness.0.lacks_quorum(homed(1, 2)), status == BrokerStatus::Fenced);
         create_single_replica_topic(&mut harness, "b", TopicId([2; 16]));
         assert!(!shards(&harness, TopicId([2; 16])).contains(&homed(1, 2)));
     }
@@ -150,8 +150,8 @@ fn a_homed_shard_fails_over_and_fails_back() {
     harness.submit(Command::EnsureHomedShard(CLASS.into(), 2));
     assert_eq!(harness.0.shards_of_leaders(CLASS.into(), &[2].into())[&2], shard);
     set_replicas(&mut harness, shard, &[1, 2, 3]);
-    for (standing, owner) in [(BrokerStatus::Live, 2), (BrokerStatus::Fenced, 1), (BrokerStatus::Live, 2)] {
-        set_status(&mut harness, 2, standing);
+    for (status, owner) in [(BrokerStatus::Live, 2), (BrokerStatus::Fenced, 1), (BrokerStatus::Live, 2)] {
+        set_status(&mut harness, 2, status);
         assert_eq!(new_owners(&harness), [(shard, owner)]);
         harness.hand_over(&[(shard, owner)]);
     }

@@ -16,9 +16,9 @@ pub enum ValueType {
     /// A number from 0 to 1.
     Ratio,
     /// A 32-bit integer within these inclusive bounds, such as a compression level.
-    Level(i64, i64),
+    IntRange(i64, i64),
     /// A gzip compression level: 1 to 9, or -1.
-    Gzip,
+    GzipLevel,
     /// One of these words.
     OneOf(&'static [&'static str]),
     /// A list of any of these words. Duplicates are removed.
@@ -113,8 +113,8 @@ impl ValueType {
             },
             Self::Int(min) => within(int()?, *min, i32::MAX.into()),
             Self::Long(min) => within(value.parse().map_err(|_| no_number("LONG"))?, *min, i64::MAX),
-            Self::Level(min, max) => within(int()?, *min, *max),
-            Self::Gzip => match int()? {
+            Self::IntRange(min, max) => within(int()?, *min, *max),
+            Self::GzipLevel => match int()? {
                 level if level == -1 || (1..=9).contains(&level) => Ok(level.to_string()),
                 level => Err(invalid(&level.to_string(), Violation::NotGzipLevel)),
             },

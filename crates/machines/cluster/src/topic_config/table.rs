@@ -2,7 +2,7 @@
 
 use klamm_model::StorageClass;
 
-use super::form::ValueType::{self, Bool, Gzip, Int, Level, Long, OneOf, Ratio, Replicas, ListOf, Text};
+use super::form::ValueType::{self, Bool, GzipLevel, Int, IntRange, Long, OneOf, Ratio, Replicas, ListOf, Text};
 
 /// The definition of a topic configuration.
 #[derive(Debug)]
@@ -44,14 +44,14 @@ configs! {
     /// How old records are cleaned up: delete removes them by age and size; compact keeps the latest record of each key.
     "cleanup.policy" = "delete", ListOf(&["compact", "delete"]), Some("log.cleanup.policy");
     /// The gzip compression level, if compression.type is gzip.
-    "compression.gzip.level" = "-1", Gzip, Some("compression.gzip.level");
+    "compression.gzip.level" = "-1", GzipLevel, Some("compression.gzip.level");
     /// The lz4 compression level, if compression.type is lz4. It has no effect in Klamm.
-    "compression.lz4.level" = "9", Level(1, 17), Some("compression.lz4.level");
+    "compression.lz4.level" = "9", IntRange(1, 17), Some("compression.lz4.level");
     /// The compression codec of stored records; producer keeps the codec that the producer used.
     "compression.type" = "producer", OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
         Some("compression.type");
     /// The zstd compression level, if compression.type is zstd.
-    "compression.zstd.level" = "3", Level(-131_072, 22), Some("compression.zstd.level");
+    "compression.zstd.level" = "3", IntRange(-131_072, 22), Some("compression.zstd.level");
     /// How long compaction keeps the tombstone of a deleted key, in milliseconds.
     "delete.retention.ms" = "86400000", Long(0), Some("log.cleaner.delete.retention.ms");
     /// Whether share groups may use the topic as their dead-letter queue.
@@ -72,7 +72,7 @@ configs! {
     /// The subject of a record's key: topic is TOPIC-key, record is the full name of its type, and topic-record is TOPIC-NAME.
     "klamm.key.subject.strategy" = "topic", SUBJECT_STRATEGY, None;
     /// The number of replicas of each partition on the brokers' own disks; 2 gives three. Changing it copies the topic.
-    "klamm.replication.factor" = "3", Level(1, 9), None;
+    "klamm.replication.factor" = "3", IntRange(1, 9), None;
     /// The format in which SQL reads the topic's values. With auto, it is inferred from the newest values.
     "klamm.sql.format" = "auto", OneOf(&["auto", "json", "csv", "avro", "avro-confluent", "text", "bytes"]), None;
     /// The topic's columns in SQL, such as "id BIGINT, name TEXT", or its Avro schema.
@@ -95,7 +95,7 @@ configs! {
     /// The maximum time that a record stays uncompacted, in milliseconds.
     "max.compaction.lag.ms" = "9223372036854775807", Long(1), Some("log.cleaner.max.compaction.lag.ms");
     /// The maximum size of a record in a compressed batch, in bytes after decompression.
-    "max.decompressed.message.bytes" = "2147483639", Level(1, 2_147_483_639), Some("max.decompressed.message.bytes");
+    "max.decompressed.message.bytes" = "2147483639", IntRange(1, 2_147_483_639), Some("max.decompressed.message.bytes");
     /// The maximum size of a record batch, in bytes as it is sent.
     "max.message.bytes" = "1048588", Int(0), Some("message.max.bytes");
     /// How far a record's timestamp may be ahead of the broker's clock, in milliseconds.

@@ -16,7 +16,7 @@ impl Draft<'_> {
     pub(super) fn classic_join(&mut self, join: &Join) -> Result<Joined, JoinRefused> {
         let refused = |error| JoinRefused { error, member: join.member.clone() };
         let inconsistent = || refused(GroupError::InconsistentGroupProtocol);
-        let protocol = join.protocols.first().filter(|_| self.supports(join)).ok_or_else(inconsistent)?;
+        let protocol = join.protocols.first().filter(|_| self.has_common_protocol(join)).ok_or_else(inconsistent)?;
         let subscription =
             embedded::subscription(&protocol.metadata, self.topics).ok_or_else(inconsistent)?;
         let id = if join.member.is_empty() { join.new_member_id() } else { join.member.clone() };
@@ -78,7 +78,7 @@ impl Draft<'_> {
     }
 
     /// Returns true if the classic members would still have a protocol in common after this join, which a downgrade needs.
-    fn supports(&self, join: &Join) -> bool {
+    fn has_common_protocol(&self, join: &Join) -> bool {
         let is_other = |id: &MemberId, profile: &Profile| {
             *id != join.member && (join.instance.is_none() || profile.instance != join.instance)
         };

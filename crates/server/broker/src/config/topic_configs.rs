@@ -11,7 +11,7 @@ use crate::{
 fn kind(form: &ValueType) -> ConfigType {
     match form {
         ValueType::Bool => ConfigType::Boolean,
-        ValueType::Int(_) | ValueType::Level(..) | ValueType::Gzip => ConfigType::Int,
+        ValueType::Int(_) | ValueType::IntRange(..) | ValueType::GzipLevel => ConfigType::Int,
         ValueType::Long(_) => ConfigType::Long,
         ValueType::Ratio => ConfigType::Double,
         ValueType::OneOf(_) | ValueType::Text => ConfigType::String,
