@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn rewind_discards_and_copy_out_unshares_bytes_after_the_mark() {
+    fn rewinds_or_unshares_bytes_after_a_mark() {
         let large = Bytes::from(vec![2; SHARED_BYTES_MIN]);
         let mut out = PayloadWriter::default();
         out.u8(1);
