@@ -32,7 +32,7 @@ pub struct Snapshot {
     /// The offsets that these cover.
     #[prost(uint64, tag = "9")]
     pub fetched_records: u64,
-    /// Produce requests by latency, in the buckets of [`klamm_env::STEPS_S`] and one beyond.
+    /// Produce requests by latency, in the buckets of [`klamm_env::LATENCY_BOUNDS_S`] and one beyond.
     #[prost(uint64, repeated, tag = "10")]
     pub produce_latency: Vec<u64>,
     /// Fetch requests likewise, without their waits for records.
