@@ -149,7 +149,7 @@ impl Groups {
 
     /// Returns the groups that have offsets for a topic, each with those partitions. An offset matches by topic id, or by name alone if it
     /// was committed without an id.
-    fn with_topic(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, Vec<(TopicName, i32)>)> {
+    fn groups_with_offsets_for(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, Vec<(TopicName, i32)>)> {
         let partitions_of = |(group, state): (&GroupId, &Arc<Group>)| {
             let offsets = state.offsets.get(topic)?.iter();
             let matching = offsets.filter(|(_, offset)| offset.topic_id.is_zero() || offset.topic_id == id);
@@ -229,7 +229,7 @@ impl Machine for Groups {
                 _ => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
             },
             Request::DeleteTopicOffsets { topic, id } => {
-                match self.with_topic(&topic, id).is_empty() && self.share_groups_with_topic(id).is_empty() {
+                match self.groups_with_offsets_for(&topic, id).is_empty() && self.share_groups_with_topic(id).is_empty() {
                     true => Decision::reply(Reply::Done),
                     false => Decision::record(GroupRecord::TopicForgotten { topic, id }, Reply::Done),
                 }
@@ -351,7 +351,7 @@ impl Machine for Groups {
             }
             GroupRecord::PendingOffsetsForgotten { topic, id } => self.transactional.forget_topic(topic, *id),
             GroupRecord::TopicForgotten { topic, id } => {
-                let found = self.with_topic(topic, *id);
+                let found = self.groups_with_offsets_for(topic, *id);
                 found.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));
                 for group in self.share_groups_with_topic(*id) {
                     self.share_mut(group).topics.remove(id);

@@ -1,7 +1,8 @@
-//! The persisted form of the groups in snapshots, version 1: one pair a group, one a group's topic, and one for each
-//! producer that commits a group's offsets in transactions. A consumer group has one more, and one for each member and pattern.
-//! A share group has one, and one for each member, topic and partition.
-//! Keys are a kind, the group with its length, and the topic, partition, producer, member or pattern.
+//! The encoding of the groups in snapshots, version 1. There is one key-value pair for each group, one for each topic for which a group has
+//! offsets, and one for each producer that commits a group's offsets in transactions. A consumer group adds a pair for its header, and one
+//! for each member and pattern. A share group has one pair for itself, and one for each member, topic and partition.
+//!
+//! A key consists of a kind byte, the length-prefixed group id, and then the topic, partition, producer, member or pattern.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ const VERSION: u8 = 1;
 const GROUP: u8 = 0;
 const OFFSETS: u8 = 1;
 const TRANSACTIONAL: u8 = 2;
-/// The others since format level 2.
+/// This key kind and the following ones require format level 2.
 const CONSUMER: u8 = 3;
 const MEMBER: u8 = 4;
 const MATCHES: u8 = 5;
@@ -33,15 +34,15 @@ const SHARE_WINDOW: u8 = 10;
 fn pair(
     kind: u8,
     group: &GroupId,
-    rest: impl FnOnce(&mut PayloadWriter),
-    write: impl FnOnce(&mut PayloadWriter),
+    write_key_suffix: impl FnOnce(&mut PayloadWriter),
+    write_value: impl FnOnce(&mut PayloadWriter),
 ) -> SnapshotPair {
     let (mut key, mut value) = (PayloadWriter::default(), PayloadWriter::default());
     key.u8(kind);
     codec::put_text(&mut key, group.as_str());
-    rest(&mut key);
+    write_key_suffix(&mut key);
     value.u8(VERSION);
-    write(&mut value);
+    write_value(&mut value);
     (Bytes::from(key.finish().concat()), Bytes::from(value.finish().concat()))
 }
 
@@ -89,12 +90,12 @@ fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Snapshot
     use consumer::codec::{put_header, put_member, put_names, put_pattern};
     pairs.push(pair(CONSUMER, id, |_| (), |out| put_header(out, &group.header)));
     for (name, member) in group.members() {
-        let whole = MemberChange::between(None, member).expect("a member differs from none");
+        let full_state = MemberChange::between(None, member).expect("a member differs from none");
         pairs.push(pair(
             MEMBER,
             id,
             |key| codec::put_text(key, name.as_str()),
-            |out| put_member(out, &whole),
+            |out| put_member(out, &full_state),
         ));
     }
     for (pattern, names) in &group.matches {
@@ -114,9 +115,9 @@ fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>)
             |out| put_member(out, member),
         ));
     }
-    for (topic, known) in group.topics() {
-        pairs.push(pair(SHARE_TOPIC, id, |key| key.raw(&topic.0), |out| out.i32(known.first_count)));
-        for (index, window) in known.windows() {
+    for (topic, state) in group.topics() {
+        pairs.push(pair(SHARE_TOPIC, id, |key| key.raw(&topic.0), |out| out.i32(state.first_count)));
+        for (index, window) in state.windows() {
             let partition = PartitionId { topic, index }.to_bytes();
             pairs.push(pair(SHARE_WINDOW, id, |key| key.raw(&partition), |out| put_window(out, window)));
         }

@@ -1,4 +1,4 @@
-//! The hard state: what records say about groups. Also the image that offsets are read from.
+//! The durable state of the groups, as replayed from their records. It is also the image from which committed offsets are read.
 
 use std::sync::Arc;
 
@@ -8,37 +8,37 @@ use klamm_model::{Offset, ProducerId, TopicId, TopicName};
 
 use crate::{ConsumerGroup, GroupId, InstanceId, MemberId, ShareGroup, transactional::TransactionalOffsets};
 
-/// A member as of a completed generation.
+/// A member of a classic group, as recorded in a completed generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GenerationMember {
-    /// Its id.
+    /// The member id.
     pub id: MemberId,
-    /// Its instance id, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
     /// The client's id.
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// How long the others wait for it to rejoin, in milliseconds.
+    /// The time that the member may take to rejoin in a rebalance, in milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// How long it may be silent, in milliseconds.
+    /// The time without a heartbeat after which the member is removed, in milliseconds.
     pub session_timeout_ms: i32,
-    /// What it said about itself for the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
-    /// What the leader gave it.
+    /// The assignment that the leader computed for the member.
     pub assignment: Bytes,
 }
 
-/// A completed generation. Without members the group is empty.
+/// A completed generation of a classic group. A generation without members records that the group is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Generation {
-    /// Its number; rises.
+    /// The generation id, which increases with each rebalance.
     pub id: i32,
-    /// The kind of group: `consumer`, `connect`, …
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: Arc<str>,
-    /// The chosen protocol; None without members.
+    /// The selected protocol; None if the group is empty.
     pub protocol: Option<Arc<str>>,
-    /// The leader; None without members.
+    /// The leader's member id; None if the group is empty.
     pub leader: Option<MemberId>,
     /// The members.
     pub members: Vec<GenerationMember>,
@@ -49,20 +49,21 @@ pub struct Generation {
 pub struct CommittedOffset {
     /// The topic's id, or zero if it was not known.
     pub topic_id: TopicId,
-    /// The offset.
+    /// The offset of the next record to consume.
     pub offset: Offset,
     /// The leader epoch of the last consumed record, or -1 (KIP-320).
     pub leader_epoch: i32,
-    /// The client's own words.
+    /// The metadata string that the client committed with the offset.
     pub metadata: Arc<str>,
-    /// When it was committed, wall clock.
+    /// The wall-clock time of the commit.
     pub committed_ms: i64,
-    /// When it expires, if the client said so (OffsetCommit v2-4), wall clock.
+    /// The wall-clock time at which the offset expires, if the client specified a retention time (OffsetCommit v2-4).
     pub expire_ms: Option<i64>,
 }
 
 impl CommittedOffset {
-    /// Whether it was committed for this topic, not for an earlier one of the name. A zero id matches any.
+    /// Returns whether the offset was committed for this topic id, and not for an earlier topic with the same name. A zero id on either
+    /// side always matches.
     pub fn is_of(&self, topic: TopicId) -> bool {
         topic.is_zero() || self.topic_id.is_zero() || self.topic_id == topic
     }
@@ -70,36 +71,37 @@ impl CommittedOffset {
 
 pub(crate) type TopicOffsets = OrdMap<i32, Arc<CommittedOffset>>;
 
-/// A group. It has a generation, or is a consumer group, or neither.
+/// The durable state of a classic group or consumer group, with its committed offsets. At most one of `generation` and `consumer` is set; a
+/// simple group has neither.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Group {
     pub(crate) generation: Option<Arc<Generation>>,
-    /// Whether the generation came from a downgrade, so that partitions may be without a member.
+    /// Whether the generation came from a downgrade. Some partitions may then be unassigned, so the coordinator starts a rebalance.
     pub(crate) must_rebalance: bool,
     pub(crate) consumer: Option<Arc<ConsumerGroup>>,
-    /// When the generation or the last change of the consumer group was recorded, wall clock.
+    /// The wall-clock time at which the generation, or the consumer group's last change, was recorded.
     pub(crate) since_ms: i64,
     pub(crate) offsets: OrdMap<TopicName, TopicOffsets>,
 }
 
 impl Group {
-    /// The last completed generation; None if nobody ever joined (offsets of a simple consumer).
+    /// Returns the last completed generation; None for a consumer group, and for a simple group that no member has ever joined.
     pub fn generation(&self) -> Option<&Arc<Generation>> {
         self.generation.as_ref()
     }
 
-    /// Its state as a consumer group (KIP-848); None if it is a classic one.
+    /// Returns the consumer group state (KIP-848); None for a classic group.
     pub fn consumer(&self) -> Option<&Arc<ConsumerGroup>> {
         self.consumer.as_ref()
     }
 
-    /// How many members the consumer group or the last completed generation has.
+    /// Returns the number of members in the consumer group, or in the last completed generation.
     pub fn member_count(&self) -> usize {
         let classic = self.generation.as_ref().map_or(0, |generation| generation.members.len());
         self.consumer.as_ref().map_or(classic, |group| group.members().len())
     }
 
-    /// Whether it has members.
+    /// Returns whether the group has members.
     pub fn has_members(&self) -> bool {
         self.member_count() > 0
     }
@@ -125,27 +127,27 @@ impl Group {
     }
 }
 
-/// All groups of a shard.
+/// The group state machine: the durable state of all groups in a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Groups {
     pub(crate) groups: OrdMap<GroupId, Arc<Group>>,
-    /// No name is in both maps.
+    /// The share groups. No id is in both `groups` and `shares`.
     pub(crate) shares: OrdMap<GroupId, Arc<ShareGroup>>,
     pub(crate) transactional: TransactionalOffsets,
 }
 
 impl Groups {
-    /// One classic group or consumer group.
+    /// Returns the classic group or consumer group with this id.
     pub fn get(&self, id: &str) -> Option<&Arc<Group>> {
         self.groups.get(id)
     }
 
-    /// One share group.
+    /// Returns the share group with this id.
     pub fn share_group(&self, id: &str) -> Option<&Arc<ShareGroup>> {
         self.shares.get(id)
     }
 
-    /// All share groups, by id.
+    /// Returns all share groups, ordered by id.
     pub fn share_groups(&self) -> impl Iterator<Item = (&GroupId, &Arc<ShareGroup>)> {
         self.shares.iter()
     }
@@ -154,17 +156,18 @@ impl Groups {
         Arc::make_mut(self.shares.entry(id).or_default())
     }
 
-    /// All classic groups and consumer groups, by id.
+    /// Returns all classic groups and consumer groups, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = (&GroupId, &Arc<Group>)> {
         self.groups.iter()
     }
 
-    /// How many groups there are, of all types.
+    /// Returns the number of groups of all types.
     pub fn count(&self) -> usize {
         self.groups.len() + self.shares.len()
     }
 
-    /// A committed offset. One that was committed for another topic of the same name is none; a zero id matches any.
+    /// Returns a group's committed offset for a partition. An offset for another topic with the same name is ignored; a zero topic id
+    /// matches any topic.
     pub fn offset(
         &self,
         group: &str,
@@ -176,17 +179,18 @@ impl Groups {
         offset.is_of(topic_id).then_some(offset.as_ref())
     }
 
-    /// Whether an open transaction commits an offset for a partition (KIP-447): the committed one may be old soon.
+    /// Returns whether an open transaction has a pending offset for the partition (KIP-447), so that the committed offset may be about to
+    /// change.
     pub fn is_unstable(&self, group: &str, topic: &TopicName, partition: i32) -> bool {
         self.transactional.is_unstable(&group.into(), topic, partition)
     }
 
-    /// The groups for which open transactions commit offsets, with the producer of each transaction.
+    /// Returns the group and the producer of each open transaction that has pending offsets.
     pub fn pending_transactions(&self) -> impl Iterator<Item = &(GroupId, ProducerId)> {
         self.transactional.pending()
     }
 
-    /// All committed offsets of a group, by topic and partition; none if there is no such group.
+    /// Returns all committed offsets of a group, ordered by topic and partition. The result is empty if there is no such group.
     pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&TopicName, i32, &CommittedOffset)> {
         let topics = self.get(group).into_iter().flat_map(|group| group.offsets.iter());
         topics.flat_map(|(topic, offsets)| {

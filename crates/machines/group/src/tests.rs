@@ -1,4 +1,4 @@
-//! Stories of groups: what is done, and what is answered. `story` has the words.
+//! Scenario tests of groups: each lists actions and the expected responses. The `story` module defines the script language.
 
 mod consumers;
 mod deliveries;

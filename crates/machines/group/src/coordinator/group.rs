@@ -85,7 +85,7 @@ impl Member {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JoinTimer {
     /// The initial rebalance delay, during which an empty group waits for more members (KIP-134). `delay_ms` is the current delay, and
-    /// `left_ms` is the rest of the rebalance timeout after it.
+    /// `remaining_ms` is the rest of the rebalance timeout after it.
     Initial { delay_ms: u64, left_ms: u64 },
     /// The members' rebalance timeout.
     Rebalance,

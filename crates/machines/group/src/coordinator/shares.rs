@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     GroupId, GroupState, MemberId, Notice, Removal, Request, ShareGroup, ShareOperation, ShareReply,
-    ShareRequest, share::membership::not_share,
+    ShareRequest, share::membership::not_a_share_group,
 };
 
 /// The coordinator's summary of a share group, as of the state machine's latest reply.
@@ -39,7 +39,7 @@ impl Coordinator {
         if let Some(token) = token
             && (self.groups.contains_key(&id) || self.consumers.contains_key(&id))
         {
-            return self.context.answer(token, Answer::Share(Err(not_share(&id))));
+            return self.context.answer(token, Answer::Share(Err(not_a_share_group(&id))));
         }
         // Renew the session when the request arrives, so that a slow journal write does not expire the member.
         if let ShareOperation::Heartbeat(heartbeat) = &operation

@@ -1,4 +1,5 @@
-//! Acquisitions and acknowledgements: what a partition's leader asks for a share session, and how the machine decides.
+//! Acquisitions and acknowledgements: the requests that a partition's leader makes on behalf of a share session, and how the state machine
+//! decides them.
 
 use std::ops::Range;
 
@@ -11,90 +12,91 @@ use super::{
 };
 use crate::{GroupId, GroupRecord, Groups, MemberId, Reply};
 
-/// How many ranges an [`Outlook`] lists of each kind.
-const LISTED_MAX: usize = 64;
-/// A window with more spans than this for each record that may be held takes no new records until it has fewer.
+/// The maximum number of available ranges, and of dead-letter ranges, in a [`Outlook`].
+const SUMMARY_RANGES_MAX: usize = 64;
+/// Limits the fragmentation of a window. With more than this many spans for each permitted lock, the window admits no new records until it
+/// has shrunk.
 const SPANS_PER_LOCK: usize = 4;
 
-/// What a member says of records that it holds.
+/// The type of a member's acknowledgement for records that it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acknowledgement {
     /// The log has no record at these offsets.
     Gap,
-    /// They were processed.
+    /// The records were processed successfully.
     Accept,
-    /// They are to be delivered again.
+    /// The records should be delivered again.
     Release,
-    /// They can't be processed.
+    /// The records can't be processed, and must not be delivered again.
     Reject,
-    /// The member needs more time (KIP-1222).
+    /// The member needs more time, so its lock is renewed (KIP-1222).
     Renew,
 }
 
 impl Acknowledgement {
-    /// All, each at the index of its number on the wire.
+    /// All acknowledgement types, indexed by their code on the wire.
     pub const ALL: [Self; 5] = [Self::Gap, Self::Accept, Self::Release, Self::Reject, Self::Renew];
 }
 
-/// The group's configuration, as the leader has it.
+/// The share group's delivery settings, as the partition's leader knows them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeliveryRules {
-    /// How long a member may hold records.
+    /// The duration of an acquisition lock.
     pub lock_ms: i32,
-    /// How often a record is delivered at most.
+    /// The maximum number of delivery attempts for a record.
     pub deliveries_max: i16,
-    /// How many records of a partition all members may hold together.
+    /// The maximum number of a partition's records that all members together may hold.
     pub locks_max: u32,
-    /// Whether records that are given up go to a dead-letter topic.
+    /// Whether rejected records, and records that reach the delivery limit, are copied to a dead-letter topic.
     pub has_dead_letter_topic: bool,
 }
 
-/// What a leader asks for one session.
+/// A partition leader's request to acknowledge and acquire records on behalf of one share session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// The group.
+    /// The share group's id.
     pub group: GroupId,
     /// The session's member.
     pub member: MemberId,
-    /// Tells the session from the member's earlier and later ones.
+    /// The session's id, which distinguishes it from the member's earlier and later sessions.
     pub session: u64,
-    /// Tells this delivery's offers from all others.
+    /// A unique id for the offers in this request. A later request can undo them through `PartitionDelivery::unsent`.
     pub offer: u64,
-    /// The rules.
+    /// The group's delivery settings.
     pub rules: DeliveryRules,
-    /// Whether an offered range may be cut at [`DeliveryRules::locks_max`]. Otherwise the last may exceed it.
+    /// Whether an offered batch may be split to stay within [`DeliveryRules::locks_max`]. Otherwise the last batch may exceed the limit.
     pub splits_batches: bool,
-    /// Whether the session ends after its acknowledgements, and gives back what it holds.
+    /// Whether the session closes after these acknowledgements, which releases all records that it still holds.
     pub is_final: bool,
-    /// Each partition once.
+    /// The request for each partition. No partition appears twice.
     pub partitions: Vec<PartitionDelivery>,
 }
 
-/// The part of a [`Delivery`] about one partition. The ranges of each list ascend.
+/// The part of a [`Delivery`] for one partition. The ranges in each list are in ascending order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionDelivery {
     /// The partition.
     pub id: PartitionId,
-    /// The leader's epoch. The sessions of earlier leaders are gone, so their locks end.
+    /// The partition's leader epoch. Locks from earlier epochs are released, because their sessions no longer exist.
     pub leader_epoch: i32,
-    /// Where its log begins.
+    /// The partition's log start offset.
     pub log_start: Offset,
-    /// Where the group begins if it has no start offset.
+    /// The offset at which the group starts if it has no start offset yet.
     pub reset_offset: Option<Offset>,
-    /// Earlier offers that got no reply. What they have acquired, the member never saw.
+    /// The ids of earlier offers that got no reply. The member never received those records, so their acquisition is undone.
     pub unsent: Vec<u64>,
-    /// They take effect all or not at all.
+    /// The member's acknowledgements. They are applied atomically: all or none.
     pub acknowledged: Vec<(Range<Offset>, Acknowledgement)>,
-    /// The dead-letter topic has these.
+    /// The ranges that have been copied to the dead-letter topic.
     pub archived: Vec<Range<Offset>>,
-    /// Offsets without records for consumers: gaps, markers and aborted records.
+    /// The ranges with nothing to deliver: gaps, transaction markers and aborted records.
     pub skipped: Vec<Range<Offset>>,
-    /// What the leader has read for the member, a range for each batch.
+    /// The records that the leader has read and offers to the member, one range for each batch.
     pub offered: Vec<Range<Offset>>,
 }
 
 impl PartitionDelivery {
-    /// It asks only for the [`Outlook`].
+    /// Creates a request without acknowledgements or offers, which only queries the [`Outlook`].
     pub fn new(id: PartitionId, leader_epoch: i32, log_start: Offset) -> Self {
         let (unsent, acknowledged, archived, skipped, offered) = Default::default();
         Self {
@@ -111,60 +113,60 @@ impl PartitionDelivery {
     }
 }
 
-/// Why a partition's acknowledgements are refused.
+/// The reason that a partition's acknowledgements were refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AcknowledgeError {
     /// The member does not hold one of the records.
     NotAcquired,
-    /// They reach beyond all that is in flight.
+    /// The acknowledged offsets extend beyond the last record in flight.
     PastAcquired,
 }
 
-/// Records that wait to be copied to the dead-letter topic.
+/// A range of records that are waiting to be copied to the dead-letter topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetters {
-    /// Which.
+    /// The records' offsets.
     pub offsets: Range<Offset>,
-    /// How often they were delivered.
+    /// The records' delivery count.
     pub deliveries: i16,
-    /// Why they were given up.
+    /// The reason that the records are dead-lettered.
     pub cause: DeadLetterCause,
 }
 
-/// What a leader needs to know for its next offers.
+/// A summary of a partition's window, from which the leader chooses its next offers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outlook {
-    /// Of two outlooks, the later one has the higher version.
+    /// The window's version. Of two summaries, the newer one has the higher version.
     pub version: u64,
-    /// The first ranges that may be acquired. The last may be open.
+    /// The first ranges that can be acquired. The last range may be unbounded, ending at `Offset::MAX`.
     pub available: Vec<Range<Offset>>,
-    /// How many more records may be held.
+    /// The number of further records that members may acquire before they reach the lock limit.
     pub room: u32,
-    /// When the next lock runs out.
+    /// The time until the next lock expires; None if there are no locks.
     pub expires_in_ms: Option<u64>,
-    /// The first that wait.
+    /// The first ranges that are waiting to be copied to the dead-letter topic.
     pub dead_letters: Vec<DeadLetters>,
 }
 
-/// Whether a group takes records from a partition.
+/// Whether a share group can consume from a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Availability {
-    /// No member of a share group of that name has subscribed to the topic.
+    /// The share group does not exist, or none of its members has subscribed to the topic.
     Unsubscribed,
-    /// The group needs a [`PartitionDelivery::reset_offset`].
+    /// The group has no start offset for the partition yet, and needs a [`PartitionDelivery::reset_offset`].
     Unset,
-    /// It does.
+    /// The group consumes from the partition, and its window is in this state.
     Known(Outlook),
 }
 
-/// The reply about one partition.
+/// The state machine's reply to one `PartitionDelivery`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivered {
-    /// What came of the acknowledgements.
+    /// The result of the acknowledgements.
     pub acknowledged: Result<(), AcknowledgeError>,
-    /// The offered records that the member holds now, with their delivery counts.
+    /// The offered ranges that the member acquired, each with its delivery count.
     pub acquired: Vec<(Range<Offset>, i16)>,
-    /// The state afterwards.
+    /// The partition's state after the request.
     pub availability: Availability,
 }
 
@@ -184,27 +186,29 @@ impl DeliveryRules {
         }
     }
 
-    /// A record's last delivery has no other of its partition, so that one which makes its consumers crash spares its neighbours.
-    fn goes_alone(self, span: &Span) -> bool {
+    /// Returns whether the span's next delivery is its last attempt. Such a record is delivered alone, so that a record that crashes its
+    /// consumers does not use up the attempts of its neighbors.
+    fn is_last_attempt(self, span: &Span) -> bool {
         span.deliveries >= 2 && span.deliveries + 1 >= self.deliveries_max
     }
 }
 
-fn plain(ranges: &[Range<Offset>]) -> impl Iterator<Item = (Range<Offset>, ())> {
+fn without_values(ranges: &[Range<Offset>]) -> impl Iterator<Item = (Range<Offset>, ())> {
     ranges.iter().map(|offsets| (offsets.clone(), ()))
 }
 
-/// One partition's turn.
-struct Turn<'a> {
+/// A working copy of one partition's window, to which a request is applied.
+struct WindowDraft<'a> {
     delivery: &'a Delivery,
     asked: &'a PartitionDelivery,
     window: Window,
     wall_ms: i64,
 }
 
-impl Turn<'_> {
-    /// All that comes before the acquisition.
-    fn settle(&mut self) -> Result<(), AcknowledgeError> {
+impl WindowDraft<'_> {
+    /// Applies all steps that precede the acquisition: the log start, undone offers, expired locks, acknowledgements, the close of the
+    /// session, and archived dead letters.
+    fn apply_updates(&mut self) -> Result<(), AcknowledgeError> {
         let (Delivery { rules, session, .. }, asked, wall_ms) = (self.delivery, self.asked, self.wall_ms);
         let is_own = |span: &Span| span.lock().is_some_and(|lock| lock.session == *session);
         self.window.move_start(self.window.start.max(asked.log_start));
@@ -213,14 +217,14 @@ impl Turn<'_> {
                 (span.state, span.deliveries) = (RecordState::Available, span.deliveries - 1);
             }
         }
-        let is_over = |lock: &Lock| lock.left_ms(wall_ms) == 0 || lock.leader_epoch < asked.leader_epoch;
-        self.release_where(|span| span.lock().is_some_and(is_over));
+        let is_expired = |lock: &Lock| lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < asked.leader_epoch;
+        self.release_where(|span| span.lock().is_some_and(is_expired));
         let acknowledged = self.acknowledge();
         if self.delivery.is_final {
             self.release_where(is_own);
         }
         let is_archiving = |span: &Span| matches!(span.state, RecordState::Archiving(_));
-        self.window.overlay(plain(&asked.archived), |span, ()| {
+        self.window.overlay(without_values(&asked.archived), |span, ()| {
             if is_archiving(span) {
                 span.finish();
             }
@@ -239,7 +243,7 @@ impl Turn<'_> {
         released.for_each(|span| self.delivery.rules.release(span));
     }
 
-    /// Offsets below the start are done already, whoever did that.
+    /// Applies the acknowledgements, all or none. Offsets below the start offset are already done, so they are ignored, whoever held them.
     fn acknowledge(&mut self) -> Result<(), AcknowledgeError> {
         let (Delivery { member, rules, .. }, wall_ms) = (self.delivery, self.wall_ms);
         let holds = |span: &Span| span.lock().is_some_and(|lock| lock.member == *member);
@@ -256,7 +260,7 @@ impl Turn<'_> {
                 return Err(AcknowledgeError::NotAcquired);
             }
         }
-        self.window.overlay(self.asked.acknowledged.iter().cloned(), |span, said| match said {
+        self.window.overlay(self.asked.acknowledged.iter().cloned(), |span, acknowledgement| match acknowledgement {
             Acknowledgement::Accept if planted(Bug::ForgetAcceptance) && span.deliveries == 2 => {
                 span.state = RecordState::Available;
             }
@@ -272,7 +276,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn takes_new(&self) -> bool {
+    fn admits_new_records(&self) -> bool {
         self.window.spans.len() <= SPANS_PER_LOCK * self.delivery.rules.locks_max as usize
     }
 
@@ -283,11 +287,11 @@ impl Turn<'_> {
 
     fn acquire(&mut self) -> Vec<(Range<Offset>, i16)> {
         let (Delivery { member, session, offer, rules, .. }, asked) = (self.delivery, self.asked);
-        if self.takes_new() {
+        if self.admits_new_records() {
             let ends = asked.skipped.last().into_iter().chain(asked.offered.last());
             self.window.extend_to(ends.map(|offsets| offsets.end).max().unwrap_or(Offset::MIN));
         }
-        self.window.overlay(plain(&asked.skipped), |span, ()| {
+        self.window.overlay(without_values(&asked.skipped), |span, ()| {
             if span.state == RecordState::Available {
                 span.finish();
             }
@@ -309,21 +313,21 @@ impl Turn<'_> {
         granted
     }
 
-    /// Which of the offered records the member gets.
+    /// Chooses the offered records that the member acquires, and returns them with their new delivery counts.
     fn grant(&self) -> Vec<(Range<Offset>, i16)> {
-        let (mut granted, mut room) = (Vec::<(Range<Offset>, i16)>::new(), i64::from(self.room()));
-        // Each record of a batch may become a span.
+        let (mut granted, mut budget) = (Vec::<(Range<Offset>, i16)>::new(), i64::from(self.room()));
+        // Even an unsplit batch may exceed the lock limit only by this much, because each of its records may become a span.
         let overshoot = (SPANS_PER_LOCK as i64 - 1) * i64::from(self.delivery.rules.locks_max);
         let parts = self.asked.offered.iter().flat_map(|offsets| self.window.within(offsets.clone()));
         for (mut offsets, span) in parts.filter(|(_, span)| span.state == RecordState::Available) {
-            let goes_alone = self.delivery.rules.goes_alone(span);
-            if room <= 0 || goes_alone && !granted.is_empty() {
+            let is_alone = self.delivery.rules.is_last_attempt(span);
+            if budget <= 0 || is_alone && !granted.is_empty() {
                 break;
             }
-            room = if goes_alone { 1 } else { room };
-            let beyond = if goes_alone || self.delivery.splits_batches { 0 } else { overshoot };
-            offsets.end = offsets.end.min(offsets.start.saturating_add(room + beyond));
-            room -= offsets.end - offsets.start;
+            budget = if is_alone { 1 } else { budget };
+            let beyond = if is_alone || self.delivery.splits_batches { 0 } else { overshoot };
+            offsets.end = offsets.end.min(offsets.start.saturating_add(budget + beyond));
+            budget -= offsets.end - offsets.start;
             let deliveries = span.deliveries.saturating_add(1);
             match granted.last_mut() {
                 Some((last, count)) if (last.end, *count) == (offsets.start, deliveries) => {
@@ -339,7 +343,7 @@ impl Turn<'_> {
         let spans = || self.window.spans.iter();
         let available =
             spans().filter(|span| span.state == RecordState::Available).map(|span| span.offsets.clone());
-        let new = Some(self.window.end()..Offset::MAX).filter(|new| self.takes_new() && !new.is_empty());
+        let new = Some(self.window.end()..Offset::MAX).filter(|new| self.admits_new_records() && !new.is_empty());
         let dead_letters = spans().filter_map(|span| match span.state {
             RecordState::Archiving(cause) => {
                 Some(DeadLetters { offsets: span.offsets.clone(), deliveries: span.deliveries, cause })
@@ -348,10 +352,10 @@ impl Turn<'_> {
         });
         Outlook {
             version: self.window.version + u64::from(is_changed),
-            available: available.chain(new).take(LISTED_MAX).collect(),
+            available: available.chain(new).take(SUMMARY_RANGES_MAX).collect(),
             room: self.room(),
-            expires_in_ms: spans().filter_map(Span::lock).map(|lock| lock.left_ms(self.wall_ms)).min(),
-            dead_letters: dead_letters.take(LISTED_MAX).collect(),
+            expires_in_ms: spans().filter_map(Span::lock).map(|lock| lock.remaining_ms(self.wall_ms)).min(),
+            dead_letters: dead_letters.take(SUMMARY_RANGES_MAX).collect(),
         }
     }
 }
@@ -362,26 +366,26 @@ fn decide_partition(
     asked: &PartitionDelivery,
     wall_ms: i64,
 ) -> (Delivered, Option<WindowChange>) {
-    let nothing = |availability| {
+    let empty_reply = |availability| {
         let acknowledged =
             if asked.acknowledged.is_empty() { Ok(()) } else { Err(AcknowledgeError::NotAcquired) };
         (Delivered { acknowledged, acquired: Vec::new(), availability }, None)
     };
     let Some(topic) = group.and_then(|group| group.topics.get(&asked.id.topic)) else {
-        return nothing(Availability::Unsubscribed);
+        return empty_reply(Availability::Unsubscribed);
     };
     let old = topic.window(asked.id.index);
     let window = match (old, asked.reset_offset) {
         (Some(old), _) => old.clone(),
-        // All records of a partition that was added since the subscription are new to the group.
+        // A partition that was added after the group subscribed is consumed from its beginning.
         (None, _) if asked.id.index >= topic.first_count => Window::at(asked.log_start),
         (None, Some(offset)) => Window::at(offset),
-        (None, None) => return nothing(Availability::Unset),
+        (None, None) => return empty_reply(Availability::Unset),
     };
-    let mut turn = Turn { delivery, asked, window, wall_ms };
-    let (acknowledged, acquired) = (turn.settle(), turn.acquire());
-    let change = turn.window.change_from(old);
-    let availability = Availability::Known(turn.outlook(change.is_some()));
+    let mut draft = WindowDraft { delivery, asked, window, wall_ms };
+    let (acknowledged, acquired) = (draft.apply_updates(), draft.acquire());
+    let change = draft.window.change_from(old);
+    let availability = Availability::Known(draft.outlook(change.is_some()));
     (Delivered { acknowledged, acquired, availability }, change)
 }
 

@@ -1,7 +1,7 @@
-//! Decides about the members of a share group, and about an administrator's changes of its offsets.
+//! Decides the membership changes of a share group, and an administrator's changes to its offsets.
 //!
-//! Members share partitions, so none waits for another to give one up. A member's partitions follow from its rank among the subscribers
-//! of each topic, and it gets them with its next heartbeat.
+//! Members share partitions, so no member waits for another to revoke one. A member's assignment is derived from its rank among each
+//! topic's subscribers, and is delivered with its next heartbeat.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
 /// The epoch of a group that never had a member.
 const FIRST_EPOCH: i32 = 1;
 
-/// A group, and what a request changes of it.
+/// A share group, with the change that the current request accumulates for it.
 struct Draft<'a> {
     id: &'a GroupId,
     group: &'a ShareGroup,
@@ -34,7 +34,7 @@ impl Groups {
         let mut group = match &before {
             Some(group) => ShareGroup::clone(group),
             None if self.get(id.as_str()).is_some() => {
-                return Decision::reply(reply(Err(not_share(id)), None));
+                return Decision::reply(reply(Err(not_a_share_group(id)), None));
             }
             None if operation.creates_group() => ShareGroup { epoch: FIRST_EPOCH, ..ShareGroup::default() },
             None => return Decision::reply(reply(Err(not_found(id, operation)), None)),
@@ -52,7 +52,7 @@ impl Groups {
     }
 }
 
-pub(crate) fn not_share(id: &GroupId) -> Refusal {
+pub(crate) fn not_a_share_group(id: &GroupId) -> Refusal {
     Refusal::new(GroupError::GroupIdNotFound, format!("Group {id} is not a share group."))
 }
 
@@ -81,7 +81,7 @@ impl Draft<'_> {
                     else {
                         continue;
                     };
-                    self.note_topic(topic, count);
+                    self.track_topic(topic, count);
                     self.change.reset(*id, *start, done);
                 }
             }
@@ -94,15 +94,15 @@ impl Draft<'_> {
     }
 
     fn member(&self, id: &MemberId) -> Result<&ShareMember, Refusal> {
-        let why = || format!("Member {id} is not a member of group {}.", self.id);
+        let message = || format!("Member {id} is not a member of group {}.", self.id);
         self.group
             .members
             .get(id)
             .map(|member| &**member)
-            .ok_or_else(|| Refusal::new(GroupError::UnknownMemberId, why()))
+            .ok_or_else(|| Refusal::new(GroupError::UnknownMemberId, message()))
     }
 
-    fn note_topic(&mut self, id: TopicId, count: i32) {
+    fn track_topic(&mut self, id: TopicId, count: i32) {
         let is_noted = self.change.topics.last().is_some_and(|(last, _)| *last == id);
         if !is_noted && !self.group.topics.contains_key(&id) {
             self.change.topics.push((id, Some(count)));
@@ -110,17 +110,17 @@ impl Draft<'_> {
     }
 
     fn heartbeat(&mut self, request: &ShareHeartbeat) -> Result<ConsumerProgress, Refusal> {
-        let known = self.group.members.get(&request.member);
+        let existing = self.group.members.get(&request.member);
         if request.epoch > 0 {
             check_epoch(self.member(&request.member)?, request.epoch)?;
-        } else if known.is_none() && self.group.members.len() >= request.members_max {
-            let why = format!(
+        } else if existing.is_none() && self.group.members.len() >= request.members_max {
+            let message = format!(
                 "The share group has reached its maximum capacity of {} members.",
                 request.members_max
             );
-            return Err(Refusal::new(GroupError::GroupMaxSizeReached, why));
+            return Err(Refusal::new(GroupError::GroupMaxSizeReached, message));
         }
-        let old = known.cloned().unwrap_or_default();
+        let old = existing.cloned().unwrap_or_default();
         let topics = request.topics.as_ref().filter(|topics| **topics != old.topics).unwrap_or(&old.topics);
         let mut member = ShareMember {
             rack: request.rack.clone().or_else(|| old.rack.clone()),
@@ -131,39 +131,40 @@ impl Draft<'_> {
             topics_hash: self.topics.hash(topics.iter()),
             ..ShareMember::clone(&old)
         };
-        // Each member notices a change of its topics, but the group needs only one new epoch for it.
-        let has_news = member.topics_hash != old.topics_hash && old.epoch == self.group.epoch;
-        if known.is_none() || has_news || !Arc::ptr_eq(&member.topics, &old.topics) {
+        // Every member detects a change in its topics' metadata, but only the first one needs to increase the group epoch.
+        let has_topic_change = member.topics_hash != old.topics_hash && old.epoch == self.group.epoch;
+        if existing.is_none() || has_topic_change || !Arc::ptr_eq(&member.topics, &old.topics) {
             self.change.epoch += 1;
         }
         if member.epoch != self.change.epoch {
             (member.previous_epoch, member.epoch) = (old.epoch, self.change.epoch);
             member.assigned = self.assign(&request.member, &member.topics);
         }
-        let is_news =
+        let sends_assignment =
             request.epoch != old.epoch || request.topics.is_some() || member.assigned != old.assigned;
         let progress =
-            ConsumerProgress { epoch: member.epoch, assigned: is_news.then(|| member.assigned.clone()) };
+            ConsumerProgress { epoch: member.epoch, assigned: sends_assignment.then(|| member.assigned.clone()) };
         if member != *old {
             self.change.members.push((request.member.clone(), Some(Arc::new(member))));
         }
         Ok(progress)
     }
 
-    /// Each partition gets a member, and each member a partition of each of its topics.
+    /// Computes a member's assignment. Every partition gets at least one member, and every member gets at least one partition of each of
+    /// its topics.
     fn assign(&mut self, id: &MemberId, names: &TopicNames) -> Partitions {
         let mut assigned = Partitions::new();
         for name in names.iter() {
             let Some((topic, count)) = self.topics.by_name(name) else { continue };
-            self.note_topic(topic, count);
+            self.track_topic(topic, count);
             let others = self
                 .group
                 .members
                 .iter()
-                .filter(|(other, known)| *other != id && known.topics.contains(name));
+                .filter(|(other, state)| *other != id && state.topics.contains(name));
             let (rank, members) =
                 others.fold((0, 1), |(rank, all), (other, _)| (rank + usize::from(other < id), all + 1));
-            // Topics begin at different members, so that the first does not get the odd partition of each.
+            // Rotate the ranks by topic id, so that the first member does not get the leftover partition of every topic.
             let rank = (rank + usize::from(topic.0[15])) % members;
             let Some(first) = rank.checked_rem(usize::try_from(count).unwrap_or(0)) else { continue };
             assigned
@@ -184,10 +185,10 @@ fn check_epoch(member: &ShareMember, sent: i32) -> Result<(), Refusal> {
             format!(", and it does not match the previous member epoch ({})", member.previous_epoch),
         ),
     };
-    let why = format!(
+    let message = format!(
         "The share group member has a {relation} member epoch ({sent}) than the one known by the group coordinator ({}){previous}. \
          The member must abandon all its partitions and rejoin.",
         member.epoch
     );
-    Err(Refusal::new(GroupError::FencedMemberEpoch, why))
+    Err(Refusal::new(GroupError::FencedMemberEpoch, message))
 }

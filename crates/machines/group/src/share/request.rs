@@ -1,4 +1,4 @@
-//! What the coordinator asks the machine about a share group, and what it replies.
+//! The coordinator's requests to the state machine about a share group, and their replies.
 
 use std::{ops::Range, sync::Arc};
 
@@ -7,37 +7,38 @@ use klamm_model::{Offset, PartitionId, TopicId};
 use super::ShareGroup;
 use crate::{ConsumerProgress, GroupError, GroupId, MemberId, Refusal, TopicNames, Topics};
 
-/// ShareGroupHeartbeat, after the handler has checked its form. A field that is None did not change.
+/// A ShareGroupHeartbeat request that the handler has validated. A field that is None is unchanged since the last heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareHeartbeat {
-    /// The member; not empty.
+    /// The member id, which is never empty.
     pub member: MemberId,
-    /// Its epoch: 0 to join, [`LEAVE_EPOCH`](crate::LEAVE_EPOCH) to leave.
+    /// The member epoch: 0 to join, [`LEAVE_EPOCH`](crate::LEAVE_EPOCH) to leave.
     pub epoch: i32,
-    /// Its rack.
+    /// The member's rack.
     pub rack: Option<Arc<str>>,
     /// The client's id.
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// The topics that it subscribes to.
+    /// The topics that the member subscribes to.
     pub topics: Option<TopicNames>,
-    /// How long the members of its group may be silent.
+    /// The group's session timeout: a member that sends no heartbeat for this long is removed.
     pub session_timeout_ms: i32,
-    /// How many members the group may have.
+    /// The maximum number of members in the group.
     pub members_max: usize,
 }
 
-/// What is asked of a share group. Offsets change only while it has no members.
+/// An operation on a share group. Offsets can be changed only while the group has no members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShareOperation {
-    /// A member joins, lives or leaves.
+    /// A heartbeat, with which a member joins, stays in or leaves the group.
     Heartbeat(ShareHeartbeat),
-    /// A member was silent for too long.
+    /// Removes a member whose session has timed out.
     Evict(MemberId),
-    /// Sets start offsets, each with the ascending ranges behind it that are done. It makes the group if there is none.
+    /// Sets the start offsets of partitions, each with the ascending ranges after it that are already done. Creates the group if it does
+    /// not exist.
     SetOffsets(Vec<(PartitionId, Offset, Vec<Range<Offset>>)>),
-    /// Forgets the offsets of topics.
+    /// Deletes the group's offsets for these topics.
     DeleteOffsets(Vec<TopicId>),
 }
 
@@ -54,7 +55,7 @@ impl ShareOperation {
     }
 }
 
-/// A request about a share group, with all that its decision needs.
+/// A request about a share group, with all inputs that the state machine needs to decide it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareRequest {
     pub(crate) group: GroupId,
@@ -65,14 +66,14 @@ pub struct ShareRequest {
 /// The reply to a [`ShareRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareReply {
-    /// Of other operations than heartbeats, the progress says nothing.
+    /// The operation's result. The progress is meaningful only for a heartbeat.
     pub(crate) result: Result<ConsumerProgress, Refusal>,
     pub(crate) before: Option<Arc<ShareGroup>>,
     pub(crate) after: Option<Arc<ShareGroup>>,
 }
 
 impl ShareReply {
-    /// The reply if the record is not written.
+    /// Converts the reply for the case that the record was not written, which leaves the group unchanged.
     pub(crate) fn failed(self, error: GroupError) -> Self {
         Self {
             result: Err(Refusal { error, message: None }),

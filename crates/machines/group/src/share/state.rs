@@ -1,4 +1,4 @@
-//! A share group as its records say it.
+//! The state of a share group, as replayed from its records.
 
 use std::{ops::Range, sync::Arc};
 
@@ -14,47 +14,47 @@ use crate::{GroupState, MemberId, Partitions, TopicNames};
 /// A member of a share group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareMember {
-    /// The group's epoch when it got its partitions.
+    /// The member epoch: the group epoch in which the member received its assignment.
     pub epoch: i32,
-    /// Its epoch before that. It still sends this one if it missed a response.
+    /// The previous member epoch, which the member still sends if it missed a response.
     pub(crate) previous_epoch: i32,
-    /// Its rack.
+    /// The member's rack.
     pub rack: Option<Arc<str>>,
     /// The client's id.
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// How long it may be silent.
+    /// The time without a heartbeat after which the member is removed.
     pub(crate) session_timeout_ms: i32,
-    /// The topics that it subscribes to.
+    /// The topics that the member subscribes to.
     pub topics: TopicNames,
-    /// A hash of their ids and partition counts when it got its partitions.
+    /// A hash of the subscribed topics' ids and partition counts, as of the member's last heartbeat.
     pub(crate) topics_hash: u64,
-    /// The partitions that it fetches from.
+    /// The partitions that the member fetches from.
     pub assigned: Partitions,
 }
 
-/// A topic that a share group has subscribed to, now or earlier.
+/// A share group's state for a topic that it subscribes to, or once subscribed to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareTopic {
-    /// How many partitions it had at first.
+    /// The topic's partition count at the time that the group first subscribed.
     pub(crate) first_count: i32,
     pub(crate) windows: OrdMap<i32, Arc<Window>>,
 }
 
 impl ShareTopic {
-    /// How far the group has come in a partition; None before its first fetch.
+    /// Returns the group's progress in a partition; None before the group's first fetch from it.
     pub fn window(&self, index: i32) -> Option<&Window> {
         self.windows.get(&index).map(|window| &**window)
     }
 
-    /// The partitions that have a start offset.
+    /// Returns the index and the window of each partition that has a start offset.
     pub fn windows(&self) -> impl Iterator<Item = (i32, &Window)> {
         self.windows.iter().map(|(index, window)| (*index, &**window))
     }
 }
 
-/// A share group.
+/// The state of a share group: its epoch, its members and its progress in each partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareGroup {
     pub(crate) epoch: i32,
@@ -62,13 +62,13 @@ pub struct ShareGroup {
     pub(crate) topics: OrdMap<TopicId, ShareTopic>,
 }
 
-/// What one command changes of a share group.
+/// The changes that one command makes to a share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareChange {
     pub(crate) epoch: i32,
-    /// None removes the member.
+    /// The added or changed members. None removes the member.
     pub(crate) members: Vec<(MemberId, Option<Arc<ShareMember>>)>,
-    /// New topics with their partition counts. None forgets the topic.
+    /// The new topics with their partition counts. None removes the topic's state.
     pub(crate) topics: Vec<(TopicId, Option<i32>)>,
     pub(crate) windows: Vec<(PartitionId, WindowChange)>,
 }
@@ -78,7 +78,7 @@ impl ShareChange {
         Self { epoch, members: Vec::new(), topics: Vec::new(), windows: Vec::new() }
     }
 
-    /// Makes the group go on at `start` in a partition, and pass over the ascending ranges `done` behind it.
+    /// Resets a partition's window, so that the group continues at `start` and skips the ascending ranges `done` after it.
     pub(crate) fn reset(&mut self, id: PartitionId, start: Offset, done: &[Range<Offset>]) {
         let spans = done.iter().cloned().map(Span::done).collect();
         self.windows.push((id, WindowChange { is_reset: true, start, spans }));
@@ -86,37 +86,38 @@ impl ShareChange {
 }
 
 impl ShareGroup {
-    /// It rises when members or their topics change.
+    /// Returns the group epoch, which increases when members or their topics change.
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// Empty or stable.
+    /// Returns the group's state, which is either empty or stable.
     pub fn state(&self) -> GroupState {
         if self.members.is_empty() { GroupState::Empty } else { GroupState::Stable }
     }
 
-    /// Its members, by id.
+    /// Returns all members, ordered by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = (&MemberId, &Arc<ShareMember>)> {
         self.members.iter()
     }
 
-    /// One member.
+    /// Returns the member with this id.
     pub fn member(&self, id: &str) -> Option<&Arc<ShareMember>> {
         self.members.get(id)
     }
 
-    /// The topics that it has offsets of, or will have.
+    /// Returns the topics that the group tracks, including those for which it has no offsets yet.
     pub fn topics(&self) -> impl Iterator<Item = (TopicId, &ShareTopic)> {
         self.topics.iter().map(|(id, topic)| (*id, topic))
     }
 
-    /// How far it has come in a partition; None before its first fetch.
+    /// Returns the group's progress in a partition; None before the group's first fetch from it.
     pub fn window(&self, id: PartitionId) -> Option<&Window> {
         self.topics.get(&id.topic)?.window(id.index)
     }
 
-    /// The change after which the group takes all records from `end` on as new. None if it does so already.
+    /// Returns the change for a log that was truncated at `end`: all records from there on become undelivered again. Returns None if the
+    /// window does not extend beyond `end`.
     pub fn truncation(&self, id: PartitionId, end: Offset) -> Option<ShareChange> {
         let window = self.window(id).filter(|window| window.end() > end)?;
         let done: Vec<_> =

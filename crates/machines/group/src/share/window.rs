@@ -1,7 +1,7 @@
-//! The records of a partition that a share group has in flight.
+//! The delivery state of the records that a share group has in flight in one partition.
 //!
-//! Invariants: the spans follow each other without gaps from the start offset on. Neighbours differ, and the first is not done.
-//! Records behind the last span were never delivered.
+//! Invariants: the spans are contiguous, and the first one starts at the start offset and is not done. Adjacent spans differ in state or
+//! delivery count. Records after the last span have never been delivered.
 
 use std::ops::Range;
 
@@ -9,33 +9,33 @@ use klamm_model::Offset;
 
 use crate::MemberId;
 
-/// A member's hold on records.
+/// A member's acquisition lock on a range of records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Lock {
     pub(crate) member: MemberId,
-    /// The share session in which they were acquired, and the epoch of the leader that has it.
+    /// The share session that acquired the records. It lives on the partition's leader of `leader_epoch`.
     pub(crate) session: u64,
     pub(crate) leader_epoch: i32,
-    /// See [`crate::Delivery::offer`].
+    /// The id of the offer that acquired the records; see [`crate::Delivery::offer`].
     pub(crate) offer: u64,
-    /// Wall clock.
+    /// The wall-clock time at which the lock was acquired or last renewed.
     pub(crate) since_ms: i64,
     pub(crate) duration_ms: i32,
 }
 
 impl Lock {
-    /// How long it still holds. A clock that was set back far ends it, too.
-    pub(crate) fn left_ms(&self, wall_ms: i64) -> u64 {
+    /// Returns the time until the lock expires. The lock also expires if the clock is set back by more than its duration.
+    pub(crate) fn remaining_ms(&self, wall_ms: i64) -> u64 {
         u64::try_from(self.duration_ms).unwrap_or(0).saturating_sub(wall_ms.abs_diff(self.since_ms))
     }
 }
 
-/// Why records go to the dead-letter topic (KIP-1191).
+/// The reason that records go to the dead-letter topic (KIP-1191).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeadLetterCause {
-    /// A member rejected them.
+    /// A member rejected the records.
     Rejected,
-    /// They were delivered as often as they may be.
+    /// The records reached the maximum number of delivery attempts.
     DeliveryLimit,
 }
 
@@ -43,18 +43,18 @@ pub enum DeadLetterCause {
 pub(crate) enum RecordState {
     Available,
     Acquired(Lock),
-    /// They are done once the dead-letter topic has them.
+    /// The records are waiting to be copied to the dead-letter topic, and are done after that.
     Archiving(DeadLetterCause),
-    /// Accepted, given up, or not for consumers.
+    /// The records are never delivered again: they were accepted or given up, or are not visible to consumers.
     Done,
 }
 
-/// Neighbouring records in the same state.
+/// A range of consecutive records with the same state and delivery count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) offsets: Range<Offset>,
     pub(crate) state: RecordState,
-    /// How often they were acquired; 0 once they are done.
+    /// The number of times that the records were acquired; reset to 0 when they are done.
     pub(crate) deliveries: i16,
 }
 
@@ -83,11 +83,11 @@ impl Span {
     }
 }
 
-/// How far a share group has come in a partition.
+/// A share group's progress in one partition: the start offset, and the state of the records in flight after it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Window {
     pub(crate) start: Offset,
-    /// Rises with each change.
+    /// A counter that increases with each change to the window.
     pub(crate) version: u64,
     pub(crate) spans: Vec<Span>,
 }
@@ -95,10 +95,10 @@ pub struct Window {
 /// The difference between two windows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WindowChange {
-    /// Whether all that was known is forgotten first.
+    /// Whether the existing spans are discarded before the change is applied.
     pub(crate) is_reset: bool,
     pub(crate) start: Offset,
-    /// Those that are new, in order.
+    /// The new or changed spans, in offset order.
     pub(crate) spans: Vec<Span>,
 }
 
@@ -107,12 +107,12 @@ impl Window {
         Self { start, ..Self::default() }
     }
 
-    /// The start offset: all records below it are done.
+    /// Returns the start offset. All records below it are done.
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// How many offsets of a log are not done yet (KIP-1226).
+    /// Returns the number of offsets in the range `log` that are not done yet (KIP-1226).
     pub fn lag(&self, log: Range<Offset>) -> u64 {
         let open = self.start.max(log.start)..log.end;
         let done = self.within(open.clone()).filter(|(_, span)| span.state == RecordState::Done);
@@ -120,22 +120,22 @@ impl Window {
         u64::try_from(open.end.saturating_sub(open.start).saturating_sub(done)).unwrap_or(0)
     }
 
-    /// How many records members hold.
+    /// Returns the number of records that members currently hold.
     pub fn acquired(&self) -> u64 {
         self.spans.iter().filter(|span| span.lock().is_some()).map(Span::count).sum()
     }
 
-    /// The offsets from the start on that are done.
+    /// Returns the ranges after the start offset that are done.
     pub fn done(&self) -> impl Iterator<Item = Range<Offset>> {
         self.spans.iter().filter(|span| span.state == RecordState::Done).map(|span| span.offsets.clone())
     }
 
-    /// The first offset that no span has.
+    /// Returns the offset after the last span, or the start offset if there are no spans.
     pub(crate) fn end(&self) -> Offset {
         self.spans.last().map_or(self.start, |span| span.offsets.end)
     }
 
-    /// The spans that have some of these offsets, each with those.
+    /// Returns the spans that overlap `offsets`, each with the overlapping range.
     pub(crate) fn within(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Span)> {
         let first = self.spans.partition_point(|span| span.offsets.end <= offsets.start);
         let common =
@@ -146,7 +146,7 @@ impl Window {
             .take_while(|(part, _)| !part.is_empty())
     }
 
-    /// Gives the records up to `end` a span.
+    /// Appends a span of undelivered records, if the window does not reach `end` yet.
     pub(crate) fn extend_to(&mut self, end: Offset) {
         if self.end() < end {
             self.spans.push(Span::undelivered(self.end()..end));
@@ -164,7 +164,8 @@ impl Window {
         self.start = start;
     }
 
-    /// Changes the parts of spans that lie in these ranges, which ascend. [`Self::normalize`] has to follow.
+    /// Splits the spans at the bounds of the ascending `ranges`, and calls `change` on each part inside a range. The caller must call
+    /// [`Self::normalize`] afterward.
     pub(crate) fn overlay<T>(
         &mut self,
         ranges: impl IntoIterator<Item = (Range<Offset>, T)>,
@@ -178,20 +179,20 @@ impl Window {
             let mut at = span.offsets.start;
             while at < span.offsets.end {
                 while ranges.next_if(|(offsets, _)| offsets.end <= at).is_some() {}
-                let (until, by) = match ranges.peek() {
-                    Some((offsets, by)) if offsets.start <= at => (offsets.end, Some(by)),
+                let (until, value) = match ranges.peek() {
+                    Some((offsets, value)) if offsets.start <= at => (offsets.end, Some(value)),
                     Some((offsets, _)) => (offsets.start, None),
                     None => (Offset::MAX, None),
                 };
                 let mut part = Span { offsets: at..until.min(span.offsets.end), ..span.clone() };
                 at = part.offsets.end;
-                by.into_iter().for_each(|by| change(&mut part, by));
+                value.into_iter().for_each(|value| change(&mut part, value));
                 self.spans.push(part);
             }
         }
     }
 
-    /// Restores the invariants.
+    /// Restores the invariants: merges equal adjacent spans, and advances the start offset past a leading span that is done.
     pub(crate) fn normalize(&mut self) {
         self.spans.dedup_by(|next, span| {
             let is_same = (&next.state, next.deliveries) == (&span.state, span.deliveries);
@@ -205,7 +206,7 @@ impl Window {
         }
     }
 
-    /// What makes this of the old window; None if they are the same.
+    /// Returns the change that turns `old` into this window, or None if they are equal.
     pub(crate) fn change_from(&self, old: Option<&Self>) -> Option<WindowChange> {
         let known = old.map_or(&[][..], |old| &old.spans);
         let is_known = |span: &Span| {

@@ -1,4 +1,4 @@
-//! A [`Delivery`] and its reply on their way between a leader and a coordinator (format level 2).
+//! The encoding of a [`Delivery`] and its reply, for calls from a partition's leader to the group's coordinator (format level 2).
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
@@ -18,30 +18,30 @@ const UNSUBSCRIBED: u8 = 0;
 const UNSET: u8 = 1;
 const KNOWN: u8 = 2;
 
-fn put_one_of<T: PartialEq>(out: &mut PayloadWriter, all: &[T], one: &T) {
+fn put_one_of<T: PartialEq>(out: &mut PayloadWriter, choices: &[T], chosen: &T) {
     out.u8((0..)
-        .zip(all)
-        .find_map(|(number, known)| (known == one).then_some(number))
+        .zip(choices)
+        .find_map(|(number, choice)| (choice == chosen).then_some(number))
         .expect("all are listed"));
 }
 
-fn one_of<T: Copy>(input: &mut PayloadReader, all: &[T]) -> Decoded<T> {
-    all.get(usize::from(input.u8()?))
+fn one_of<T: Copy>(input: &mut PayloadReader, choices: &[T]) -> Decoded<T> {
+    choices.get(usize::from(input.u8()?))
         .copied()
         .ok_or(Corrupt::Unknown("an unknown choice in a share group's call"))
 }
 
-fn put_partition(out: &mut PayloadWriter, asked: &PartitionDelivery) {
-    out.raw(&asked.id.to_bytes());
-    out.i32(asked.leader_epoch);
-    out.i64(asked.log_start);
-    put_option(out, asked.reset_offset, PayloadWriter::i64);
-    put_list(out, &asked.acknowledged, |out, (offsets, said)| {
+fn put_partition(out: &mut PayloadWriter, request: &PartitionDelivery) {
+    out.raw(&request.id.to_bytes());
+    out.i32(request.leader_epoch);
+    out.i64(request.log_start);
+    put_option(out, request.reset_offset, PayloadWriter::i64);
+    put_list(out, &request.acknowledged, |out, (offsets, acknowledgement)| {
         put_range(out, offsets);
-        put_one_of(out, &Acknowledgement::ALL, said);
+        put_one_of(out, &Acknowledgement::ALL, acknowledgement);
     });
-    put_list(out, &asked.unsent, |out, offer| out.u64(*offer));
-    for ranges in [&asked.archived, &asked.skipped, &asked.offered] {
+    put_list(out, &request.unsent, |out, offer| out.u64(*offer));
+    for ranges in [&request.archived, &request.skipped, &request.offered] {
         put_list(out, ranges, put_range);
     }
 }
@@ -61,7 +61,7 @@ fn partition(input: &mut PayloadReader) -> Decoded<PartitionDelivery> {
 }
 
 impl Delivery {
-    /// The body of the call.
+    /// Encodes the request as the body of a peer call.
     pub fn to_bytes(&self) -> Bytes {
         use_format_level(FormatLevel::SHARE_GROUPS);
         let mut out = PayloadWriter::default();
@@ -79,7 +79,7 @@ impl Delivery {
         out.finish().concat().into()
     }
 
-    /// Reads [`Self::to_bytes`].
+    /// Decodes the output of [`Self::to_bytes`].
     pub fn from_bytes(bytes: Bytes) -> Result<Self, Corrupt> {
         let input = &mut PayloadReader::new(bytes);
         Ok(Self {
@@ -126,16 +126,16 @@ fn outlook(input: &mut PayloadReader) -> Decoded<Outlook> {
 }
 
 impl Delivered {
-    /// The body of the reply.
-    pub fn to_bytes(all: &[Self]) -> Bytes {
+    /// Encodes the replies for all partitions as the body of a peer call's response.
+    pub fn to_bytes(replies: &[Self]) -> Bytes {
         let mut out = PayloadWriter::default();
-        put_list(&mut out, all, |out, one| {
-            put_one_of(out, &RESULTS, &one.acknowledged);
-            put_list(out, &one.acquired, |out, (offsets, deliveries)| {
+        put_list(&mut out, replies, |out, reply| {
+            put_one_of(out, &RESULTS, &reply.acknowledged);
+            put_list(out, &reply.acquired, |out, (offsets, deliveries)| {
                 put_range(out, offsets);
                 out.i32((*deliveries).into());
             });
-            match &one.availability {
+            match &reply.availability {
                 Availability::Unsubscribed => out.u8(UNSUBSCRIBED),
                 Availability::Unset => out.u8(UNSET),
                 Availability::Known(outlook) => {
@@ -147,7 +147,7 @@ impl Delivered {
         out.finish().concat().into()
     }
 
-    /// Reads [`Self::to_bytes`].
+    /// Decodes the output of [`Self::to_bytes`].
     pub fn from_bytes(bytes: Bytes) -> Result<Vec<Self>, Corrupt> {
         list(&mut PayloadReader::new(bytes), 6, |input| {
             Ok(Self {

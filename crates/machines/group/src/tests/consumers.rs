@@ -3,7 +3,7 @@
 use super::story::{check, check_with};
 use crate::{ConsumerConfig, GroupConfig};
 
-/// `a` and `b` share four partitions in epoch 3.
+/// A script prefix after which `a` and `b` each own two of four partitions, in epoch 3.
 const PAIR: &str = "
     a polls => a at 2 [t:0 t:1 t:2 t:3]
     b polls => b at 3 []
@@ -53,7 +53,7 @@ fn wrong_epochs_are_fenced_but_lost_responses_are_not() {
 }
 
 #[test]
-fn silent_members_are_removed() {
+fn member_is_removed_after_session_timeout() {
     check(&format!(
         "{PAIR}
         notices => generation 3 of 2
@@ -88,7 +88,7 @@ fn a_static_member_keeps_its_partitions_while_it_is_away() {
 }
 
 #[test]
-fn a_full_group_takes_only_replacements() {
+fn full_group_admits_only_static_replacements() {
     let consumer = ConsumerConfig { members_max: 1, ..ConsumerConfig::default() };
     check_with(
         GroupConfig { consumer, ..GroupConfig::default() },
@@ -112,7 +112,7 @@ fn assignments_follow_topics_and_patterns() {
 }
 
 #[test]
-fn the_assignor_is_the_one_that_members_ask_for() {
+fn group_uses_the_assignor_that_members_prefer() {
     check(
         "topics t=1,u=1; a polls topics=t,u; b polls topics=t,u => a at 2 [t:0 u:0]; b at 3 []
         a polls owns=t:0; b polls => a at 3 [t:0]; b at 3 [u:0]
@@ -135,7 +135,7 @@ fn commits_need_an_epoch_in_which_the_member_held_the_partition() {
 }
 
 #[test]
-fn a_commit_behind_its_members_removal_is_refused() {
+fn commit_queued_after_member_removal_is_refused() {
     check(&format!(
         "{PAIR}\nhold; a polls epoch=-1; a commits t:0=1 gen=3 v9; flow => a at -1; a offsets UnknownMemberId"
     ));
@@ -175,7 +175,7 @@ fn a_full_disk_changes_nothing_but_lets_members_leave() {
 }
 
 #[test]
-fn a_large_group_is_assigned_once_a_second() {
+fn large_group_is_reassigned_at_most_once_a_second() {
     let mut story = super::story::Story::new(GroupConfig::default());
     let mut epochs = |deeds: &[&str]| {
         deeds.iter().for_each(|deed| story.tell(deed));

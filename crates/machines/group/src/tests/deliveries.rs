@@ -17,7 +17,7 @@ use crate::{
 
 const LOCK_MS: u64 = 1_000;
 
-struct Queue {
+struct ShareFixture {
     story: Story,
     rules: DeliveryRules,
     splits_batches: bool,
@@ -35,7 +35,7 @@ fn outlook(delivered: Delivered) -> Outlook {
     outlook
 }
 
-impl Queue {
+impl ShareFixture {
     fn new() -> Self {
         let mut story = Story::new(GroupConfig::default());
         story.tell("a shares");
@@ -48,16 +48,17 @@ impl Queue {
         Self { story, rules, splits_batches: false, leader_epoch: 1, log_start: 0, offers: 0 }
     }
 
-    /// A member's session is the first byte of its name. The call and its reply pass through their codecs.
-    fn ask(
+    /// Submits a delivery for `t:0` that `change` has customized, and round-trips the request and the reply through their codecs. The
+    /// session id is the first byte of the member's name.
+    fn deliver(
         &mut self,
         member: &str,
         is_final: bool,
         change: impl FnOnce(&mut PartitionDelivery),
     ) -> Delivered {
-        let mut asked = PartitionDelivery::new(id(), self.leader_epoch, self.log_start);
-        asked.reset_offset = Some(0);
-        change(&mut asked);
+        let mut request = PartitionDelivery::new(id(), self.leader_epoch, self.log_start);
+        request.reset_offset = Some(0);
+        change(&mut request);
         self.offers += 1;
         let delivery = Delivery {
             group: "g".into(),
@@ -67,7 +68,7 @@ impl Queue {
             rules: self.rules,
             splits_batches: self.splits_batches,
             is_final,
-            partitions: vec![asked],
+            partitions: vec![request],
         };
         assert_eq!(Delivery::from_bytes(delivery.to_bytes()).unwrap(), delivery);
         let reply = self.story.decide(Command { epoch: None, request: Request::Deliver(Box::new(delivery)) });
@@ -78,15 +79,15 @@ impl Queue {
     }
 
     fn offer(&mut self, member: &str, offered: &[Range<Offset>]) -> Vec<(Range<Offset>, i16)> {
-        self.ask(member, false, |asked| asked.offered = offered.to_vec()).acquired
+        self.deliver(member, false, |request| request.offered = offered.to_vec()).acquired
     }
 
-    fn say(
+    fn acknowledge(
         &mut self,
         member: &str,
-        said: &[(Range<Offset>, Acknowledgement)],
+        acknowledgements: &[(Range<Offset>, Acknowledgement)],
     ) -> Result<(), AcknowledgeError> {
-        self.ask(member, false, |asked| asked.acknowledged = said.to_vec()).acknowledged
+        self.deliver(member, false, |request| request.acknowledged = acknowledgements.to_vec()).acknowledged
     }
 
     fn window(&self) -> &Window {
@@ -96,39 +97,39 @@ impl Queue {
 
 #[test]
 fn a_record_has_one_holder_until_it_is_done() {
-    let mut queue = Queue::new();
+    let mut queue = ShareFixture::new();
     assert_eq!(queue.offer("a", &[0..5, 5..10]), [(0..10, 1)]);
     assert_eq!(queue.offer("b", &[5..15]), [(10..15, 1)]);
-    assert_eq!(queue.say("a", &[(0..2, Accept), (2..4, Release), (4..10, Reject)]), Ok(()));
+    assert_eq!(queue.acknowledge("a", &[(0..2, Accept), (2..4, Release), (4..10, Reject)]), Ok(()));
     assert_eq!((queue.window().start(), queue.window().lag(0..20), queue.window().acquired()), (2, 12, 5));
     assert_eq!(queue.offer("b", &[0..16]), [(2..4, 2), (15..16, 1)]);
-    assert_eq!(queue.say("b", &[(2..4, Accept), (10..16, Accept)]), Ok(()));
+    assert_eq!(queue.acknowledge("b", &[(2..4, Accept), (10..16, Accept)]), Ok(()));
     assert_eq!((queue.window().start(), queue.window().lag(0..20)), (16, 4));
 }
 
 #[test]
 fn acknowledgements_take_effect_all_or_not_at_all() {
-    let mut queue = Queue::new();
-    assert_eq!(queue.say("a", &[(0..1, Accept)]), Err(AcknowledgeError::NotAcquired));
+    let mut queue = ShareFixture::new();
+    assert_eq!(queue.acknowledge("a", &[(0..1, Accept)]), Err(AcknowledgeError::NotAcquired));
     queue.offer("a", &[0..5]);
     queue.offer("b", &[5..10]);
-    assert_eq!(queue.say("a", &[(0..2, Accept), (4..6, Accept)]), Err(AcknowledgeError::NotAcquired));
-    assert_eq!(queue.say("b", &[(5..Offset::MAX, Accept)]), Err(AcknowledgeError::PastAcquired));
+    assert_eq!(queue.acknowledge("a", &[(0..2, Accept), (4..6, Accept)]), Err(AcknowledgeError::NotAcquired));
+    assert_eq!(queue.acknowledge("b", &[(5..Offset::MAX, Accept)]), Err(AcknowledgeError::PastAcquired));
     assert_eq!(queue.window().acquired(), 10);
 }
 
 #[test]
-fn a_lock_ends_with_its_time_its_session_or_its_leader() {
-    let mut queue = Queue::new();
+fn lock_is_released_on_timeout_session_close_or_leader_change() {
+    let mut queue = ShareFixture::new();
     queue.rules.deliveries_max = 10;
     queue.offer("a", &[0..4]);
     queue.story.pass(LOCK_MS - 1);
-    queue.say("a", &[(0..2, Renew)]).unwrap();
-    assert_eq!(outlook(queue.ask("b", false, |_| ())).expires_in_ms, Some(1));
+    queue.acknowledge("a", &[(0..2, Renew)]).unwrap();
+    assert_eq!(outlook(queue.deliver("b", false, |_| ())).expires_in_ms, Some(1));
     queue.story.pass(1);
-    assert_eq!(queue.say("a", &[(2..4, Accept)]), Err(AcknowledgeError::NotAcquired));
+    assert_eq!(queue.acknowledge("a", &[(2..4, Accept)]), Err(AcknowledgeError::NotAcquired));
     assert_eq!(queue.offer("b", &[0..4]), [(2..4, 2)]);
-    queue.ask("a", true, |asked| asked.acknowledged = vec![(0..1, Accept)]);
+    queue.deliver("a", true, |request| request.acknowledged = vec![(0..1, Accept)]);
     assert_eq!(queue.offer("c", &[0..4]), [(1..2, 2)]);
     queue.story.tell("fails over");
     assert_eq!(queue.offer("d", &[0..4]), [], "a new coordinator knows the locks");
@@ -137,75 +138,75 @@ fn a_lock_ends_with_its_time_its_session_or_its_leader() {
 }
 
 #[test]
-fn records_that_were_not_sent_are_not_counted() {
-    let mut queue = Queue::new();
+fn unsent_records_do_not_count_as_delivered() {
+    let mut queue = ShareFixture::new();
     queue.offer("a", &[0..4]);
     queue.offer("b", &[4..6]);
-    let again = queue.ask("a", false, |asked| (asked.unsent, asked.offered) = (vec![1], vec![0..2]));
-    assert_eq!(again.acquired, [(0..2, 1)]);
-    assert_eq!(outlook(again).available, [2..4, 6..Offset::MAX]);
-    queue.ask("a", false, |asked| asked.unsent = vec![1]);
+    let retried = queue.deliver("a", false, |request| (request.unsent, request.offered) = (vec![1], vec![0..2]));
+    assert_eq!(retried.acquired, [(0..2, 1)]);
+    assert_eq!(outlook(retried).available, [2..4, 6..Offset::MAX]);
+    queue.deliver("a", false, |request| request.unsent = vec![1]);
     assert_eq!(queue.window().acquired(), 4, "a late copy leaves later offers alone");
 }
 
 #[test]
-fn a_last_delivery_goes_alone_and_then_to_the_dead_letter_topic() {
-    let mut queue = Queue::new();
+fn last_attempt_is_delivered_alone_and_then_dead_lettered() {
+    let mut queue = ShareFixture::new();
     queue.rules.has_dead_letter_topic = true;
     for count in 1..3 {
         assert_eq!(queue.offer("a", &[0..3]), [(0..3, count)]);
-        queue.say("a", &[(0..3, Release)]).unwrap();
+        queue.acknowledge("a", &[(0..3, Release)]).unwrap();
     }
     assert_eq!(queue.offer("a", &[0..9]), [(0..1, 3)]);
     assert_eq!(queue.offer("b", &[0..9]), [(1..2, 3)]);
-    queue.say("b", &[(1..2, Reject)]).unwrap();
+    queue.acknowledge("b", &[(1..2, Reject)]).unwrap();
     queue.story.pass(LOCK_MS);
     let letters = [(0..1, DeadLetterCause::DeliveryLimit), (1..2, DeadLetterCause::Rejected)];
     let letters = letters.map(|(offsets, cause)| DeadLetters { offsets, deliveries: 3, cause });
-    assert_eq!(outlook(queue.ask("a", false, |_| ())).dead_letters, letters);
+    assert_eq!(outlook(queue.deliver("a", false, |_| ())).dead_letters, letters);
     assert_eq!(queue.window().start(), 0);
-    queue.ask("a", false, |asked| asked.archived = vec![0..9]);
+    queue.deliver("a", false, |request| request.archived = vec![0..9]);
     assert_eq!(queue.window().start(), 2);
 }
 
 #[test]
 fn locks_are_limited_but_a_slow_record_holds_up_no_others() {
-    let mut queue = Queue::new();
+    let mut queue = ShareFixture::new();
     assert_eq!(queue.offer("a", &[0..15, 15..30, 30..45]), [(0..30, 1)]);
     assert_eq!(queue.offer("b", &[30..45]), []);
-    queue.say("a", &[(1..30, Accept)]).unwrap();
+    queue.acknowledge("a", &[(1..30, Accept)]).unwrap();
     queue.splits_batches = true;
     assert_eq!(queue.offer("b", &[30..100]), [(30..49, 1)]);
-    assert_eq!(Queue::new().offer("a", &[0..100_000]), [(0..80, 1)], "a huge batch is cut");
+    assert_eq!(ShareFixture::new().offer("a", &[0..100_000]), [(0..80, 1)], "a huge batch is cut");
 }
 
 #[test]
-fn what_the_log_lacks_is_done() {
-    let mut queue = Queue::new();
+fn skipped_and_deleted_offsets_count_as_done() {
+    let mut queue = ShareFixture::new();
     let delivered =
-        queue.ask("a", false, |asked| (asked.skipped, asked.offered) = (vec![0..2, 4..900], vec![2..4]));
+        queue.deliver("a", false, |request| (request.skipped, request.offered) = (vec![0..2, 4..900], vec![2..4]));
     assert_eq!((delivered.acquired, queue.window().lag(0..901)), (vec![(2..4, 1)], 3));
     queue.log_start = 3;
-    queue.say("a", &[(2..4, Accept)]).unwrap();
+    queue.acknowledge("a", &[(2..4, Accept)]).unwrap();
     assert_eq!(queue.window().start(), 900);
 }
 
 #[test]
-fn a_group_begins_where_its_first_fetch_says() {
-    let mut queue = Queue::new();
-    let mut look = |change: fn(&mut PartitionDelivery)| queue.ask("a", false, change).availability;
-    assert_eq!(look(|asked| asked.id.topic = topic_id("u")), Availability::Unsubscribed);
-    assert_eq!(look(|asked| asked.reset_offset = None), Availability::Unset);
+fn first_fetch_sets_the_start_offset() {
+    let mut queue = ShareFixture::new();
+    let mut query = |change: fn(&mut PartitionDelivery)| queue.deliver("a", false, change).availability;
+    assert_eq!(query(|request| request.id.topic = topic_id("u")), Availability::Unsubscribed);
+    assert_eq!(query(|request| request.reset_offset = None), Availability::Unset);
     let first = |availability| match availability {
         Availability::Known(Outlook { available, .. }) => available[0].start,
         other => panic!("{other:?}"),
     };
-    assert_eq!(first(look(|asked| asked.reset_offset = Some(7))), 7);
-    assert_eq!(first(look(|asked| asked.reset_offset = Some(9))), 7);
-    let end = look(|asked| (asked.id.index, asked.reset_offset) = (1, Some(Offset::MAX)));
+    assert_eq!(first(query(|request| request.reset_offset = Some(7))), 7);
+    assert_eq!(first(query(|request| request.reset_offset = Some(9))), 7);
+    let end = query(|request| (request.id.index, request.reset_offset) = (1, Some(Offset::MAX)));
     assert!(matches!(end, Availability::Known(outlook) if outlook.available.is_empty()));
     assert_eq!(
-        first(look(|asked| (asked.id.index, asked.reset_offset) = (4, Some(9)))),
+        first(query(|request| (request.id.index, request.reset_offset) = (4, Some(9)))),
         0,
         "a later partition"
     );
@@ -214,11 +215,11 @@ fn a_group_begins_where_its_first_fetch_says() {
 }
 
 #[test]
-fn a_truncated_log_has_new_records_at_old_offsets() {
+fn offsets_are_delivered_again_after_log_truncation() {
     use klamm_machine::{ReplayContext, Machine as _};
-    let mut queue = Queue::new();
+    let mut queue = ShareFixture::new();
     queue.offer("a", &[0..10]);
-    queue.say("a", &[(2..10, Accept)]).unwrap();
+    queue.acknowledge("a", &[(2..10, Accept)]).unwrap();
     let change = queue.story.machine.share_group("g").unwrap().truncation(id(), 5).unwrap();
     let at = ReplayContext { slot: klamm_model::Slot(0), epoch: klamm_model::Epoch(1), time_ms: 0 };
     queue.story.machine.replay(&GroupRecord::ShareChanged { group: "g".into(), change }, at);
@@ -226,36 +227,36 @@ fn a_truncated_log_has_new_records_at_old_offsets() {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Modelled {
+enum ModelState {
     Available,
     Held(&'static str, u64),
     Done,
 }
 
 proptest! {
-    /// Spans and their records behave as one state and one count for each offset.
+    /// Checks the span-based window against a model that has one state and one delivery count for each offset.
     #[test]
-    fn a_window_is_its_records(steps in prop::collection::vec((0..6_usize, any::<bool>(), 0..24_i64, 1..8_i64), 1..60)) {
-        let mut queue = Queue::new();
+    fn window_matches_a_per_offset_model(steps in prop::collection::vec((0..6_usize, any::<bool>(), 0..24_i64, 1..8_i64), 1..60)) {
+        let mut queue = ShareFixture::new();
         (queue.rules.deliveries_max, queue.rules.locks_max) = (1_000, 1_000);
-        let mut model = [(Modelled::Available, 0_i16); 32];
-        for (what, who, first, count) in steps {
-            let (member, offsets, now_ms) = (if who { "a" } else { "b" }, first..first + count, queue.story.now_ms);
+        let mut model = [(ModelState::Available, 0_i16); 32];
+        for (action, is_first_member, first, count) in steps {
+            let (member, offsets, now_ms) = (if is_first_member { "a" } else { "b" }, first..first + count, queue.story.now_ms);
             for (state, _) in &mut model {
-                if matches!(*state, Modelled::Held(_, until) if until <= now_ms) {
-                    *state = Modelled::Available;
+                if matches!(*state, ModelState::Held(_, until) if until <= now_ms) {
+                    *state = ModelState::Available;
                 }
             }
-            let start = model.iter().position(|(state, _)| *state != Modelled::Done).unwrap() as i64;
+            let start = model.iter().position(|(state, _)| *state != ModelState::Done).unwrap() as i64;
             let open = offsets.start.max(start)..offsets.end;
-            match what {
+            match action {
                 0 => queue.story.pass(400),
                 1 | 2 => {
                     let mut expected = Vec::new();
                     for offset in open {
                         let (state, count) = &mut model[offset as usize];
-                        if *state == Modelled::Available {
-                            (*state, *count) = (Modelled::Held(member, now_ms + LOCK_MS), *count + 1);
+                        if *state == ModelState::Available {
+                            (*state, *count) = (ModelState::Held(member, now_ms + LOCK_MS), *count + 1);
                             expected.push((offset, *count));
                         }
                     }
@@ -264,12 +265,12 @@ proptest! {
                     prop_assert_eq!(acquired, expected);
                 }
                 _ => {
-                    let (said, after) =
-                        [(Accept, Modelled::Done), (Release, Modelled::Available), (Renew, Modelled::Held(member, now_ms + LOCK_MS))][what - 3];
-                    let holds = open.clone().all(|offset| matches!(model[offset as usize].0, Modelled::Held(holder, _) if holder == member));
-                    prop_assert_eq!(queue.say(member, &[(offsets, said)]).is_ok(), holds);
+                    let (acknowledgement, after) =
+                        [(Accept, ModelState::Done), (Release, ModelState::Available), (Renew, ModelState::Held(member, now_ms + LOCK_MS))][action - 3];
+                    let holds = open.clone().all(|offset| matches!(model[offset as usize].0, ModelState::Held(holder, _) if holder == member));
+                    prop_assert_eq!(queue.acknowledge(member, &[(offsets, acknowledgement)]).is_ok(), holds);
                     open.filter(|_| holds).for_each(|offset| model[offset as usize].0 = after);
-                    let left = model.iter().filter(|(state, _)| *state != Modelled::Done).count();
+                    let left = model.iter().filter(|(state, _)| *state != ModelState::Done).count();
                     prop_assert_eq!(queue.window().lag(0..32), left as u64);
                 }
             }

@@ -1,4 +1,4 @@
-//! DescribeGroups, ListGroups, and a group that is too large for new settings.
+//! DescribeGroups, ListGroups, and loading a group that exceeds a lowered size limit.
 
 use klamm_model::Epoch;
 
@@ -16,24 +16,24 @@ fn stable() -> Story {
 }
 
 #[test]
-fn a_stable_group_tells_all() {
+fn describe_reports_protocol_and_metadata_only_when_stable() {
     let mut story = stable();
-    let seen = story.coordinator.describe("g").unwrap();
-    assert_eq!((&*seen.protocol_type, &*seen.protocol, seen.members.len()), ("consumer", "range", 2));
-    let member = &seen.members[1];
+    let description = story.coordinator.describe("g").unwrap();
+    assert_eq!((&*description.protocol_type, &*description.protocol, description.members.len()), ("consumer", "range", 2));
+    let member = &description.members[1];
     assert_eq!((member.id.as_str(), &*member.client_id, &*member.client_host), ("i-1", "b", "/127.0.0.1"));
     assert_eq!(member.instance.as_ref().map(|instance| instance.as_str()), Some("i"));
     assert_eq!((&member.metadata, &member.assignment[..]), (&subscription("t"), &b"1"[..]));
     story.tell("a joins");
-    let seen = story.coordinator.describe("g").unwrap();
-    assert_eq!((seen.state, &*seen.protocol), (GroupState::PreparingRebalance, ""));
-    assert!(seen.members.iter().all(|member| member.metadata.is_empty()));
+    let description = story.coordinator.describe("g").unwrap();
+    assert_eq!((description.state, &*description.protocol), (GroupState::PreparingRebalance, ""));
+    assert!(description.members.iter().all(|member| member.metadata.is_empty()));
     assert_eq!(story.coordinator.describe("nobody"), None);
     story.end();
 }
 
 #[test]
-fn lists_are_filtered() {
+fn list_filters_by_state_and_type() {
     let mut story = stable();
     let list = |story: &Story, states: Option<&[GroupState]>, types: Option<&[GroupType]>| {
         let listed = story.coordinator.list(states, types);

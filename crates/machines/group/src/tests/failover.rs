@@ -1,4 +1,4 @@
-//! What a new coordinator knows.
+//! Coordinator failover: the state that a new coordinator restores, and the responses to waiting requests.
 
 use super::story::check;
 
@@ -8,7 +8,7 @@ const STABLE: &str = "
 ";
 
 #[test]
-fn a_stable_group_is_stable() {
+fn stable_group_stays_stable_after_failover() {
     check(&format!(
         "{STABLE}
         9s; fails over; look => Stable 1 a-1
@@ -26,7 +26,7 @@ fn a_stable_group_is_stable() {
 }
 
 #[test]
-fn who_waits_is_told_and_the_generation_before_is_back() {
+fn failover_fails_waiting_requests_and_restores_last_generation() {
     check(&format!(
         "{STABLE}
         b joins topics=u

@@ -1,10 +1,10 @@
-//! JoinGroup: who comes in, who leads, which protocol, how long members wait.
+//! JoinGroup: admission, leader election, protocol selection and rebalance timeouts.
 
 use super::story::{check, check_with};
 use crate::GroupConfig;
 
 #[test]
-fn the_first_rebalance_waits_for_more() {
+fn initial_delay_is_extended_when_members_join() {
     check(
         "
         a joins; 2s; b joins; 999ms
@@ -16,7 +16,7 @@ fn the_first_rebalance_waits_for_more() {
 }
 
 #[test]
-fn a_lone_first_member_waits_once() {
+fn single_member_waits_for_one_initial_delay() {
     check(
         "
         a joins; 2999ms
@@ -36,7 +36,7 @@ fn the_first_rebalance_ends_with_the_rebalance_timeout() {
 }
 
 #[test]
-fn without_a_delay_the_first_member_is_answered_at_once() {
+fn first_member_joins_at_once_without_initial_delay() {
     let config = GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
     check_with(
         config,
@@ -51,7 +51,7 @@ fn without_a_delay_the_first_member_is_answered_at_once() {
 }
 
 #[test]
-fn dynamic_members_come_again_with_their_id() {
+fn dynamic_members_must_rejoin_with_their_id() {
     check(
         "
         a joins v4          => a join MemberIdRequired
@@ -59,7 +59,7 @@ fn dynamic_members_come_again_with_their_id() {
         a joins v4; 3s      => a joined 1 range a-1[a-1]
     ",
     );
-    // One that never comes again is forgotten with its session, and with it the group.
+    // A pending member that never rejoins is dropped when its session expires, and so is the new group.
     check(
         "
         a joins v4          => a join MemberIdRequired
@@ -68,7 +68,7 @@ fn dynamic_members_come_again_with_their_id() {
         a joins v4          => a join UnknownMemberId
     ",
     );
-    // While one has not come again, the others wait for it.
+    // The rebalance waits for a pending member until that member's session expires.
     check(
         "
         a joins; 3s         => a joined 1 range a-1[a-1]
@@ -88,7 +88,7 @@ fn dynamic_members_come_again_with_their_id() {
 }
 
 #[test]
-fn refusals() {
+fn invalid_joins_are_refused() {
     check("
         a@nil joins         => a@nil join InvalidGroupId
         a@nil syncs; a@nil beats; a@nil leaves => a@nil sync InvalidGroupId; a@nil beat InvalidGroupId; a@nil left InvalidGroupId
@@ -107,7 +107,7 @@ fn refusals() {
 }
 
 #[test]
-fn protocols_are_voted_for() {
+fn protocol_is_selected_by_vote() {
     check("
         a joins knows=range,rr,sticky; b joins knows=rr,range; c joins knows=rr,range,other; 6s => a joined 1 rr a-1[a-1 b-1 c-1]; b joined 1 rr a-1[]; c joined 1 rr a-1[]
     ");
@@ -117,18 +117,18 @@ fn protocols_are_voted_for() {
         a joins knows=rr,range; b joins knows=range,rr; 6s => a joined 1 rr a-1[a-1 b-1]; b joined 1 rr a-1[]
     ",
     );
-    // What not all know is no candidate, however many know it.
+    // A protocol is a candidate only if all members support it, however many prefer it.
     check("
         a joins knows=x,range; b joins knows=x,range; c joins knows=range; 6s => a joined 1 range a-1[a-1 b-1 c-1]; b joined 1 range a-1[]; c joined 1 range a-1[]
     ");
 }
 
 #[test]
-fn rejoining() {
+fn rejoin_rebalances_only_when_needed() {
     let begin = "
         a joins; b joins; 6s => a joined 1 range a-1[a-1 b-1]; b joined 1 range a-1[]
     ";
-    // While the leader assigns: the answer again, or, with new metadata, a rebalance.
+    // In CompletingRebalance, an unchanged join gets the same response again, and a join with new metadata starts a rebalance.
     check(&format!(
         "{begin}
         a joins; b joins    => a joined 1 range a-1[a-1 b-1]; b joined 1 range a-1[]
@@ -138,7 +138,7 @@ fn rejoining() {
         b joins             => a joined 2 range a-1[a-1 b-1]; b joined 2 range a-1[]
     "
     ));
-    // In a stable group: a follower gets the answer again, a leader forces a rebalance.
+    // In a stable group, a follower's join gets the same response again, and the leader's join forces a rebalance.
     check(&format!(
         "{begin}
         b syncs; a syncs a=0,b=1 => a got 0; b got 1
@@ -150,7 +150,7 @@ fn rejoining() {
         b joins topics=u; a joins => a joined 3 range a-1[a-1 b-1]; b joined 3 range a-1[]
     "
     ));
-    // A join that is repeated is answered once more, the older one at once.
+    // A retried join supersedes the earlier one, which fails immediately.
     check(&format!(
         "{begin}
         b syncs; a syncs a=0,b=1 => a got 0; b got 1
@@ -161,7 +161,7 @@ fn rejoining() {
 }
 
 #[test]
-fn members_that_do_not_rejoin_are_out() {
+fn members_that_do_not_rejoin_are_removed() {
     check("
         a joins rebalance=20s session=25s; b joins rebalance=15s session=25s; 6s => a joined 1 range a-1[a-1 b-1]; b joined 1 range a-1[]
         b syncs; a syncs a=0,b=1 => a got 0; b got 1
@@ -173,7 +173,7 @@ fn members_that_do_not_rejoin_are_out() {
 }
 
 #[test]
-fn the_silent_do_not_hold_up_a_rebalance_for_longer_than_their_session() {
+fn session_timeout_ends_the_wait_for_a_dead_member() {
     check(
         "
         a joins; b joins; 6s => a joined 1 range a-1[a-1 b-1]; b joined 1 range a-1[]
@@ -186,7 +186,7 @@ fn the_silent_do_not_hold_up_a_rebalance_for_longer_than_their_session() {
 }
 
 #[test]
-fn a_new_member_whose_client_is_gone_is_forgotten() {
+fn new_member_is_removed_after_its_join_timeout() {
     let config = GroupConfig { new_member_join_timeout_ms: 20_000, ..GroupConfig::default() };
     check_with(
         config,
@@ -201,7 +201,7 @@ fn a_new_member_whose_client_is_gone_is_forgotten() {
 }
 
 #[test]
-fn groups_have_a_size() {
+fn joins_beyond_the_size_limit_are_refused() {
     let config = || GroupConfig { members_max: 2, ..GroupConfig::default() };
     check_with(
         config(),
@@ -215,7 +215,7 @@ fn groups_have_a_size() {
         a joins             => a joined 2 range a-1[a-1 c-1]; c joined 2 range a-1[]
     ",
     );
-    // The last to rejoin is turned away when a new one took its place.
+    // The last member to rejoin is rejected if a new member has filled the group meanwhile.
     check_with(
         config(),
         "

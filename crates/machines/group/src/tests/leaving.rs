@@ -1,4 +1,4 @@
-//! LeaveGroup.
+//! LeaveGroup in classic groups, in each group state.
 
 use super::story::check;
 
