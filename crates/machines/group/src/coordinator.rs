@@ -67,7 +67,7 @@ impl Coordinator {
         groups.iter().for_each(|(id, group)| coordinator.follow(id, Some(group)));
         groups.share_groups().for_each(|(id, group)| coordinator.load_share(id, group));
         // A group that has only pending transactional offsets must be listed, deleted and expired like any other.
-        for id in groups.transactional.open_groups().filter(|id| groups.get(id.as_str()).is_none()) {
+        for id in groups.transactional.groups_with_pending_offsets().filter(|id| groups.get(id.as_str()).is_none()) {
             coordinator.groups.entry(id.clone()).or_default();
         }
         coordinator.schedule_expiry();

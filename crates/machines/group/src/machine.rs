@@ -81,7 +81,7 @@ impl Groups {
         }
         let record = match transaction {
             None => GroupRecord::Committed { group, offsets: offsets() },
-            Some(transaction) if self.transactional.is_over(&group, transaction) => {
+            Some(transaction) if self.transactional.has_ended(&group, transaction) => {
                 return Decision::reply(Reply::Refused(GroupError::InvalidTxnState));
             }
             Some(Transaction { producer, .. }) => {
@@ -114,7 +114,7 @@ impl Groups {
     fn expire(&self, candidates: Vec<(GroupId, ExpiryScope)>, retention_ms: i64, wall_ms: i64) -> GroupDecision {
         let (mut offsets, mut groups, mut gone) = (Vec::new(), Vec::new(), Vec::new());
         for (id, expiry) in candidates {
-            let is_open = self.transactional.is_open(&id);
+            let is_open = self.transactional.has_pending_offsets(&id);
             let Some(group) = self.get(id.as_str()) else {
                 gone.extend((expiry == ExpiryScope::Empty && !is_open).then_some(id));
                 continue;
@@ -130,7 +130,7 @@ impl Groups {
                 offsets.push((id, expired));
             }
         }
-        if offsets.is_empty() && groups.is_empty() && !self.transactional.has_old(wall_ms) {
+        if offsets.is_empty() && groups.is_empty() && !self.transactional.has_expired_producers(wall_ms) {
             return Decision::reply(Reply::Expired(gone));
         }
         Decision::record(GroupRecord::Expired { offsets, groups }, Reply::Expired(gone))
@@ -208,7 +208,7 @@ impl Machine for Groups {
                 self.commit(group, committer, transaction, || committed(offsets, now.wall_ms, retention_ms))
             }
             Request::EndTransaction { group, transaction, commit } => {
-                match self.transactional.is_over(&group, transaction) {
+                match self.transactional.has_ended(&group, transaction) {
                     true => Decision::reply(Reply::Done),
                     false => Decision::record(
                         GroupRecord::TransactionEnded { group, transaction, commit },
@@ -222,7 +222,7 @@ impl Machine for Groups {
                     true => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
                     false => Decision::reply(Reply::Refused(GroupError::NonEmptyGroup)),
                 },
-                None if !self.transactional.is_open(&group) => Decision::reply(Reply::Done),
+                None if !self.transactional.has_pending_offsets(&group) => Decision::reply(Reply::Done),
                 Some(known) if known.has_members() => {
                     Decision::reply(Reply::Refused(GroupError::NonEmptyGroup))
                 }
@@ -336,7 +336,7 @@ impl Machine for Groups {
             }
             GroupRecord::TransactionEnded { group: id, transaction, commit } => {
                 let offsets = self.transactional.end(id, *transaction, at.time_ms);
-                if transactional::applies(*commit) && !offsets.is_empty() {
+                if transactional::takes_effect(*commit) && !offsets.is_empty() {
                     let group = self.group_mut(id);
                     for ((topic, partition), offset) in offsets {
                         group.offsets.entry(topic).or_default().insert(partition, Arc::new(offset));

@@ -1,6 +1,6 @@
-//! Offsets that are committed within transactions (KIP-98, KIP-447). They wait for the transaction's end.
+//! Offsets that are committed within transactions (KIP-98, KIP-447). They are pending until the transaction ends.
 //!
-//! Of each producer the number of its last transaction is kept for a while after its end: a commit that comes late is known by it.
+//! The number of each producer's last ended transaction is retained for a while, so that a late commit for it can be refused.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,86 +10,86 @@ use klamm_model::{Bug, ProducerId, TopicId, TopicName, planted};
 
 use crate::{CommittedOffset, GroupId, codec};
 
-/// How long the end of a transaction is remembered; no request is on its way for so long.
-const REMEMBERED_MS: i64 = 3_600_000;
+/// How long the number of an ended transaction is retained. No request stays in flight for this long.
+const ENDED_RETENTION_MS: i64 = 3_600_000;
 
-/// A transaction, as its coordinator numbers those of a producer.
+/// Identifies a transaction by its producer and by the number that the transaction coordinator gave it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transaction {
-    /// The producer.
+    /// The producer that owns the transaction.
     pub producer: ProducerId,
-    /// The transaction's number.
+    /// The transaction's number, which increases with each of the producer's transactions.
     pub number: u64,
 }
 
-impl Writer {
-    /// Whether it may be forgotten.
-    fn is_old(&self, time_ms: i64) -> bool {
-        self.offsets.is_empty() && time_ms.saturating_sub(self.changed_ms) >= REMEMBERED_MS
+impl ProducerOffsets {
+    /// Returns whether the entry can be dropped: it has no pending offsets, and its retention time has passed.
+    fn is_expired(&self, time_ms: i64) -> bool {
+        self.offsets.is_empty() && time_ms.saturating_sub(self.changed_ms) >= ENDED_RETENTION_MS
     }
 }
 
 type Offsets = BTreeMap<(TopicName, i32), CommittedOffset>;
 
-/// What a producer commits for a group.
+/// One producer's transactional commits for one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Writer {
+struct ProducerOffsets {
     /// The number of the last transaction that ended.
     ended: u64,
     changed_ms: i64,
-    /// Those of the open transaction.
+    /// The pending offsets of the producer's open transaction.
     offsets: Offsets,
 }
 
-/// The offsets of open transactions, of all groups.
+/// The pending offsets of open transactions, for all groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TransactionalOffsets {
-    writers: OrdMap<(GroupId, ProducerId), Arc<Writer>>,
+    writers: OrdMap<(GroupId, ProducerId), Arc<ProducerOffsets>>,
 }
 
 impl TransactionalOffsets {
-    fn of(&self, group: &GroupId) -> impl Iterator<Item = (ProducerId, &Arc<Writer>)> {
+    fn producers_of(&self, group: &GroupId) -> impl Iterator<Item = (ProducerId, &Arc<ProducerOffsets>)> {
         let all = (group.clone(), ProducerId::MIN)..=(group.clone(), ProducerId::MAX);
         self.writers.range(all).map(|((_, producer), writer)| (*producer, writer))
     }
 
-    fn writer(&mut self, group: &GroupId, producer: ProducerId) -> &mut Writer {
+    fn writer(&mut self, group: &GroupId, producer: ProducerId) -> &mut ProducerOffsets {
         Arc::make_mut(self.writers.entry((group.clone(), producer)).or_default())
     }
 
-    /// Whether a transaction has ended.
-    pub(crate) fn is_over(&self, group: &GroupId, transaction: Transaction) -> bool {
+    /// Returns whether the transaction has already ended for this group.
+    pub(crate) fn has_ended(&self, group: &GroupId, transaction: Transaction) -> bool {
         let writer = self.writers.get(&(group.clone(), transaction.producer));
         writer.is_some_and(|writer| transaction.number <= writer.ended)
     }
 
-    /// Whether an open transaction commits offsets for a group.
-    pub(crate) fn is_open(&self, group: &GroupId) -> bool {
-        self.of(group).any(|(_, writer)| !writer.offsets.is_empty())
+    /// Returns whether an open transaction has pending offsets for the group.
+    pub(crate) fn has_pending_offsets(&self, group: &GroupId) -> bool {
+        self.producers_of(group).any(|(_, writer)| !writer.offsets.is_empty())
     }
 
-    /// The groups for which open transactions commit offsets, once for each transaction.
-    pub(crate) fn open_groups(&self) -> impl Iterator<Item = &GroupId> {
+    /// Returns the groups that have pending offsets. A group appears once for each open transaction.
+    pub(crate) fn groups_with_pending_offsets(&self) -> impl Iterator<Item = &GroupId> {
         self.writers.iter().filter(|(_, writer)| !writer.offsets.is_empty()).map(|((group, _), _)| group)
     }
 
-    /// The groups and producers with pending offsets of a topic.
+    /// Returns the group and the producer of each transaction with pending offsets for a topic.
     pub(crate) fn with_topic(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, ProducerId)> {
-        let has_topic = |writer: &Writer| {
+        let has_topic = |writer: &ProducerOffsets| {
             writer.offsets.iter().any(|((name, _), offset)| name == topic && offset.is_of(id))
         };
         self.writers.iter().filter(|(_, writer)| has_topic(writer)).map(|(key, _)| key.clone()).collect()
     }
 
-    /// The groups and producers with pending offsets.
+    /// Returns the group and the producer of each transaction with pending offsets.
     pub(crate) fn pending(&self) -> impl Iterator<Item = &(GroupId, ProducerId)> {
         self.writers.iter().filter(|(_, writer)| !writer.offsets.is_empty()).map(|(key, _)| key)
     }
 
-    /// Whether the offset of a partition depends on an open transaction.
+    /// Returns whether an open transaction has a pending offset for the partition.
     pub(crate) fn is_unstable(&self, group: &GroupId, topic: &TopicName, partition: i32) -> bool {
         let key = (topic.clone(), partition);
-        self.of(group).any(|(_, writer)| writer.offsets.contains_key(&key))
+        self.producers_of(group).any(|(_, writer)| writer.offsets.contains_key(&key))
     }
 
     pub(crate) fn add(
@@ -106,41 +106,41 @@ impl TransactionalOffsets {
         writer.offsets.extend(offsets);
     }
 
-    /// Ends a transaction: the offsets that were committed in it.
+    /// Marks a transaction as ended, and returns its pending offsets. Also drops the group's expired producers.
     pub(crate) fn end(&mut self, group: &GroupId, transaction: Transaction, time_ms: i64) -> Offsets {
         let writer = self.writer(group, transaction.producer);
         (writer.ended, writer.changed_ms) = (transaction.number, time_ms);
         let offsets = std::mem::take(&mut writer.offsets);
-        let old = self.of(group).filter(|(_, writer)| writer.is_old(time_ms));
+        let old = self.producers_of(group).filter(|(_, writer)| writer.is_expired(time_ms));
         for producer in old.map(|(producer, _)| producer).collect::<Vec<_>>() {
             self.writers.remove(&(group.clone(), producer));
         }
         offsets
     }
 
-    /// Whether there are producers that [`TransactionalOffsets::expire`] would forget.
-    pub(crate) fn has_old(&self, time_ms: i64) -> bool {
-        self.writers.values().any(|writer| writer.is_old(time_ms))
+    /// Returns whether [`TransactionalOffsets::expire`] would drop any producer.
+    pub(crate) fn has_expired_producers(&self, time_ms: i64) -> bool {
+        self.writers.values().any(|writer| writer.is_expired(time_ms))
     }
 
-    /// Forgets producers whose last transaction ended long ago; their groups may be gone.
+    /// Drops the producers whose last transaction ended more than the retention time ago, including those of deleted groups.
     pub(crate) fn expire(&mut self, time_ms: i64) {
-        let old = self.writers.iter().filter(|(_, writer)| writer.is_old(time_ms));
+        let old = self.writers.iter().filter(|(_, writer)| writer.is_expired(time_ms));
         for key in old.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.writers.remove(&key);
         }
     }
 
-    /// Forgets an offset: a later one was committed outside of transactions, or it was deleted.
+    /// Discards a partition's pending offsets, because a later commit outside of a transaction has superseded them.
     pub(crate) fn forget(&mut self, group: &GroupId, topic: &TopicName, partition: i32) {
         let key = (topic.clone(), partition);
-        let producers = self.of(group).filter(|(_, writer)| writer.offsets.contains_key(&key));
+        let producers = self.producers_of(group).filter(|(_, writer)| writer.offsets.contains_key(&key));
         for producer in producers.map(|(producer, _)| producer).collect::<Vec<_>>() {
             self.writer(group, producer).offsets.remove(&key);
         }
     }
 
-    /// Forgets the offsets of a deleted topic. Those of a newer topic with its name stay.
+    /// Discards the pending offsets of a deleted topic. The offsets of a newer topic with the same name are kept.
     pub(crate) fn forget_topic(&mut self, topic: &TopicName, id: TopicId) {
         for (group, producer) in self.with_topic(topic, id) {
             self.writer(&group, producer)
@@ -149,15 +149,15 @@ impl TransactionalOffsets {
         }
     }
 
-    /// Forgets the offsets of a group.
+    /// Discards all pending offsets of a group.
     pub(crate) fn forget_group(&mut self, group: &GroupId) {
-        let open = self.of(group).filter(|(_, writer)| !writer.offsets.is_empty());
+        let open = self.producers_of(group).filter(|(_, writer)| !writer.offsets.is_empty());
         for producer in open.map(|(producer, _)| producer).collect::<Vec<_>>() {
             self.writer(group, producer).offsets.clear();
         }
     }
 
-    /// Gives the persisted form: for each group and producer.
+    /// Encodes the state for a snapshot: calls `put` for each group and producer, with a function that writes the value.
     pub(crate) fn encode(&self, mut put: impl FnMut(&GroupId, ProducerId, &dyn Fn(&mut PayloadWriter))) {
         for ((group, producer), writer) in &self.writers {
             put(group, *producer, &|out| {
@@ -179,7 +179,7 @@ impl TransactionalOffsets {
         producer: ProducerId,
         input: &mut PayloadReader,
     ) -> Result<(), Corrupt> {
-        let mut writer = Writer { ended: input.u64()?, changed_ms: input.i64()?, ..Writer::default() };
+        let mut writer = ProducerOffsets { ended: input.u64()?, changed_ms: input.i64()?, ..ProducerOffsets::default() };
         for _ in 0..input.count(45)? {
             let key = (codec::topic(input)?, input.i32()?);
             writer.offsets.insert(key, codec::offset(input)?);
@@ -189,7 +189,7 @@ impl TransactionalOffsets {
     }
 }
 
-/// Whether offsets take effect.
-pub(crate) fn applies(commit: bool) -> bool {
+/// Returns whether the offsets of an ended transaction take effect: only on commit, unless a test has planted the bug.
+pub(crate) fn takes_effect(commit: bool) -> bool {
     commit || planted(Bug::CommitAbortedOffsets)
 }

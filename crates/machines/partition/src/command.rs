@@ -1,183 +1,184 @@
-//! What the machine is asked, and what it answers.
+//! The commands of the partition state machine, and its replies.
 
 use klamm_model::{Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 use klamm_records::ValidBatch;
 
 use crate::{EndError, Ending, Fork, MirrorError, MirrorStep, Mirrored, Move, SequenceError, Standing};
 
-/// A batch for a partition.
+/// A command to append one batch to a partition.
 #[derive(Debug)]
 pub struct Produce {
-    /// The partition.
+    /// The partition to append to.
     pub partition: PartitionId,
-    /// The batch; its CRC and head were verified.
+    /// The batch, whose CRC and header have been verified.
     pub batch: ValidBatch,
-    /// Whether the broker's time becomes the records' (`message.timestamp.type=LogAppendTime`).
+    /// Whether the records get the broker's time as their timestamp (`message.timestamp.type=LogAppendTime`).
     pub append_time: bool,
-    /// How long a silent producer is remembered, in milliseconds (`producer.id.expiration.ms`).
+    /// How long the state of an idle producer is retained, in milliseconds (`producer.id.expiration.ms`).
     pub producer_expiration_ms: i64,
-    /// Whether the producer's id is none of this cluster's: the client had it before the data was wiped.
+    /// Whether this cluster never issued the producer id, as when the client obtained it before the cluster's data was wiped.
     pub foreign_producer: bool,
-    /// The number of the transaction that the batch is part of, as the coordinator told it.
+    /// The number of the transaction that the batch belongs to, as reported by the transaction coordinator.
     pub transaction: Option<u64>,
 }
 
-/// What the machine is asked.
+/// A command for the partition state machine.
 #[derive(Debug)]
 pub enum Command {
     /// Append a batch.
     Produce(Produce),
-    /// Begin partitions of a topic; known ones are left as they are, so asking twice is asking once.
+    /// Create partitions of a topic. Existing partitions are left unchanged, so the command is idempotent.
     Create {
         /// The topic.
         topic: TopicId,
-        /// Each new partition: its index, its first offset, and where its reserved offsets end (`i64::MAX`: no limit).
+        /// For each new partition: its index, its first offset, and the end of its reserved offsets (`i64::MAX` for no limit).
         partitions: Vec<(i32, Offset, Offset)>,
-        /// Producers with ids below this one may have written to another topic of the same name.
+        /// Producers with ids below this one may have written to an earlier topic with the same name, so their first sequence need not be
+        /// 0.
         forgotten_below: ProducerId,
     },
-    /// Forget a topic's partitions and their data.
+    /// Delete a topic's partitions and their data.
     Drop {
         /// The topic.
         topic: TopicId,
     },
-    /// Forget records before an offset (DeleteRecords, retention).
+    /// Advance the log start offset, which deletes the records before it (DeleteRecords, retention).
     MoveLogStart {
         /// The partition.
         partition: PartitionId,
-        /// The first offset that stays; None for the end of the log.
+        /// The new log start offset; None for the end of the log.
         to: Option<Offset>,
     },
-    /// Offsets below `end` may be given out.
+    /// Extend the partition's offset reservation, so that offsets below `end` may be assigned to records.
     Reserve {
         /// The partition.
         partition: PartitionId,
-        /// The end of the reservation.
+        /// The exclusive end of the reserved offsets.
         end: Offset,
     },
-    /// Begin partitions that have batches of others.
+    /// Create a partition as a fork, which inherits the batches of a source partition.
     Fork(Fork),
-    /// Take a step in a move between shards.
+    /// Perform one step of moving a partition between shards.
     Move(Move),
-    /// Take a step of a mirror.
+    /// Perform one step of mirroring a partition from another cluster.
     Mirror {
         /// The partition.
         partition: PartitionId,
-        /// The step.
+        /// The step to perform.
         step: MirrorStep,
     },
-    /// End a transaction.
+    /// Commit or abort a transaction in a partition.
     End {
         /// The partition.
         partition: PartitionId,
-        /// The end.
+        /// The transaction, and whether it commits or aborts.
         ending: Ending,
     },
-    /// Batches before an offset were compacted.
+    /// Record that the batches before an offset have been compacted.
     Compacted {
         /// The partition.
         partition: PartitionId,
-        /// The offset.
+        /// The exclusive end of the compacted offsets.
         until: Offset,
     },
-    /// Forget producers that were silent for long, in all partitions.
+    /// Drop the state of idle producers, in all partitions.
     ExpireProducers {
-        /// For how long, in milliseconds (`producer.id.expiration.ms`).
+        /// The idle time after which a producer expires, in milliseconds (`producer.id.expiration.ms`).
         expiration_ms: i64,
     },
-    /// Tell which producers are remembered. Changes nothing.
+    /// List the producers for which a partition has state. This command is read-only.
     DescribeProducers {
         /// The partition.
         partition: PartitionId,
     },
 }
 
-/// A producer that a partition remembers.
+/// A producer's state in one partition, as DescribeProducers reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerSummary {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
-    /// The sequence of its last record, or -1.
+    /// The sequence number of the producer's last record, or -1.
     pub last_sequence: i32,
-    /// When it last wrote, in milliseconds.
+    /// The time of the producer's last write, in milliseconds.
     pub last_time_ms: i64,
-    /// The epoch of the coordinator that ended its last transaction, or -1.
+    /// The epoch of the coordinator that ended the producer's last transaction, or -1.
     pub coordinator_epoch: i32,
-    /// The first record of its open transaction, or -1.
+    /// The first offset of the producer's open transaction, or -1.
     pub transaction_start: Offset,
 }
 
-/// A batch that was appended, now or (a duplicate) earlier.
+/// The result of a successful append. For a duplicate batch, it describes the original append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Produced {
     /// The offset of the batch's first record.
     pub base_offset: Offset,
     /// The offset after the batch's last record.
     pub next_offset: Offset,
-    /// The first offset that the partition still has.
+    /// The partition's log start offset.
     pub log_start_offset: Offset,
-    /// The broker's time that the records got, or -1.
+    /// The log append time that the records were given, or -1.
     pub append_time_ms: i64,
-    /// The end of the reserved offsets; reserve more before it comes close.
+    /// The end of the reserved offsets. The caller should extend the reservation before the log gets close to it.
     pub reserved_end: Offset,
 }
 
-/// Why a batch was not appended.
+/// The reason that a batch was not appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProduceError {
     /// The shard has no such partition.
     UnknownPartition,
-    /// Another shard is about to serve the partition.
+    /// The partition is being moved to another shard.
     Moving,
-    /// The producer's sequence or epoch does not fit.
+    /// The batch's sequence number or producer epoch is invalid.
     Sequence(SequenceError),
-    /// The batch is of a transaction that has ended.
+    /// The batch belongs to a transaction that has already ended.
     TransactionOver,
-    /// The batch is of no transaction, and its producer has an open one.
+    /// The batch is not transactional, but its producer has an open transaction.
     InTransaction,
-    /// The reserved offsets are used up; reserve more and try again.
+    /// The reserved offsets are used up. The caller must reserve more and retry.
     Unreserved,
     /// The disk is full.
     Full,
-    /// No entry takes so large a batch.
+    /// The batch is too large for a journal entry.
     TooLarge,
 }
 
-/// Why the log's start was not moved.
+/// The reason that the log start offset was not advanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MoveError {
     /// The shard has no such partition.
     UnknownPartition,
-    /// Another shard is about to serve the partition.
+    /// The partition is being moved to another shard.
     Moving,
-    /// Beyond the end of the log.
+    /// The requested offset is beyond the end of the log.
     OutOfRange,
 }
 
-/// What the machine answers.
+/// The partition state machine's reply to a command.
 #[derive(Debug)]
 pub enum Reply {
-    /// To [`Command::Produce`].
+    /// The reply to [`Command::Produce`].
     Produced(Result<Produced, ProduceError>),
-    /// To [`Command::MoveLogStart`]: the first offset that is there.
+    /// The reply to [`Command::MoveLogStart`]: the resulting log start offset.
     Moved(Result<Offset, MoveError>),
-    /// To [`Command::Move`]: the partition after the step. None if it is not there any more, or if the step does not fit: it
-    /// comes too late, or others have to come first.
+    /// The reply to [`Command::Move`]: the partition's state after the step. None if the partition is no longer in this shard, or if the
+    /// step is out of order: it is stale, or other steps must come first.
     Standing(Option<Standing>),
-    /// To [`Command::Move`]: the batch was imported.
+    /// The reply to a [`Command::Move`] step that imported a batch.
     Imported,
-    /// To [`Command::Mirror`]: the partition after the step.
+    /// The reply to [`Command::Mirror`]: the partition's state after the step.
     Mirrored(Result<Mirrored, MirrorError>),
-    /// To [`Command::End`].
+    /// The reply to [`Command::End`].
     Ended(Result<(), EndError>),
-    /// To [`Command::DescribeProducers`], by id; None if the shard has no such partition.
+    /// The reply to [`Command::DescribeProducers`], ordered by producer id; None if the shard has no such partition.
     Producers(Option<Vec<ProducerSummary>>),
-    /// To the others.
+    /// The successful reply to all other commands.
     Done,
     /// The disk is full, and the command needs space.
     Full,
-    /// The command's record is too large for an entry.
+    /// The command's record is too large for a journal entry.
     TooLarge,
 }

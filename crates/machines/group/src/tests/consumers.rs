@@ -177,8 +177,8 @@ fn a_full_disk_changes_nothing_but_lets_members_leave() {
 #[test]
 fn large_group_is_reassigned_at_most_once_a_second() {
     let mut story = super::story::Story::new(GroupConfig::default());
-    let mut epochs = |deeds: &[&str]| {
-        deeds.iter().for_each(|deed| story.tell(deed));
+    let mut epochs = |actions: &[&str]| {
+        actions.iter().for_each(|action| story.perform(action));
         let group = story.machine.get("g").unwrap().consumer().unwrap();
         (group.epoch(), group.assignment_epoch())
     };

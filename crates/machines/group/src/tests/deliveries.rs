@@ -38,7 +38,7 @@ fn outlook(delivered: Delivered) -> Outlook {
 impl ShareFixture {
     fn new() -> Self {
         let mut story = Story::new(GroupConfig::default());
-        story.tell("a shares");
+        story.perform("a shares");
         let rules = DeliveryRules {
             lock_ms: LOCK_MS as i32,
             deliveries_max: 3,
@@ -123,15 +123,15 @@ fn lock_is_released_on_timeout_session_close_or_leader_change() {
     let mut queue = ShareFixture::new();
     queue.rules.deliveries_max = 10;
     queue.offer("a", &[0..4]);
-    queue.story.pass(LOCK_MS - 1);
+    queue.story.advance_clock(LOCK_MS - 1);
     queue.acknowledge("a", &[(0..2, Renew)]).unwrap();
     assert_eq!(outlook(queue.deliver("b", false, |_| ())).expires_in_ms, Some(1));
-    queue.story.pass(1);
+    queue.story.advance_clock(1);
     assert_eq!(queue.acknowledge("a", &[(2..4, Accept)]), Err(AcknowledgeError::NotAcquired));
     assert_eq!(queue.offer("b", &[0..4]), [(2..4, 2)]);
     queue.deliver("a", true, |request| request.acknowledged = vec![(0..1, Accept)]);
     assert_eq!(queue.offer("c", &[0..4]), [(1..2, 2)]);
-    queue.story.tell("fails over");
+    queue.story.perform("fails over");
     assert_eq!(queue.offer("d", &[0..4]), [], "a new coordinator knows the locks");
     queue.leader_epoch = 2;
     assert_eq!(queue.offer("d", &[0..4]), [(1..4, 3)]);
@@ -160,7 +160,7 @@ fn last_attempt_is_delivered_alone_and_then_dead_lettered() {
     assert_eq!(queue.offer("a", &[0..9]), [(0..1, 3)]);
     assert_eq!(queue.offer("b", &[0..9]), [(1..2, 3)]);
     queue.acknowledge("b", &[(1..2, Reject)]).unwrap();
-    queue.story.pass(LOCK_MS);
+    queue.story.advance_clock(LOCK_MS);
     let letters = [(0..1, DeadLetterCause::DeliveryLimit), (1..2, DeadLetterCause::Rejected)];
     let letters = letters.map(|(offsets, cause)| DeadLetters { offsets, deliveries: 3, cause });
     assert_eq!(outlook(queue.deliver("a", false, |_| ())).dead_letters, letters);
@@ -210,7 +210,7 @@ fn first_fetch_sets_the_start_offset() {
         0,
         "a later partition"
     );
-    queue.story.tell("forgets t");
+    queue.story.perform("forgets t");
     assert_eq!(queue.story.machine.share_group("g").unwrap().topics().count(), 0);
 }
 
@@ -250,7 +250,7 @@ proptest! {
             let start = model.iter().position(|(state, _)| *state != ModelState::Done).unwrap() as i64;
             let open = offsets.start.max(start)..offsets.end;
             match action {
-                0 => queue.story.pass(400),
+                0 => queue.story.advance_clock(400),
                 1 | 2 => {
                     let mut expected = Vec::new();
                     for offset in open {

@@ -7,10 +7,10 @@ use crate::{Coordinator, GroupConfig, GroupState, GroupType};
 
 fn stable() -> Story {
     let mut story = Story::new(GroupConfig::default());
-    for deed in
+    for action in
         ["a joins", "b joins static=i", "6s", "b syncs", "a syncs a=0,b=1", "- commits t:0=1", "a@h joins"]
     {
-        story.tell(deed);
+        story.perform(action);
     }
     story
 }
@@ -24,7 +24,7 @@ fn describe_reports_protocol_and_metadata_only_when_stable() {
     assert_eq!((member.id.as_str(), &*member.client_id, &*member.client_host), ("i-1", "b", "/127.0.0.1"));
     assert_eq!(member.instance.as_ref().map(|instance| instance.as_str()), Some("i"));
     assert_eq!((&member.metadata, &member.assignment[..]), (&subscription("t"), &b"1"[..]));
-    story.tell("a joins");
+    story.perform("a joins");
     let description = story.coordinator.describe("g").unwrap();
     assert_eq!((description.state, &*description.protocol), (GroupState::PreparingRebalance, ""));
     assert!(description.members.iter().all(|member| member.metadata.is_empty()));

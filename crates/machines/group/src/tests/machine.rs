@@ -1,4 +1,4 @@
-//! The machine by itself: what it refuses, and what it persists.
+//! The group state machine without a coordinator: its validation, and its persisted formats.
 
 use bytes::Bytes;
 use klamm_machine::{Machine, DecideContext, PayloadReader, PayloadWriter, Record};
@@ -43,39 +43,39 @@ fn commit(committer: Committer, offsets: Vec<NewOffset>) -> Request {
     Request::Commit { group: "g".into(), committer, retention_ms: None, transaction: None, offsets }
 }
 
-fn ask(story: &mut Story, request: Request) -> Reply {
+fn submit(story: &mut Story, request: Request) -> Reply {
     story.decide(Command { epoch: Some(Epoch(1)), request })
 }
 
 fn completed(story: &mut Story, generation: Generation) -> Reply {
-    ask(story, Request::StoreGeneration { group: "g".into(), generation })
+    submit(story, Request::StoreGeneration { group: "g".into(), generation })
 }
 
 #[test]
-fn what_records_can_tell_is_checked_again() {
+fn machine_rechecks_epoch_generation_and_membership() {
     let mut story = Story::new(GroupConfig::default());
     assert_eq!(completed(&mut story, generation(3, &["a"])), Reply::Done);
     let one = || vec![offset("t", 1, 0, 5)];
     let refused = |error| Reply::Refused(error);
-    assert_eq!(ask(&mut story, commit(Committer::Simple, one())), refused(GroupError::UnknownMemberId));
-    assert_eq!(ask(&mut story, commit(Committer::Member(2), one())), refused(GroupError::IllegalGeneration));
-    assert_eq!(ask(&mut story, commit(Committer::Member(3), one())), Reply::Done);
-    assert_eq!(ask(&mut story, commit(Committer::Member(4), one())), Reply::Done, "it joined the next one");
+    assert_eq!(submit(&mut story, commit(Committer::Simple, one())), refused(GroupError::UnknownMemberId));
+    assert_eq!(submit(&mut story, commit(Committer::Member(2), one())), refused(GroupError::IllegalGeneration));
+    assert_eq!(submit(&mut story, commit(Committer::Member(3), one())), Reply::Done);
+    assert_eq!(submit(&mut story, commit(Committer::Member(4), one())), Reply::Done, "it joined the next one");
     let stale = Command { epoch: Some(Epoch(0)), request: commit(Committer::Member(3), one()) };
     assert_eq!(story.decide(stale), Reply::Fenced);
     assert_eq!(completed(&mut story, generation(2, &["a"])), Reply::Fenced, "generations don't go back");
     let delete = || Request::DeleteGroup { group: "g".into() };
-    assert_eq!(ask(&mut story, delete()), refused(GroupError::NonEmptyGroup));
+    assert_eq!(submit(&mut story, delete()), refused(GroupError::NonEmptyGroup));
     assert_eq!(completed(&mut story, generation(4, &[])), Reply::Done);
-    assert_eq!(ask(&mut story, delete()), Reply::Done);
+    assert_eq!(submit(&mut story, delete()), Reply::Done);
     assert_eq!(story.machine, Groups::default());
-    assert_eq!(ask(&mut story, delete()), Reply::Done, "deleting twice is deleting once");
+    assert_eq!(submit(&mut story, delete()), Reply::Done, "deleting twice is deleting once");
 }
 
 #[test]
 fn an_offset_is_deleted_once_however_often_it_is_named() {
     let mut story = Story::new(GroupConfig::default());
-    ask(&mut story, commit(Committer::Simple, vec![offset("t", 1, 0, 5), offset("t", 1, 1, 6)]));
+    submit(&mut story, commit(Committer::Simple, vec![offset("t", 1, 0, 5), offset("t", 1, 1, 6)]));
     let partitions = [1, 0, 1, 7, 1].map(|index| (topic("t"), index)).to_vec();
     let request = Request::DeleteOffsets { group: "g".into(), partitions };
     let now = DecideContext { epoch: Epoch(1), wall_ms: 0 };
@@ -85,9 +85,9 @@ fn an_offset_is_deleted_once_however_often_it_is_named() {
 }
 
 #[test]
-fn a_topic_of_the_same_name_is_another() {
+fn offsets_of_a_recreated_topic_are_distinguished_by_id() {
     let mut story = Story::new(GroupConfig::default());
-    ask(
+    submit(
         &mut story,
         commit(Committer::Simple, vec![offset("t", 1, 0, 5), offset("t", 2, 1, 6), offset("t", 0, 2, 7)]),
     );
@@ -105,7 +105,7 @@ fn a_topic_of_the_same_name_is_another() {
 }
 
 #[test]
-fn only_what_needs_space_is_refused_on_a_full_disk() {
+fn space_estimate_covers_the_record_and_exempts_removals() {
     let space = |request| Groups::space_bytes(&Command { epoch: None, request });
     let complete = |generation| Request::StoreGeneration { group: "g".into(), generation };
     assert_eq!(space(complete(generation(1, &[]))), None);
@@ -157,7 +157,7 @@ fn committed(expire_ms: Option<i64>) -> CommittedOffset {
 }
 
 #[test]
-fn records_are_read_as_they_were_written() {
+fn records_round_trip_and_reject_truncation() {
     let group = || "g".into();
     let partitions = vec![(topic("t"), 0), (topic("u"), 7)];
     let records = [
@@ -190,9 +190,9 @@ fn records_are_read_as_they_were_written() {
     assert!(GroupRecord::decode(&mut PayloadReader::new(Bytes::from_static(&[99]))).is_err());
 }
 
-/// The bytes of a release: a change here needs a new tag.
+/// Pins the released encoding of a record. A change to these bytes requires a new tag.
 #[test]
-fn the_format_is_what_it_was() {
+fn committed_record_encoding_is_stable() {
     let record =
         GroupRecord::Committed { group: "g".into(), offsets: vec![(topic("t"), 1, committed(None))] };
     let mut out = PayloadWriter::default();
@@ -209,8 +209,8 @@ fn the_format_is_what_it_was() {
 fn a_snapshot_restores_the_state() {
     let mut story = Story::new(GroupConfig::default());
     completed(&mut story, generation(3, &["a", "i1"]));
-    ask(&mut story, commit(Committer::Member(3), vec![offset("t", 1, 0, 5), offset("u", 2, 1, 6)]));
-    ask(
+    submit(&mut story, commit(Committer::Member(3), vec![offset("t", 1, 0, 5), offset("u", 2, 1, 6)]));
+    submit(
         &mut story,
         Request::StoreGeneration { group: "a group with a longer name".into(), generation: generation(1, &[]) },
     );

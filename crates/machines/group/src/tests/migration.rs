@@ -1,9 +1,9 @@
-//! Groups that change their protocol, and classic members in consumer groups.
+//! Migration between the classic protocol and the consumer protocol, and classic members in consumer groups.
 
 use super::story::{check, check_with};
 use crate::{ConsumerConfig, GroupConfig, MigrationPolicy};
 
-/// A classic group in which `a` has all four partitions.
+/// A script prefix that creates a classic group in which `a` owns all four partitions.
 const CLASSIC: &str =
     "a joins; 3s; a syncs a=t:0+t:1+t:2+t:3 => a joined 1 range a-1[a-1]; a got [t:0 t:1 t:2 t:3]";
 
@@ -85,7 +85,7 @@ fn an_empty_group_takes_either_protocol_and_keeps_its_offsets() {
 }
 
 #[test]
-fn the_policy_and_foreign_assignments_prevent_migrations() {
+fn policy_and_undecodable_assignments_prevent_migration() {
     check_with(
         policy(MigrationPolicy::Downgrade),
         &format!("{CLASSIC}\nn polls; a beats => n GroupIdNotFound; a lives"),
@@ -100,7 +100,7 @@ fn the_policy_and_foreign_assignments_prevent_migrations() {
 }
 
 #[test]
-fn a_failed_upgrade_leaves_the_classic_group() {
+fn failed_upgrade_restores_the_classic_group() {
     check(&format!(
         "{CLASSIC}
         full; hold; n polls; a beats; flow => n CoordinatorNotAvailable; a beat CoordinatorNotAvailable
@@ -118,7 +118,7 @@ fn a_removed_classic_member_does_not_return_with_its_partitions() {
 }
 
 #[test]
-fn a_sync_behind_a_downgrade_may_name_the_members_own_protocol() {
+fn sync_after_a_downgrade_may_name_the_members_own_protocol() {
     check(
         "n polls; a joins knows=range,rr => n at 2 [t:0 t:1 t:2 t:3]; a joined 3 range []
         b joins knows=rr,range; n polls epoch=-1 => b joined 4 rr []; n at -1

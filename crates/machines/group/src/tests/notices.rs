@@ -1,4 +1,4 @@
-//! What the log says of a group.
+//! The notices that the coordinator emits for the log.
 
 use super::story::{check, check_with};
 use crate::GroupConfig;
@@ -10,7 +10,7 @@ const STABLE: &str = "
 ";
 
 #[test]
-fn members_that_are_removed() {
+fn member_removals_are_reported_with_their_reason() {
     check(&format!(
         "{STABLE}
         5s; a beats; 5s; notices => a lives; b-1 out: SessionTimeout
@@ -32,11 +32,11 @@ fn members_that_are_removed() {
 }
 
 #[test]
-fn a_group_ends() {
-    let soon =
+fn empty_and_dead_groups_are_reported() {
+    let config =
         GroupConfig { offsets_retention_ms: 3_600_000, offsets_check_ms: 60_000, ..GroupConfig::default() };
     check_with(
-        soon,
+        config,
         &format!(
             "{STABLE}
         a commits t:0=1     => a offsets ok

@@ -1,4 +1,4 @@
-//! Offsets: committed, deleted, expired.
+//! Committing, deleting and expiring offsets, and deleting groups.
 
 use super::story::{check, check_with};
 use crate::GroupConfig;
@@ -21,7 +21,7 @@ fn simple_consumers_commit() {
 }
 
 #[test]
-fn commits_to_no_group() {
+fn failed_commits_do_not_create_a_group() {
     check(
         "
         - commits t:0=5 gen=0 v9 => - offsets GroupIdNotFound
@@ -33,7 +33,7 @@ fn commits_to_no_group() {
 }
 
 #[test]
-fn commits_in_each_state() {
+fn commits_are_validated_in_each_group_state() {
     check("
         a joins v4          => a join MemberIdRequired
         - commits t:0=1     => - offsets ok
@@ -58,7 +58,7 @@ fn commits_in_each_state() {
 }
 
 #[test]
-fn a_commit_is_a_sign_of_life() {
+fn commit_renews_the_session() {
     check(&format!(
         "{STABLE}
         9s; a commits t:0=1; b beats; 9s; a beats; b beats => a offsets ok; b lives; a lives; b lives
@@ -67,7 +67,7 @@ fn a_commit_is_a_sign_of_life() {
 }
 
 #[test]
-fn long_metadata_is_refused_alone() {
+fn commit_fails_on_long_metadata_or_a_full_disk() {
     check(&format!(
         "{STABLE}
         a commits t:0=1 long; offsets => a offsets OffsetMetadataTooLarge; none
@@ -77,7 +77,7 @@ fn long_metadata_is_refused_alone() {
 }
 
 #[test]
-fn answers_wait_for_the_journal() {
+fn commit_responses_wait_for_the_journal() {
     check(&format!(
         "{STABLE}
         hold; a commits t:0=1; - commits t:0=1 => - offsets UnknownMemberId
@@ -87,7 +87,7 @@ fn answers_wait_for_the_journal() {
 }
 
 #[test]
-fn groups_are_deleted_when_nobody_is_in_them() {
+fn only_empty_groups_can_be_deleted() {
     check(&format!(
         "
         deletes group       => - delete GroupIdNotFound
@@ -134,7 +134,7 @@ fn a_group_stays_until_its_deletion_is_recorded() {
 }
 
 #[test]
-fn that_a_group_is_empty_is_recorded_once_there_is_space() {
+fn empty_group_record_is_retried_after_a_full_disk() {
     check(&format!(
         "{STABLE}
         a commits t:0=1; spent; 10s => a offsets ok
@@ -142,7 +142,7 @@ fn that_a_group_is_empty_is_recorded_once_there_is_space() {
         10s; deletes group  => - deleted
     "
     ));
-    // Members that joined meanwhile stay.
+    // The retry does not record the group as empty if members have joined in the meantime.
     check(&format!(
         "{STABLE}
         spent; 10s; free; c joins; 3s => c joined 3 range c-1[c-1]
@@ -172,7 +172,7 @@ fn offsets_in_use_are_not_deleted() {
 }
 
 #[test]
-fn offsets_go_with_their_topic() {
+fn deleting_a_topic_deletes_its_offsets() {
     check(&format!(
         "{STABLE}
         a commits t:0=1,u:0=2 => a offsets ok ok
@@ -181,14 +181,14 @@ fn offsets_go_with_their_topic() {
     ));
 }
 
-fn soon() -> GroupConfig {
+fn short_retention() -> GroupConfig {
     GroupConfig { offsets_retention_ms: 3_600_000, offsets_check_ms: 60_000, ..GroupConfig::default() }
 }
 
 #[test]
 fn offsets_of_simple_consumers_expire_one_by_one() {
     check_with(
-        soon(),
+        short_retention(),
         "
         - commits t:0=1     => - offsets ok
         30m; - commits t:1=2; offsets => - offsets ok; t:0=1 t:1=2
@@ -198,7 +198,7 @@ fn offsets_of_simple_consumers_expire_one_by_one() {
     ",
     );
     check_with(
-        soon(),
+        short_retention(),
         "
         - commits t:0=1 retain=5m; - commits t:1=2 => - offsets ok; - offsets ok
         4m; offsets; 1m; offsets => t:0=1 t:1=2; t:1=2
@@ -207,9 +207,9 @@ fn offsets_of_simple_consumers_expire_one_by_one() {
 }
 
 #[test]
-fn offsets_of_a_group_expire_when_it_was_empty_for_long() {
+fn offsets_expire_after_the_group_is_empty_for_the_retention_time() {
     check_with(
-        soon(),
+        short_retention(),
         "
         a joins session=30m; 3s => a joined 1 range a-1[a-1]
         a syncs a=0; a commits t:0=1 => a got 0; a offsets ok
@@ -224,16 +224,16 @@ fn offsets_of_a_group_expire_when_it_was_empty_for_long() {
 #[test]
 fn topics_that_members_are_subscribed_to_do_not_expire() {
     check_with(
-        soon(),
+        short_retention(),
         "
         a joins session=30m; 3s => a joined 1 range a-1[a-1]
         a syncs a=0; a commits t:0=1,u:0=2 => a got 0; a offsets ok ok
         29m; a beats; 29m; a beats; 5m; offsets => a lives; a lives; t:0=1
     ",
     );
-    // What members of other kinds of groups use is not known.
+    // For other protocol types the subscriptions are unknown, so no offsets expire.
     check_with(
-        soon(),
+        short_retention(),
         "
         a joins session=30m type=connect; 3s => a joined 1 range a-1[a-1]
         a syncs a=0; a commits t:0=1,u:0=2 => a got 0; a offsets ok ok
@@ -243,17 +243,17 @@ fn topics_that_members_are_subscribed_to_do_not_expire() {
 }
 
 #[test]
-fn empty_groups_without_offsets_go() {
+fn empty_groups_without_offsets_are_removed() {
     check_with(
-        soon(),
+        short_retention(),
         "
         a joins; 3s; a leaves; look => a joined 1 range a-1[a-1]; a left ok; Empty 2
         1m; look            => none
     ",
     );
-    // One that is written to while its end is decided stays.
+    // A group survives if it receives a commit while its expiry is being written.
     check_with(
-        soon(),
+        short_retention(),
         "
         a joins; 3s; a leaves => a joined 1 range a-1[a-1]; a left ok
         hold; 57s; - commits t:0=1
@@ -261,9 +261,9 @@ fn empty_groups_without_offsets_go() {
         1m; look            => Empty 2
     ",
     );
-    // One that is joined meanwhile goes on with its generations.
+    // If a member joins while the expiry is being written, the group continues its generation count.
     check_with(
-        soon(),
+        short_retention(),
         "
         a joins; 3s; a leaves => a joined 1 range a-1[a-1]; a left ok
         hold; 57s; a joins anew

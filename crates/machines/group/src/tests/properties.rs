@@ -1,5 +1,6 @@
-//! Whatever happens: generations rise, the leader is a member, requests are answered once (the story checks that),
-//! members of a stable group have assignments, and what members see of a quiet group is what is recorded.
+//! Property tests over random sequences of actions. Generations never decrease, the leader is a member, each request gets one response
+//! (`Story` checks that), the members of a stable group have assignments, and the coordinator's state matches the recorded state whenever
+//! no command is in flight.
 
 use proptest::{prelude::*, sample::select};
 
@@ -7,7 +8,7 @@ use super::story::Story;
 use crate::{GroupConfig, GroupState};
 
 const MEMBERS: [&str; 5] = ["a", "b", "c", "d", "e"];
-const DEEDS: [&str; 16] = [
+const MEMBER_ACTIONS: [&str; 16] = [
     "joins",
     "joins",
     "joins v4",
@@ -45,17 +46,17 @@ const EVENTS: [&str; 17] = [
     "- commits t:0=2",
 ];
 
-fn deed() -> impl Strategy<Value = String> {
-    let member = (select(&MEMBERS), select(&DEEDS)).prop_map(|(who, what)| format!("{who} {what}"));
+fn classic_action() -> impl Strategy<Value = String> {
+    let member = (select(&MEMBERS), select(&MEMBER_ACTIONS)).prop_map(|(actor, verb)| format!("{actor} {verb}"));
     prop_oneof![4 => member, 1 => select(&EVENTS).prop_map(str::to_owned)]
 }
 
-fn invariants(story: &Story) {
-    let Some(seen) = story.coordinator.describe("g") else { return };
-    if seen.state == GroupState::Stable {
-        assert!(seen.members.iter().all(|member| !member.assignment.is_empty()), "all have assignments");
+fn assert_invariants(story: &Story) {
+    let Some(description) = story.coordinator.describe("g") else { return };
+    if description.state == GroupState::Stable {
+        assert!(description.members.iter().all(|member| !member.assignment.is_empty()), "all have assignments");
     }
-    let Some((state, generation, leader)) = story.coordinator.look("g").filter(|_| story.is_quiet()) else {
+    let Some((state, generation, leader)) = story.coordinator.look("g").filter(|_| story.is_idle()) else {
         return;
     };
     let recorded = story.machine.get("g").and_then(|group| group.generation());
@@ -64,7 +65,7 @@ fn invariants(story: &Story) {
             let recorded = recorded.expect("a stable group is recorded");
             assert_eq!((recorded.id, &recorded.leader), (generation, &leader));
             let ids = recorded.members.iter().map(|member| (&member.id, &member.assignment));
-            assert!(ids.eq(seen.members.iter().map(|member| (&member.id, &member.assignment))));
+            assert!(ids.eq(description.members.iter().map(|member| (&member.id, &member.assignment))));
         }
         GroupState::Empty => {
             assert!(recorded.is_none_or(|recorded| recorded.members.is_empty() && recorded.id == generation));
@@ -77,7 +78,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(400) })]
 
     #[test]
-    fn whatever_happens(deeds in prop::collection::vec(deed(), 1..80)) {
+    fn invariants_hold_for_random_actions(actions in prop::collection::vec(classic_action(), 1..80)) {
         let config = GroupConfig {
             members_max: 4,
             offsets_retention_ms: 1_200_000,
@@ -85,13 +86,13 @@ proptest! {
             ..GroupConfig::default()
         };
         let mut story = Story::new(config);
-        story.random = true;
+        story.has_unique_ids = true;
         let mut before = None;
-        for deed in deeds {
-            story.tell(&deed);
-            invariants(&story);
+        for action in actions {
+            story.perform(&action);
+            assert_invariants(&story);
             let generation = story.coordinator.look("g").map(|(_, generation, _)| generation);
-            if deed != "fails over" {
+            if action != "fails over" {
                 assert!(before.zip(generation).is_none_or(|(before, now)| before <= now), "generations rise");
             }
             before = generation;
@@ -100,7 +101,7 @@ proptest! {
     }
 }
 
-const CLASSIC_DEEDS: [&str; 9] = [
+const CLASSIC_ACTIONS: [&str; 9] = [
     "joins",
     "joins v4",
     "joins static=i anew",
@@ -111,7 +112,7 @@ const CLASSIC_DEEDS: [&str; 9] = [
     "leaves",
     "commits t:0=1",
 ];
-const CONSUMER_DEEDS: [&str; 11] = [
+const CONSUMER_ACTIONS: [&str; 11] = [
     "polls",
     "polls owns=",
     "polls owns=t:0+t:2",
@@ -125,11 +126,11 @@ const CONSUMER_DEEDS: [&str; 11] = [
     "commits t:0=1 v9",
 ];
 
-fn mixed_deed() -> impl Strategy<Value = String> {
-    let deed = |(who, what)| format!("{who} {what}");
+fn mixed_action() -> impl Strategy<Value = String> {
+    let action = |(actor, verb)| format!("{actor} {verb}");
     prop_oneof![
-        3 => (select(&["a", "b", "c"]), select(&CLASSIC_DEEDS)).prop_map(deed),
-        3 => (select(&["x", "y", "z"]), select(&CONSUMER_DEEDS)).prop_map(deed),
+        3 => (select(&["a", "b", "c"]), select(&CLASSIC_ACTIONS)).prop_map(action),
+        3 => (select(&["x", "y", "z"]), select(&CONSUMER_ACTIONS)).prop_map(action),
         2 => select(&EVENTS).prop_map(str::to_owned),
         1 => select(&["topics t=4,u=2", "topics t=6", "3s"]).prop_map(str::to_owned),
     ]
@@ -139,11 +140,11 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(400) })]
 
     #[test]
-    fn no_partition_has_two_owners_in_a_mixed_group(deeds in prop::collection::vec(mixed_deed(), 1..80)) {
+    fn no_partition_has_two_owners_in_a_mixed_group(actions in prop::collection::vec(mixed_action(), 1..80)) {
         let mut story = Story::new(GroupConfig::default());
-        story.random = true;
-        for deed in deeds {
-            story.tell(&deed);
+        story.has_unique_ids = true;
+        for action in actions {
+            story.perform(&action);
             let Some(group) = story.machine.get("g").and_then(|group| group.consumer()) else { continue };
             let mut owned = crate::Partitions::new();
             for (_, member) in group.members() {
@@ -151,9 +152,9 @@ proptest! {
                 assert!(member.progress.epoch <= group.assignment_epoch());
             }
         }
-        story.tell("flow");
-        story.tell("free");
-        story.tell("10m");
+        story.perform("flow");
+        story.perform("free");
+        story.perform("10m");
         assert!(story.machine.get("g").is_none_or(|group| !group.has_members()), "silent members are removed");
         story.end();
     }

@@ -1,4 +1,4 @@
-//! Members of share groups, and share groups beside the other types.
+//! Share group membership, and how share groups coexist with the other group types.
 
 use super::story::check;
 
@@ -18,7 +18,7 @@ fn members_split_partitions_or_share_them() {
 }
 
 #[test]
-fn a_change_of_topics_makes_one_epoch() {
+fn topic_change_increases_the_epoch_once() {
     check(
         "
         a shares topics=v; b shares topics=v; a shares => a at 2 []; b at 3 []; a at 3
@@ -29,7 +29,7 @@ fn a_change_of_topics_makes_one_epoch() {
 }
 
 #[test]
-fn only_the_previous_epoch_is_forgiven() {
+fn only_the_current_and_previous_epochs_are_accepted() {
     check(
         "
         a shares epoch=1 => a GroupIdNotFound
@@ -43,7 +43,7 @@ fn only_the_previous_epoch_is_forgiven() {
 }
 
 #[test]
-fn a_silent_member_is_removed_also_after_a_failover() {
+fn session_timeout_applies_after_a_failover() {
     check(
         "
         a shares topics=u; b shares topics=u => a at 2 [u:0 u:1]; b at 3 [u:0]
@@ -56,7 +56,7 @@ fn a_silent_member_is_removed_also_after_a_failover() {
 }
 
 #[test]
-fn a_name_has_one_type() {
+fn group_id_belongs_to_one_group_type() {
     check(
         "
         hold; a shares topics=u; b joins; flow => b join InconsistentGroupProtocol; a at 2 [u:0 u:1]

@@ -1,4 +1,4 @@
-//! Static members (KIP-345) and leaders that need not assign (KIP-814).
+//! Static members (KIP-345), and leaders that skip the assignment (KIP-814).
 
 use super::story::check;
 
@@ -23,7 +23,7 @@ fn a_restart_within_the_session_changes_nothing() {
 
 #[test]
 fn a_leader_that_restarts_need_not_assign() {
-    // It may not think that it leads, unless it can be told not to assign.
+    // A restarted leader must not learn that it is the leader, unless its version supports skipping the assignment.
     check(&format!(
         "{STABLE}
         A joins static=i    => A joined 1 range i-1[]
@@ -40,7 +40,7 @@ fn a_leader_that_restarts_need_not_assign() {
 }
 
 #[test]
-fn the_new_id_is_durable_before_it_is_answered() {
+fn new_member_id_is_durable_before_the_response() {
     check(&format!(
         "{STABLE}
         hold; B joins static=j
@@ -48,7 +48,7 @@ fn the_new_id_is_durable_before_it_is_answered() {
         fails over; B beats; b beats => B lives; b beat FencedInstanceId
     "
     ));
-    // A full disk: the old member is back.
+    // On a full disk, the replacement is rolled back and the old member is restored.
     check(&format!(
         "{STABLE}
         full; B joins static=j => B join CoordinatorNotAvailable
@@ -58,7 +58,7 @@ fn the_new_id_is_durable_before_it_is_answered() {
         10s; look           => Empty 2
     "
     ));
-    // Restarted twice before the journal answers.
+    // The member restarts twice before the first write completes.
     check(&format!(
         "{STABLE}
         hold; B joins static=j; C joins static=j => B join FencedInstanceId
@@ -71,7 +71,7 @@ fn the_new_id_is_durable_before_it_is_answered() {
         flow; b beats; B beats as=j-2 => C join CoordinatorNotAvailable; b lives; B beat FencedInstanceId
     "
     ));
-    // A rebalance begins before the journal answers: it answers.
+    // If a rebalance starts before the write completes, the rebalance responds to the join.
     check(&format!(
         "{STABLE}
         hold; B joins static=j; a joins => a joined 2 range i-1[i-1 j-2]; B joined 2 range i-1[]
@@ -88,7 +88,7 @@ fn a_restart_with_other_protocols_rebalances() {
         B joins static=j knows=rr; look => PreparingRebalance 1 i-1
         a joins knows=range,rr => a joined 2 rr i-1[i-1 j-2]; B joined 2 rr i-1[]
     ");
-    // Other topics don't: the leader will see them at the next rebalance.
+    // A changed subscription does not trigger a rebalance; the leader sees it at the next one.
     check(&format!(
         "{STABLE}
         B joins static=j topics=u; look => B joined 1 range i-1[]; Stable 1 i-1
@@ -98,8 +98,8 @@ fn a_restart_with_other_protocols_rebalances() {
 }
 
 #[test]
-fn a_restart_during_a_rebalance() {
-    // While the leader assigns, it may know the old id only.
+fn restart_during_a_rebalance_fences_the_old_member() {
+    // A restart in CompletingRebalance starts another rebalance, because the leader may know only the old member id.
     check(
         "
         a joins static=i; b joins static=j; 6s => a joined 1 range i-1[i-1 j-1]; b joined 1 range i-1[]
@@ -108,7 +108,7 @@ fn a_restart_during_a_rebalance() {
         a joins             => a joined 2 range i-1[i-1 j-2]; B joined 2 range i-1[]
     ",
     );
-    // While members join, the old one's join is fenced.
+    // A restart in PreparingRebalance fences the old member's parked join.
     check(&format!(
         "{STABLE}
         b joins topics=u; B joins static=j => b join FencedInstanceId
@@ -124,7 +124,7 @@ fn a_restart_during_a_rebalance() {
 }
 
 #[test]
-fn static_members_keep_their_place_until_their_session_ends() {
+fn static_members_stay_until_their_session_expires() {
     check("
         a joins static=i session=100s rebalance=10s; b joins static=j session=100s rebalance=10s; 6s => a joined 1 range i-1[i-1 j-1]; b joined 1 range i-1[]
         b syncs; a syncs a=0,b=1 => a got 0; b got 1
@@ -135,7 +135,7 @@ fn static_members_keep_their_place_until_their_session_ends() {
         1ms; look           => PreparingRebalance 2 i-1
         a joins; b beats    => a joined 3 range i-1[i-1]; b beat UnknownMemberId
     ");
-    // Nobody rejoins: wait on.
+    // If no member rejoins within the rebalance timeout, the group keeps waiting.
     check("
         a joins static=i session=100s rebalance=10s; b joins session=11s rebalance=10s; 6s => b joined 1 range i-1[]; a joined 1 range i-1[b-1 i-1]
         b syncs; a syncs a=0,b=1 => b got 1; a got 0
@@ -145,7 +145,7 @@ fn static_members_keep_their_place_until_their_session_ends() {
 }
 
 #[test]
-fn an_instance_is_one_member() {
+fn instance_id_must_match_the_member_id() {
     check(&format!(
         "{STABLE}
         b beats static=i    => b beat FencedInstanceId

@@ -1,13 +1,24 @@
-//! Stories as data. Each line is `what is done => what is answered`; several of either are separated by `;`.
+//! A script language for group scenarios, called stories. Each line is `actions => expected responses`, and `;` separates the items on
+//! either side.
 //!
-//! Who acts is the first word (`a`, or `a@other` for a member of another group than `g`; `-` is nobody's member):
-//! `a joins [static=i knows=range,rr topics=t session=10s rebalance=60s type=consumer as=id anew v4 v9]`,
-//! `a syncs a=x,b=y`, `a assigns` (to all), `a beats`, `a leaves`, `a commits t:0=5 [gen=1 as=id retain=1s in=1 long v9]`. Without an actor: `3s`
-//! passes time; `hold` and `flow` keep the journal's answers back; `full`, `spent` (its reserve too) and `free` the disk, `large` records;
-//! `fails over`; `notices` tells what the log would say since the last time; `removes i,j` (static members), `deletes group`, `deletes t:0`,
-//! `forgets t`; `look`, `list`, `offsets`. `consumers` has the words of consumer groups.
+//! A member's action starts with the actor: `a` for a member of the group `g`, `a@other` for a member of another group, or `-` for a client
+//! that is not a member.
+//! - `a joins [static=i knows=range,rr topics=t session=10s rebalance=60s type=consumer as=id anew v4 v9]`
+//! - `a syncs a=x,b=y`, and `a assigns`, which syncs with an assignment for every member
+//! - `a beats`, `a leaves`, and `a commits t:0=5 [gen=1 as=id retain=1s in=1 long v9]`
 //!
-//! The machine runs beside the coordinator, through the records' codec. Each request must be answered once.
+//! The other actions have no actor:
+//! - `3s` advances the clock, and `fails over` replaces the coordinator.
+//! - `hold` delays the state machine's replies, and `flow` releases them.
+//! - `full` fills the disk, `is_reserve_used` also uses up its reserve, `large` makes records too large, and `free` undoes all three.
+//! - `removes i,j` removes static members, `deletes group` and `deletes t:0` delete the group or its offsets, and `forgets t` deletes a
+//!   topic.
+//! - `look`, `list` and `offsets` print the current state, and `notices` prints the notices since it was last used.
+//!
+//! The `consumers` module adds the actions of consumer groups and share groups.
+//!
+//! The state machine runs alongside the coordinator, and every record is round-tripped through its codec. Each request must get exactly one
+//! response.
 
 mod consumers;
 
@@ -23,7 +34,7 @@ use crate::{
     Token, Topics, Transaction,
 };
 
-/// A consumer's subscription, version 1.
+/// Encodes a version 1 consumer subscription to the comma-separated `topics`, without owned partitions.
 pub(super) fn subscription(topics: &str) -> Bytes {
     owning_subscription(topics, &[0; 4])
 }
@@ -77,27 +88,28 @@ pub(super) struct Story {
     next_token: u64,
     held: VecDeque<(Ticket, Reply)>,
     hold: bool,
-    /// What becomes of records that need space.
+    /// If set, records that need space are refused with this error.
     no_room: Option<SpaceError>,
-    /// Whether there is none for the others either.
-    spent: bool,
+    /// Whether the disk's reserve is used up too, so that all records are refused.
+    is_reserve_used: bool,
     log: Vec<String>,
     notices: Vec<String>,
-    /// Whether each join gets an id of its own, as in real life; stories are easier to read without.
-    pub(super) random: bool,
+    /// Whether every join generates a unique member id, as in production. Otherwise the ids of refused joins are reused, which keeps
+    /// scripts readable.
+    pub(super) has_unique_ids: bool,
 }
 
-/// Tells a story under Kafka's default settings.
+/// Runs a script with Kafka's default settings.
 pub(super) fn check(story: &str) {
     check_with(GroupConfig::default(), story);
 }
 
-/// Tells a story.
+/// Runs a script with the given settings, and checks the responses of each line.
 pub(super) fn check_with(config: GroupConfig, text: &str) {
     let mut story = Story::new(config);
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let (deeds, expected) = line.split_once("=>").unwrap_or((line, ""));
-        deeds.split(';').map(str::trim).for_each(|deed| story.tell(deed));
+        let (actions, expected) = line.split_once("=>").unwrap_or((line, ""));
+        actions.split(';').map(str::trim).for_each(|action| story.perform(action));
         let expected: Vec<&str> = expected.split(';').map(str::trim).filter(|e| !e.is_empty()).collect();
         assert_eq!(std::mem::take(&mut story.log), expected, "in {line:?} of{text}");
     }
@@ -110,7 +122,7 @@ impl Story {
         let (coordinator, outputs) = Coordinator::load(epoch, config.clone(), &machine, 0);
         assert_eq!(outputs, []);
         let (actors, joins, open, held, log, notices) = <_>::default();
-        let (hold, no_room, spent, random) = (false, None, false, false);
+        let (hold, no_room, is_reserve_used, has_unique_ids) = (false, None, false, false);
         Self {
             coordinator,
             machine,
@@ -125,19 +137,19 @@ impl Story {
             held,
             hold,
             no_room,
-            spent,
+            is_reserve_used,
             log,
             notices,
-            random,
+            has_unique_ids,
         }
     }
 
-    /// All requests are answered at the end of the epoch.
+    /// Ends the epoch, and asserts that every request got a response and that the snapshot restores the state.
     pub(super) fn end(&mut self) {
         let next = Coordinator::load(self.epoch, self.config.clone(), &self.machine, self.now_ms);
         let outputs = std::mem::replace(&mut self.coordinator, next.0).unload();
         self.held.clear();
-        self.take(outputs);
+        self.handle_outputs(outputs);
         assert_eq!(self.open, BTreeMap::new(), "requests were forgotten");
         assert_snapshot(&self.machine);
     }
@@ -146,18 +158,18 @@ impl Story {
         self.coordinator.set_topics(self.topics.clone());
         let outputs = self.coordinator.step(event, self.now_ms);
         self.coordinator.check();
-        self.take(outputs);
+        self.handle_outputs(outputs);
     }
 
-    fn take(&mut self, outputs: Vec<Output>) {
+    fn handle_outputs(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
-                Output::Answer(token, answer) => self.answered(token, answer),
+                Output::Answer(token, answer) => self.record_response(token, answer),
                 Output::Submit(ticket, command) => {
                     let reply = self.decide(command);
                     self.held.push_back((ticket, reply));
                 }
-                Output::Notice(notice) => self.notices.push(noted(&notice)),
+                Output::Notice(notice) => self.notices.push(show_notice(&notice)),
             }
         }
         while !self.hold
@@ -167,26 +179,26 @@ impl Story {
         }
     }
 
-    /// Decides and replays, through the record's codec.
+    /// Decides a command and replays its record, after a round trip through the record's codec.
     pub(super) fn decide(&mut self, command: Command) -> Reply {
-        let no_room = self.no_room.filter(|_| self.spent || Groups::space_bytes(&command).is_some());
+        let no_room = self.no_room.filter(|_| self.is_reserve_used || Groups::space_bytes(&command).is_some());
         let wall_ms = 1_000_000 + self.now_ms as i64;
         let decision = self.machine.decide(command, DecideContext { epoch: self.epoch, wall_ms });
         if let Some(record) = decision.record {
-            if let Some(why) = no_room {
-                return Groups::refuse(decision.reply, why);
+            if let Some(reason) = no_room {
+                return Groups::refuse(decision.reply, reason);
             }
             let mut out = PayloadWriter::default();
             record.encode(&mut out);
             let mut input = PayloadReader::new(out.finish().concat().into());
-            let back = GroupRecord::decode(&mut input).unwrap();
+            let decoded = GroupRecord::decode(&mut input).unwrap();
             input.finish().unwrap();
-            assert_eq!(back, record);
-            self.machine.replay(&back, ReplayContext { slot: Slot(0), epoch: self.epoch, time_ms: wall_ms });
+            assert_eq!(decoded, record);
+            self.machine.replay(&decoded, ReplayContext { slot: Slot(0), epoch: self.epoch, time_ms: wall_ms });
             if let (
                 GroupRecord::ConsumerChanged { group, .. } | GroupRecord::Downgraded { group, .. },
                 Reply::Consumer(reply),
-            ) = (&back, &decision.reply)
+            ) = (&decoded, &decision.reply)
             {
                 assert_eq!(
                     reply.after.as_ref(),
@@ -199,7 +211,7 @@ impl Story {
         decision.reply
     }
 
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(super) fn advance_clock(&mut self, ms: u64) {
         let end = self.now_ms + ms;
         while let Some(due) = self.coordinator.deadline_ms().filter(|due| *due <= end) {
             self.now_ms = due.max(self.now_ms);
@@ -214,10 +226,10 @@ impl Story {
         Token(self.next_token)
     }
 
-    fn answered(&mut self, token: Token, answer: Answer) {
-        let who = self.open.remove(&token).expect("an answer to a request that waits");
-        let actor = self.actors.entry(who.clone()).or_default();
-        let what = match answer {
+    fn record_response(&mut self, token: Token, response: Answer) {
+        let actor_name = self.open.remove(&token).expect("an answer to a request that waits");
+        let actor = self.actors.entry(actor_name.clone()).or_default();
+        let text = match response {
             Answer::Join(Ok(joined)) => {
                 (actor.id, actor.generation) = (joined.member.to_string(), joined.generation);
                 let members: Vec<&str> = joined.members.iter().map(|member| member.id.as_str()).collect();
@@ -233,9 +245,9 @@ impl Story {
             Answer::Join(Err(refused)) => {
                 if refused.error == crate::GroupError::MemberIdRequired {
                     actor.id = refused.member.to_string();
-                } else if actor.id.is_empty() && !self.random {
-                    // Nobody has seen the id: the next join may have it.
-                    self.joins.entry(who.clone()).and_modify(|unique| *unique = unique.saturating_sub(1));
+                } else if actor.id.is_empty() && !self.has_unique_ids {
+                    // The client never learned the generated id, so the next join can reuse it.
+                    self.joins.entry(actor_name.clone()).and_modify(|unique| *unique = unique.saturating_sub(1));
                 }
                 format!("join {:?}", refused.error)
             }
@@ -248,38 +260,38 @@ impl Story {
             Answer::Heartbeat(Ok(())) => "lives".to_owned(),
             Answer::Heartbeat(Err(error)) => format!("beat {error:?}"),
             Answer::ConsumerHeartbeat(Ok(progress)) | Answer::Share(Ok(progress)) => {
-                (actor.id, actor.generation) = (who.clone(), progress.epoch);
+                (actor.id, actor.generation) = (actor_name.clone(), progress.epoch);
                 consumers::show_progress(&progress)
             }
             Answer::ConsumerHeartbeat(Err(refusal)) | Answer::Share(Err(refusal)) => {
                 format!("{:?}", refusal.error)
             }
-            Answer::Leave(result) => format!("left {}", each(result)),
-            Answer::Offsets(result) => format!("offsets {}", each(result)),
+            Answer::Leave(result) => format!("left {}", show_results(result)),
+            Answer::Offsets(result) => format!("offsets {}", show_results(result)),
             Answer::DeleteGroup(Ok(())) => "deleted".to_owned(),
             Answer::DeleteGroup(Err(error)) => format!("delete {error:?}"),
         };
-        self.log.push(format!("{who} {what}"));
+        self.log.push(format!("{actor_name} {text}"));
     }
 
-    /// Everything that was decided was also answered.
-    pub(super) fn is_quiet(&self) -> bool {
+    /// Returns whether all of the state machine's replies have been delivered to the coordinator.
+    pub(super) fn is_idle(&self) -> bool {
         self.held.is_empty()
     }
 
-    pub(super) fn tell(&mut self, deed: &str) {
-        let words: Vec<&str> = deed.split_whitespace().collect();
+    pub(super) fn perform(&mut self, action: &str) {
+        let words: Vec<&str> = action.split_whitespace().collect();
         match words[..] {
             [] => {}
             ["hold"] => self.hold = true,
             ["flow"] => {
                 self.hold = false;
-                self.take(Vec::new());
+                self.handle_outputs(Vec::new());
             }
             ["full"] => self.no_room = Some(SpaceError::Full),
             ["large"] => self.no_room = Some(SpaceError::TooLarge),
-            ["spent"] => (self.no_room, self.spent) = (Some(SpaceError::Full), true),
-            ["free"] => (self.no_room, self.spent) = (None, false),
+            ["spent"] => (self.no_room, self.is_reserve_used) = (Some(SpaceError::Full), true),
+            ["free"] => (self.no_room, self.is_reserve_used) = (None, false),
             ["look"] => {
                 let seen = self.coordinator.look("g");
                 self.log.push(match seen {
@@ -321,8 +333,8 @@ impl Story {
                 let partitions = partitions.split(',').map(partition).collect();
                 self.step(Event::DeleteOffsets(token, DeleteOffsets { group: "g".into(), partitions }));
             }
-            [time] => self.pass(time_ms(time).unwrap_or_else(|| panic!("{time:?}?"))),
-            [who, verb, ref options @ ..] => self.act(who, verb, options),
+            [time] => self.advance_clock(time_ms(time).unwrap_or_else(|| panic!("{time:?}?"))),
+            [actor_name, verb, ref options @ ..] => self.act(actor_name, verb, options),
         }
     }
 
@@ -332,94 +344,94 @@ impl Story {
         self.epoch = self.epoch.next();
         let (next, outputs) = Coordinator::load(self.epoch, self.config.clone(), &self.machine, self.now_ms);
         let unloaded = std::mem::replace(&mut self.coordinator, next).unload();
-        self.take(unloaded);
-        self.take(outputs);
+        self.handle_outputs(unloaded);
+        self.handle_outputs(outputs);
     }
 
     fn act(&mut self, who: &str, verb: &str, options: &[&str]) {
         let mut actor = self.actors.get(who).cloned().unwrap_or_default();
         let (name, group) = who.split_once('@').unwrap_or((who, "g"));
         let group = if group == "nil" { "" } else { group };
-        let asked = |actor: &'_ Actor| Asked::new(who, name, group, options, actor.clone());
-        if let Some(instance) = asked(&actor).option("static") {
+        let action = |actor: &'_ Actor| MemberAction::new(who, name, group, options, actor.clone());
+        if let Some(instance) = action(&actor).option("static") {
             actor.instance = Some(instance.to_owned());
             self.actors.insert(who.to_owned(), actor.clone());
         }
-        let asked = asked(&actor);
+        let action = action(&actor);
         let token = self.token(who);
-        let (group, member, instance) = (group.into(), asked.member.as_str().into(), asked.instance());
-        let generation = asked.generation;
+        let (group, member, instance) = (group.into(), action.member.as_str().into(), action.instance());
+        let generation = action.generation;
         let event = match verb {
-            "joins" => Event::Join(token, self.join(&asked)),
-            "syncs" => Event::Sync(token, self.sync(&asked)),
+            "joins" => Event::Join(token, self.join(&action)),
+            "syncs" => Event::Sync(token, self.sync(&action)),
             "assigns" => {
                 let members =
-                    self.coordinator.describe(asked.group).map_or(Vec::new(), |group| group.members);
+                    self.coordinator.describe(action.group).map_or(Vec::new(), |group| group.members);
                 let assignments = members.into_iter().map(|member| (member.id, "x".into())).collect();
                 let (protocol_type, protocol) = (None, None);
                 let sync = Sync { group, member, instance, generation, protocol_type, protocol, assignments };
                 Event::Sync(token, sync)
             }
             "beats" => Event::Heartbeat(token, Heartbeat { group, member, instance, generation }),
-            "polls" => Event::ConsumerHeartbeat(token, asked.consumer_heartbeat()),
-            "shares" => Event::Share(token, group, asked.share_heartbeat()),
+            "polls" => Event::ConsumerHeartbeat(token, action.consumer_heartbeat()),
+            "shares" => Event::Share(token, group, action.share_heartbeat()),
             "leaves" => Event::Leave(token, Leave { group, members: vec![Leaving { member, instance }] }),
-            "commits" => Event::Commit(token, asked.commit()),
+            "commits" => Event::Commit(token, action.commit()),
             _ => panic!("{verb:?}?"),
         };
         self.step(event);
     }
 
-    fn join(&mut self, asked: &Asked<'_>) -> Join {
+    fn join(&mut self, action: &MemberAction<'_>) -> Join {
         let unique =
-            self.joins.entry(asked.actor.instance.clone().unwrap_or(asked.who.to_owned())).or_default();
-        *unique += u32::from(asked.member.is_empty());
-        let ms = |name, default| time_ms(asked.option(name).unwrap_or(default)).unwrap() as i32;
-        // An assignment has the same list of partitions, between its version and its user data.
-        let owned = asked.option("owns").map(|owned| consumers::assignment(owned, &self.topics));
+            self.joins.entry(action.actor.instance.clone().unwrap_or(action.who.to_owned())).or_default();
+        *unique += u32::from(action.member.is_empty());
+        let ms = |name, default| time_ms(action.option(name).unwrap_or(default)).unwrap() as i32;
+        // Reuse the assignment encoding: between its version and its user data, it has the same partition list as a subscription.
+        let owned = action.option("owns").map(|owned| consumers::assignment(owned, &self.topics));
         let owned = owned.as_ref().map_or(&[0; 4][..], |owned| &owned[2..owned.len() - 4]);
-        let metadata = owning_subscription(asked.option("topics").unwrap_or("t"), owned);
-        let known = asked.option("knows").unwrap_or("range").split(',').filter(|name| !name.is_empty());
+        let metadata = owning_subscription(action.option("topics").unwrap_or("t"), owned);
+        let names = action.option("knows").unwrap_or("range").split(',').filter(|name| !name.is_empty());
         let protocol = |name: &str| Protocol { name: name.into(), metadata: metadata.clone() };
         Join {
-            group: asked.group.into(),
-            member: asked.member.as_str().into(),
-            instance: asked.instance(),
-            client_id: asked.name.into(),
+            group: action.group.into(),
+            member: action.member.as_str().into(),
+            instance: action.instance(),
+            client_id: action.name.into(),
             client_host: "/127.0.0.1".into(),
             session_timeout_ms: ms("session", "10s"),
             rebalance_timeout_ms: ms("rebalance", "60s"),
-            protocol_type: asked.option("type").unwrap_or("consumer").into(),
-            protocols: known.map(protocol).collect(),
+            protocol_type: action.option("type").unwrap_or("consumer").into(),
+            protocols: names.map(protocol).collect(),
             suffix: unique.to_string(),
-            needs_member_id: asked.has("v4") || asked.has("v9"),
-            can_skip_assignment: asked.has("v9"),
+            needs_member_id: action.has("v4") || action.has("v9"),
+            can_skip_assignment: action.has("v9"),
         }
     }
 
-    fn sync(&self, asked: &Asked<'_>) -> Sync {
-        let given = asked.options.iter().find(|o| {
+    fn sync(&self, action: &MemberAction<'_>) -> Sync {
+        let given = action.options.iter().find(|o| {
             o.contains('=') && !o.contains("gen=") && !o.contains("type=") && !o.contains("knows=")
         });
         let assignment = |pair: &str| {
-            let (to, what) = pair.split_once('=').unwrap();
+            let (to, partitions) = pair.split_once('=').unwrap();
             let to = self.actors.get(to).map_or(to, |actor| &actor.id);
-            (to.into(), consumers::assignment(what, &self.topics))
+            (to.into(), consumers::assignment(partitions, &self.topics))
         };
         Sync {
-            group: asked.group.into(),
-            member: asked.member.as_str().into(),
-            instance: asked.instance(),
-            generation: asked.generation,
-            protocol_type: asked.option("type").map(Into::into),
-            protocol: asked.option("knows").map(Into::into),
+            group: action.group.into(),
+            member: action.member.as_str().into(),
+            instance: action.instance(),
+            generation: action.generation,
+            protocol_type: action.option("type").map(Into::into),
+            protocol: action.option("knows").map(Into::into),
             assignments: given.iter().flat_map(|given| given.split(',')).map(assignment).collect(),
         }
     }
 }
 
-/// Who asks, as which member, and the words behind it.
-struct Asked<'a> {
+/// A parsed member action: the actor, the member id and generation that it sends, and the options after the verb.
+struct MemberAction<'a> {
     who: &'a str,
     name: &'a str,
     group: &'a str,
@@ -429,16 +441,16 @@ struct Asked<'a> {
     generation: i32,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> MemberAction<'a> {
     fn new(who: &'a str, name: &'a str, group: &'a str, options: &'a [&'a str], actor: Actor) -> Self {
         let (member, generation) = (String::new(), actor.generation);
-        let mut asked = Self { who, name, group, options, actor, member, generation };
-        let id = if asked.has("anew") { "" } else { &asked.actor.id };
-        asked.member = asked.option("as").unwrap_or(id).to_owned();
-        if let Some(generation) = asked.option("gen") {
-            asked.generation = generation.parse().unwrap();
+        let mut action = Self { who, name, group, options, actor, member, generation };
+        let id = if action.has("anew") { "" } else { &action.actor.id };
+        action.member = action.option("as").unwrap_or(id).to_owned();
+        if let Some(generation) = action.option("gen") {
+            action.generation = generation.parse().unwrap();
         }
-        asked
+        action
     }
 
     fn has(&self, name: &str) -> bool {
@@ -478,7 +490,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-fn noted(notice: &Notice) -> String {
+fn show_notice(notice: &Notice) -> String {
     match notice {
         Notice::MemberRemoved { member, why, .. } => format!("{member} out: {why:?}"),
         Notice::Rebalanced { generation, members, .. } => format!("generation {generation} of {members}"),
@@ -487,7 +499,7 @@ fn noted(notice: &Notice) -> String {
     }
 }
 
-fn each(result: Result<Vec<Result<(), crate::GroupError>>, crate::GroupError>) -> String {
+fn show_results(result: Result<Vec<Result<(), crate::GroupError>>, crate::GroupError>) -> String {
     match result {
         Err(error) => format!("{error:?}"),
         Ok(results) => {
@@ -498,7 +510,7 @@ fn each(result: Result<Vec<Result<(), crate::GroupError>>, crate::GroupError>) -
     }
 }
 
-/// A snapshot is the state, and is never half a state.
+/// Asserts that the snapshot has sorted, unique keys, and that restoring it reproduces the state.
 pub(super) fn assert_snapshot(machine: &Groups) {
     let pairs = machine.snapshot();
     assert!(pairs.is_sorted_by(|a, b| a.0 < b.0), "sorted, unique keys");

@@ -2,7 +2,7 @@
 
 use super::story::check;
 
-const BEGIN: &str = "
+const JOINED: &str = "
         a joins; b joins; 6s => a joined 1 range a-1[a-1 b-1]; b joined 1 range a-1[]
 ";
 const STABLE: &str = "
@@ -13,24 +13,24 @@ const STABLE: &str = "
 #[test]
 fn followers_wait_for_the_leader_and_the_journal() {
     check(&format!(
-        "{BEGIN}
+        "{JOINED}
         b syncs; 1s; hold
         a syncs a=0,b=1; look => CompletingRebalance 1 a-1
         flow; look          => a got 0; b got 1; Stable 1 a-1
         b syncs; a syncs b=9 => b got 1; a got 0
     "
     ));
-    // One that syncs late has its assignment at once; one that was given none has an empty one.
+    // A member that syncs after the leader gets its response at once. If the leader assigned it nothing, the assignment is empty.
     check(&format!(
-        "{BEGIN}
+        "{JOINED}
         a syncs a=0; b syncs => a got 0; b got
     "
     ));
 }
 
 #[test]
-fn refusals() {
-    check(&format!("{BEGIN}
+fn invalid_syncs_and_heartbeats_are_refused() {
+    check(&format!("{JOINED}
         a syncs gen=0; a syncs gen=2 => a sync IllegalGeneration; a sync IllegalGeneration
         b syncs as=ghost    => b sync UnknownMemberId
         b syncs type=connect => b sync InconsistentGroupProtocol
@@ -46,9 +46,9 @@ fn refusals() {
 }
 
 #[test]
-fn a_sync_that_is_repeated_is_answered_once_more() {
+fn retried_sync_supersedes_the_earlier_one() {
     check(&format!(
-        "{BEGIN}
+        "{JOINED}
         b syncs; b syncs    => b sync RebalanceInProgress
         hold; a syncs a=0,b=1
         a syncs a=8,b=9     => a sync RebalanceInProgress
@@ -58,8 +58,8 @@ fn a_sync_that_is_repeated_is_answered_once_more() {
 }
 
 #[test]
-fn a_rebalance_overtakes_the_assignment() {
-    check(&format!("{BEGIN}
+fn new_rebalance_discards_the_assignment_in_flight() {
+    check(&format!("{JOINED}
         b syncs; hold; a syncs a=0,b=1
         c joins             => a sync RebalanceInProgress; b sync RebalanceInProgress
         flow; look          => PreparingRebalance 1 a-1
@@ -71,7 +71,7 @@ fn a_rebalance_overtakes_the_assignment() {
 #[test]
 fn a_full_disk_delays_the_assignment() {
     check(&format!(
-        "{BEGIN}
+        "{JOINED}
         b syncs; full
         a syncs a=0,b=1     => a sync CoordinatorNotAvailable; b sync CoordinatorNotAvailable
         look; free          => PreparingRebalance 1 a-1
@@ -84,7 +84,7 @@ fn a_full_disk_delays_the_assignment() {
 #[test]
 fn an_assignment_that_is_too_large_is_refused() {
     check(&format!(
-        "{BEGIN}
+        "{JOINED}
         b syncs; large
         a syncs a=0,b=1     => a sync TooLarge; b sync TooLarge
         a commits t:0=1     => a offsets TooLarge
@@ -96,9 +96,9 @@ fn an_assignment_that_is_too_large_is_refused() {
 }
 
 #[test]
-fn those_who_never_sync_are_out() {
+fn members_that_never_sync_are_removed() {
     // The follower heartbeats, but does not sync.
-    check(&format!("{BEGIN}
+    check(&format!("{JOINED}
         a syncs a=0,b=1     => a got 0
         9s; a beats; b beats; 9s; a beats; b beats; 9s; a beats; b beats => a lives; b lives; a lives; b lives; a lives; b lives
         9s; a beats; b beats; 9s; a beats; b beats; 9s; a beats; b beats => a lives; b lives; a lives; b lives; a lives; b lives
@@ -106,8 +106,8 @@ fn those_who_never_sync_are_out() {
         1ms; look           => PreparingRebalance 1 a-1
         b beats; a joins    => b beat UnknownMemberId; a joined 2 range a-1[a-1]
     "));
-    // The leader does not: its follower, which waits, is told to join again.
-    check(&format!("{BEGIN}
+    // The leader heartbeats but does not sync, so the waiting follower must rejoin.
+    check(&format!("{JOINED}
         b syncs; 9s; a beats; 9s; a beats; 9s; a beats; 9s; a beats; 9s; a beats; 9s; a beats => a lives; a lives; a lives; a lives; a lives; a lives
         5999ms
         1ms                 => b sync RebalanceInProgress
@@ -116,7 +116,7 @@ fn those_who_never_sync_are_out() {
 }
 
 #[test]
-fn the_silent_are_out() {
+fn members_without_heartbeats_are_removed() {
     check(&format!(
         "{STABLE}
         5s; a beats; 4999ms; look => a lives; Stable 1 a-1
@@ -125,23 +125,23 @@ fn the_silent_are_out() {
         b beats             => b beat UnknownMemberId
     "
     ));
-    // A silent leader's heir is the eldest.
+    // When the leader's session expires, the oldest member becomes the leader.
     check(&format!(
         "{STABLE}
         5s; b beats; 5s; look => b lives; PreparingRebalance 1 b-1
         b joins             => b joined 2 range b-1[b-1]
     "
     ));
-    // All are silent: the group is empty.
+    // When all sessions expire, the group becomes empty.
     check(&format!(
         "{STABLE}
         10s; look           => Empty 2
         a joins anew; 3s    => a joined 3 range a-2[a-2]
     "
     ));
-    // A follower that waits for the leader is excused; the leader is not.
+    // A follower that is waiting for the assignment is exempt from the session timeout; the leader is not.
     check(&format!(
-        "{BEGIN}
+        "{JOINED}
         b syncs; 10s        => b sync RebalanceInProgress
         look; b joins       => PreparingRebalance 1 b-1; b joined 2 range b-1[b-1]
     "

@@ -1,4 +1,4 @@
-//! Offsets that take effect with the end of a transaction (KIP-447).
+//! Transactional offset commits, which take effect when the transaction commits (KIP-447).
 
 use klamm_model::{Epoch, TopicId, TopicName};
 
@@ -6,7 +6,7 @@ use super::story::{Story, assert_snapshot, check};
 use crate::{Command, Committer, ExpiryScope, GroupConfig, GroupError, NewOffset, Reply, Request, Transaction};
 
 #[test]
-fn who_may_commit_in_a_transaction() {
+fn transactional_commits_validate_member_and_generation() {
     check(
         "
         - commits t:0=1 gen=3 in=1 => - offsets IllegalGeneration
@@ -30,7 +30,7 @@ fn transaction(number: u64) -> Transaction {
     Transaction { producer: 7, number }
 }
 
-fn ask(story: &mut Story, request: Request) -> Reply {
+fn submit(story: &mut Story, request: Request) -> Reply {
     let reply = story.decide(Command { epoch: Some(Epoch(1)), request });
     assert_snapshot(&story.machine);
     reply
@@ -46,12 +46,12 @@ fn commit(story: &mut Story, number: Option<u64>, partition: i32, offset: i64) -
         transaction: number.map(transaction),
         offsets: vec![offset],
     };
-    ask(story, request)
+    submit(story, request)
 }
 
 fn end(story: &mut Story, number: u64, commit: bool) {
     let request = Request::EndTransaction { group: "g".into(), transaction: transaction(number), commit };
-    assert_eq!(ask(story, request), Reply::Done);
+    assert_eq!(submit(story, request), Reply::Done);
 }
 
 fn read(story: &Story) -> [Option<i64>; 2] {
@@ -67,7 +67,7 @@ fn offsets_take_effect_with_the_commit() {
     assert_eq!(read(&story), [Some(1), None]);
     assert!(story.machine.is_unstable("g", &topic(), 1) && !story.machine.is_unstable("g", &topic(), 2));
     let expire = Request::Expire { groups: vec![("g".into(), ExpiryScope::Empty)], retention_ms: 0 };
-    ask(&mut story, expire);
+    submit(&mut story, expire);
     assert_eq!(read(&story), [Some(1), None], "an offset with a pending commit does not expire");
     assert!(story.machine.is_unstable("g", &topic(), 1), "it waits for the end");
     end(&mut story, 1, true);
@@ -83,7 +83,7 @@ fn offsets_take_effect_with_the_commit() {
 }
 
 #[test]
-fn what_is_committed_later_outside_of_it_counts() {
+fn later_commit_or_deletion_overrides_pending_offsets() {
     let mut story = Story::new(GroupConfig::default());
     commit(&mut story, Some(1), 0, 5);
     commit(&mut story, Some(1), 1, 6);
@@ -91,43 +91,43 @@ fn what_is_committed_later_outside_of_it_counts() {
     end(&mut story, 1, true);
     assert_eq!(read(&story), [Some(2), Some(6)]);
     commit(&mut story, Some(2), 0, 7);
-    ask(&mut story, Request::DeleteGroup { group: "g".into() });
+    submit(&mut story, Request::DeleteGroup { group: "g".into() });
     end(&mut story, 2, true);
     assert_eq!(read(&story), [None, None], "the group was deleted");
 }
 
 #[test]
-fn a_group_that_is_gone_leaves_nothing_of_its_producers() {
+fn producer_state_expires_after_its_group_is_removed() {
     let mut story = Story::new(GroupConfig::default());
     commit(&mut story, Some(1), 0, 5);
     end(&mut story, 1, true);
     let expire = || Request::Expire { groups: vec![("g".into(), ExpiryScope::Empty)], retention_ms: 0 };
-    ask(&mut story, expire());
+    submit(&mut story, expire());
     assert_eq!(read(&story), [None, None]);
-    assert!(story.machine.transactional.has_old(i64::MAX), "a late commit is still refused");
-    story.pass(3_600_000);
-    ask(&mut story, expire());
-    assert!(!story.machine.transactional.has_old(i64::MAX));
+    assert!(story.machine.transactional.has_expired_producers(i64::MAX), "a late commit is still refused");
+    story.advance_clock(3_600_000);
+    submit(&mut story, expire());
+    assert!(!story.machine.transactional.has_expired_producers(i64::MAX));
 }
 
 #[test]
 fn deleting_an_earlier_topic_of_the_name_keeps_pending_offsets() {
     let mut story = Story::new(GroupConfig::default());
     commit(&mut story, Some(1), 0, 5);
-    ask(&mut story, Request::DeletePendingOffsets { topic: topic(), id: TopicId([2; 16]) });
+    submit(&mut story, Request::DeletePendingOffsets { topic: topic(), id: TopicId([2; 16]) });
     assert!(story.machine.is_unstable("g", &topic(), 0));
-    ask(&mut story, Request::DeletePendingOffsets { topic: topic(), id: TopicId([1; 16]) });
+    submit(&mut story, Request::DeletePendingOffsets { topic: topic(), id: TopicId([1; 16]) });
     end(&mut story, 1, true);
     assert_eq!(read(&story), [None, None]);
 }
 
-/// A checkpoint of one release is compared with the state that another one replays.
+/// Replay must not change between releases, because one release's checkpoint is compared with the state that another release replays.
 #[test]
 fn a_forgotten_topic_is_replayed_as_at_format_level_1() {
     let mut story = Story::new(GroupConfig::default());
     commit(&mut story, None, 1, 1);
     commit(&mut story, Some(1), 0, 5);
-    ask(&mut story, Request::DeleteTopicOffsets { topic: topic(), id: TopicId([1; 16]) });
+    submit(&mut story, Request::DeleteTopicOffsets { topic: topic(), id: TopicId([1; 16]) });
     assert_eq!(read(&story), [None, None]);
     assert!(story.machine.is_unstable("g", &topic(), 0));
 }

@@ -43,12 +43,12 @@ impl Log {
         let mut last = LastOffsets::new(SECRET, 100);
         for batch in &self.batches {
             if (from..until).contains(&batch.header().base_offset) {
-                assert!(last.learn(batch, &self.transactions).unwrap());
+                assert!(last.add_batch(batch, &self.transactions).unwrap());
             }
         }
         let rules = Compaction::new(last, &self.transactions, until, now_ms, RETENTION_MS);
         for batch in &mut self.batches {
-            if let Some(rewritten) = rules.judge(batch).unwrap() {
+            if let Some(rewritten) = rules.compact_batch(batch).unwrap() {
                 *batch = valid(&rewritten);
             }
         }
@@ -150,7 +150,7 @@ fn there_is_room_for_some_keys() {
     log.push("a=1 b=1 a=2");
     log.push("c=1");
     let mut last = LastOffsets::new(SECRET, 2);
-    assert_eq!(last.learn(&log.batches[0], &log.transactions), Ok(true));
-    assert_eq!(last.learn(&log.batches[1], &log.transactions), Ok(false));
+    assert_eq!(last.add_batch(&log.batches[0], &log.transactions), Ok(true));
+    assert_eq!(last.add_batch(&log.batches[1], &log.transactions), Ok(false));
     assert_eq!(last.keys(), 2);
 }

@@ -71,7 +71,7 @@ impl CompactionPlan {
 
 fn changes_any(rules: &Compaction, bytes: &Bytes) -> Result<bool, BatchError> {
     for raw in batches(bytes) {
-        if rules.judge(&validate(raw?, &Limits::broker())?)?.is_some() {
+        if rules.compact_batch(&validate(raw?, &Limits::broker())?)?.is_some() {
             return Ok(true);
         }
     }
@@ -92,7 +92,7 @@ struct Rewriter(Arc<Compaction>);
 impl Rewrite for Rewriter {
     fn rewrite(&self, _: &BatchAt, bytes: &Bytes) -> Result<Option<Bytes>, String> {
         let batch = single(bytes).and_then(|raw| validate(raw, &Limits::broker()));
-        batch.and_then(|batch| self.0.judge(&batch)).map_err(|error| error.to_string())
+        batch.and_then(|batch| self.0.compact_batch(&batch)).map_err(|error| error.to_string())
     }
 
     fn is_empty(&self, bytes: &Bytes) -> bool {

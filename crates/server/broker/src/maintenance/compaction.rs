@@ -269,7 +269,7 @@ impl Broker {
             for batch in batches(&bytes) {
                 let batch = batch.and_then(|raw| validate(raw, &Limits::broker())).map_err(damaged)?;
                 let is_young = log.compaction_lag_min_ms > 0 && batch.header().max_timestamp > young_ms;
-                if is_young || !busy(|| last.learn(&batch, &transactions)).map_err(damaged)? {
+                if is_young || !busy(|| last.add_batch(&batch, &transactions)).map_err(damaged)? {
                     break 'reading;
                 }
                 at = batch.header().next_offset();

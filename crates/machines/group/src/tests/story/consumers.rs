@@ -1,23 +1,24 @@
-//! The words of consumer groups. `topics t=4,u=2` sets the cluster's topics and their partitions.
-//! `a polls [epoch=0 topics=t,u regex=r matches=t owns=t:0+t:1 full static=i assignor=range]` is a ConsumerGroupHeartbeat, in the
-//! member's last epoch unless one is given. The response is `a at EPOCH`, with the assignment if it has one.
-//! `a shares [epoch=0 topics=t,u]` is a ShareGroupHeartbeat in a group for three members.
+//! The script actions of consumer groups and share groups.
+//! - `topics t=4,u=2` sets the cluster's topics and their partition counts.
+//! - `a polls [epoch=0 topics=t,u regex=r matches=t owns=t:0+t:1 full static=i assignor=range]` sends a ConsumerGroupHeartbeat, with the
+//!   member's last epoch unless one is given. The response is `a at EPOCH`, followed by the assignment if it has one.
+//! - `a shares [epoch=0 topics=t,u]` sends a ShareGroupHeartbeat to a group that is limited to three members.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use klamm_model::{PartitionId, TopicId, TopicName};
 
-use super::{Asked, partition, topic_id};
+use super::{MemberAction, partition, topic_id};
 use crate::{
     Assignor, ConsumerHeartbeat, ConsumerProgress, Partitions, Pattern, ShareHeartbeat, ShareOperation,
     TopicLookup, TopicNames, Topics, consumer::embedded,
 };
 
-/// Topics with names of one letter.
-struct Letters(BTreeMap<String, i32>);
+/// A topic lookup for topics with one-letter names, from which their ids are derived.
+struct OneLetterTopics(BTreeMap<String, i32>);
 
-impl TopicLookup for Letters {
+impl TopicLookup for OneLetterTopics {
     fn by_name(&self, name: &str) -> Option<(TopicId, i32)> {
         self.0.get(name).map(|count| (topic_id(name), *count))
     }
@@ -30,7 +31,7 @@ impl TopicLookup for Letters {
 
 pub(super) fn topics(text: &str) -> Topics {
     let counts = text.split(',').filter_map(|topic| topic.split_once('='));
-    Topics::new(Letters(counts.map(|(name, count)| (name.to_owned(), count.parse().unwrap())).collect()))
+    Topics::new(OneLetterTopics(counts.map(|(name, count)| (name.to_owned(), count.parse().unwrap())).collect()))
 }
 
 pub(super) fn partitions(text: &str) -> Partitions {
@@ -48,7 +49,8 @@ pub(super) fn show_progress(progress: &ConsumerProgress) -> String {
     format!("at {} {assigned}", progress.epoch).trim_end().to_owned()
 }
 
-/// A classic assignment: of partitions such as `t:0+t:1`, `custom` for user data alone, or else the text itself.
+/// Encodes a classic assignment. `text` is a partition list such as `t:0+t:1`, or `custom` for an assignment with only user data. Any other
+/// text is used verbatim.
 pub(super) fn assignment(text: &str, topics: &Topics) -> Bytes {
     if text == "custom" {
         return Bytes::from_static(b"\0\0\0\0\0\0\0\0\0\x01x");
@@ -70,7 +72,7 @@ fn names(text: &str) -> TopicNames {
     Arc::new(text.split(',').filter(|name| !name.is_empty()).map(Arc::from).collect())
 }
 
-impl Asked<'_> {
+impl MemberAction<'_> {
     pub(super) fn share_heartbeat(&self) -> ShareOperation {
         let ConsumerHeartbeat {
             member, epoch, rack, client_id, client_host, topics, session_timeout_ms, ..
