@@ -157,8 +157,8 @@ impl Balancer {
         self.capacity = Some(current);
     }
 
-    /// Returns the shards that should move because of load, with their new owners. Call it whenever [`Self::plan_assignments`] returns nothing,
-    /// because it also closes the measurement windows.
+    /// Returns the shards that should move because of load, with their new owners. Call it whenever [`Self::plan_assignments`] returns
+    /// nothing, because it also closes the measurement windows.
     pub fn plan_load_moves(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
         let used = cluster.shards().filter(|(_, shard)| is_durable(shard.role) && shard.partitions > 0);
         let used: Vec<_> = used.map(|(id, _)| id).collect();

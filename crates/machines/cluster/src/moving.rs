@@ -91,8 +91,8 @@ impl Cluster {
         (!is_correct).then_some(must_move)
     }
 
-    /// Does the same as [`Self::update_misplaced`] after only one partition has changed. Partitions usually change in order, so checking the next
-    /// one mostly avoids a scan of the whole topic.
+    /// Does the same as [`Self::update_misplaced`] after only one partition has changed. Partitions usually change in order, so checking
+    /// the next one mostly avoids a scan of the whole topic.
     pub(crate) fn update_misplaced_for_partition(&mut self, id: PartitionId) {
         let Some(topic) = self.topics.get(&id.topic) else { return };
         let is_misplaced = |index: i32| {
