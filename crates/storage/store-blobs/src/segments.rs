@@ -24,7 +24,7 @@ use crate::{
     RemoteShard,
     blocks::{BlockError, ReadRequest},
     parts::{Part, BlobName},
-    table::{EntryError, StoredSegment, SegmentTable},
+    table::{ManifestEntryError, StoredSegment, SegmentTable},
 };
 
 /// The largest number of entries in flight that any `Pace` allows.
@@ -56,9 +56,9 @@ impl RemoteShard {
     }
 
     /// Like [`Self::unreadable_index`], for a checkpoint's manifest. The error is reported for the first segment.
-    fn unreadable_manifest(&self, error: &EntryError) -> SegmentError {
+    fn unreadable_manifest(&self, error: &ManifestEntryError) -> SegmentError {
         let id = SegmentId::sealed(Slot(0));
-        if matches!(error, EntryError::Directory(_, error) if error.is_newer()) {
+        if matches!(error, ManifestEntryError::Directory(_, error) if error.is_newer()) {
             self.newer.insert(id);
         }
         SegmentError::Damaged { id, what: error.to_string() }

@@ -24,7 +24,7 @@ type ManifestPair = (Bytes, Bytes);
 
 /// Why a checkpoint's entry for a segment can't be decoded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum EntryError {
+pub(crate) enum ManifestEntryError {
     #[error("the checkpoint's list of segments is cut short")]
     Truncated,
     #[error("the parts of segment {0}: {1}")]
@@ -132,16 +132,16 @@ impl StoredSegment {
         self.info.extents.span_at(range.start).unwrap_or(end..self.data_bytes.max(end))
     }
 
-    fn decode((mut key, mut value): ManifestPair) -> Result<Self, EntryError> {
+    fn decode((mut key, mut value): ManifestPair) -> Result<Self, ManifestEntryError> {
         if key.len() != KEY_BYTES || value.len() < FIXED_BYTES {
-            return Err(EntryError::Truncated);
+            return Err(ManifestEntryError::Truncated);
         }
         let id = SegmentId { first: Slot(key.get_u64()), generation: key.get_u32() };
         let (end, epoch, serial) = (value.get_u64(), Epoch(value.get_u32()), value.get_u32());
         let (data_bytes, index_bytes) = (value.get_u64(), value.get_u64());
-        let parts = parts::decode(&mut value, data_bytes).map_err(|error| EntryError::Parts(id, error))?;
+        let parts = parts::decode(&mut value, data_bytes).map_err(|error| ManifestEntryError::Parts(id, error))?;
         let extents = decode_directory(&value, data_bytes.saturating_add(index_bytes))
-            .map_err(|error| EntryError::Directory(id, error))?;
+            .map_err(|error| ManifestEntryError::Directory(id, error))?;
         let slots = id.first..Slot(end);
         let blob_name = BlobName { first: slots.start.0, end: slots.end.0, epoch, serial };
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
@@ -168,7 +168,7 @@ pub(crate) struct SegmentTable {
 
 impl SegmentTable {
     /// Loads manifest pairs of the head checkpoint, from which a new owner starts.
-    pub(crate) fn restore(&mut self, pairs: Vec<ManifestPair>) -> Result<(), EntryError> {
+    pub(crate) fn restore(&mut self, pairs: Vec<ManifestPair>) -> Result<(), ManifestEntryError> {
         for pair in pairs {
             let stored = StoredSegment::decode(pair)?;
             self.head.insert(stored.info.id);
@@ -190,7 +190,7 @@ impl SegmentTable {
             self.head.remove(&id);
         }
         self.head.extend(added.head);
-        added.segments.into_values().for_each(|stored| self.hold(stored));
+        added.segments.into_values().for_each(|stored| self.insert_shared(stored));
     }
 
     /// Registers a pending checkpoint that ends at `end`, and returns the segments that its manifest must list.
@@ -221,10 +221,10 @@ impl SegmentTable {
     /// Adds a segment, and marks the segments in `replaces` as replaced by it.
     pub(crate) fn insert(&mut self, stored: StoredSegment, replaces: &[SegmentId]) {
         self.replaced.extend(replaces);
-        self.hold(Arc::new(stored));
+        self.insert_shared(Arc::new(stored));
     }
 
-    fn hold(&mut self, stored: Arc<StoredSegment>) {
+    fn insert_shared(&mut self, stored: Arc<StoredSegment>) {
         for part in &stored.parts {
             *self.part_references.entry(part.blob_name.clone()).or_default() += 1;
         }

@@ -104,7 +104,7 @@ async fn flush(
 ) -> io::Result<()> {
     let mut blocks = match tail.take() {
         Some((first, blocks)) if first == staged.first => blocks,
-        _ => staged::blocks(shared.gate.clone(), &shared.handle_of(staged.first)?, staged.position).await?,
+        _ => staged::append_state(shared.gate.clone(), &shared.handle_of(staged.first)?, staged.position).await?,
     };
     assert_eq!(blocks.end(), staged.position, "entries lie back to back");
     // Zeros are written ahead only into the space reported here, so reporting none disables them under heavy load.

@@ -128,7 +128,7 @@ impl MergeWriter {
         let message = format!("cannot write {}: {error}", self.path.display());
         if is_full(error) {
             return SegmentError::Io(format!(
-                "{message}; merging needs space for what is kept, it is tried again"
+                "{message}; merging needs space for the retained records, and will be retried"
             ));
         }
         self.shared.die(message.clone());
@@ -188,7 +188,8 @@ impl MergeWriter {
         drop(self.file);
         if let Err(error) = self.shared.disk.remove(&self.path).await {
             let file = self.path.display();
-            tracing::warn!(shard = self.shared.shard.0, %file, %error, "can't remove an unfinished merged file; the next start does");
+            tracing::warn!(shard = self.shared.shard.0, %file, %error, "can't remove an unfinished merged file; the next start \
+             removes it");
         }
         self.shared.asked.notify_one();
     }

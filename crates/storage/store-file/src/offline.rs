@@ -36,7 +36,7 @@ const PAGE_BYTES: usize = 4096;
 
 /// A journal file or a merged segment that was found in a shard's directory.
 #[derive(Debug, Clone)]
-pub struct Listed {
+pub struct ListedFile {
     /// The segment id in the file's name.
     pub id: SegmentId,
     /// The file's path.
@@ -46,7 +46,7 @@ pub struct Listed {
     trailer: Option<Trailer>,
 }
 
-impl Listed {
+impl ListedFile {
     /// Returns the exclusive end of the file's slot range; None if the file has no valid trailer.
     pub fn sealed_end(&self) -> Option<Slot> {
         self.trailer.as_ref().map(|trailer| trailer.slots.end)
@@ -65,7 +65,7 @@ pub fn chunk_path(name: &str) -> String {
 }
 
 /// Lists the journal files and merged segments in a shard's directory, sorted by id. A missing directory counts as empty.
-pub async fn list_files(disk: &dyn Disk, folder: &Path, shard: ShardId) -> Result<Vec<Listed>, OpenError> {
+pub async fn list_files(disk: &dyn Disk, folder: &Path, shard: ShardId) -> Result<Vec<ListedFile>, OpenError> {
     let names = list(disk, &folder.join("journal")).await?;
     let mut ids: Vec<_> = names.iter().filter_map(|file| name::segment_id(file)).collect();
     ids.sort_unstable();
@@ -91,7 +91,7 @@ pub async fn list_files(disk: &dyn Disk, folder: &Path, shard: ShardId) -> Resul
         let is_own = |found: &Trailer| {
             (found.shard, found.slots.start, found.generation) == (shard, id.first, id.generation)
         };
-        files.push(Listed { id, path, shard, trailer: found.filter(is_own) });
+        files.push(ListedFile { id, path, shard, trailer: found.filter(is_own) });
     }
     Ok(files)
 }

@@ -15,7 +15,7 @@ use klamm_model::{ShardId, Slot};
 use klamm_store::{Carrier, Key, Pace, Segments, ShardStore, Snapshots};
 
 use self::{
-    active::{begin, resume_active_file},
+    active::{create_active_file, resume_active_file},
     candidates::{DiscoveredFile, candidates, check_slots, segment_ids},
 };
 use crate::{
@@ -112,7 +112,7 @@ impl FileStore {
         }
         let writer = match active {
             Some((file, handle, scan)) => resume_active_file(&disk, file, handle, &scan, &options).await?,
-            None => begin(&disk, &journal, shard, next, &options, &mut catalog).await?,
+            None => create_active_file(&disk, &journal, shard, next, &options, &mut catalog).await?,
         };
         if report.torn_bytes > 0 {
             tracing::warn!(
@@ -123,7 +123,7 @@ impl FileStore {
         }
         for Gap { path, bytes } in &report.gaps {
             let (file, from, to) = (path.display(), bytes.start, bytes.end);
-            tracing::warn!(shard = shard.0, %file, from, to, "a journal file has bytes between its entries that are no entry");
+            tracing::warn!(shard = shard.0, %file, from, to, "a journal file has invalid bytes between its entries");
         }
         let recovered = Parts { catalog, writer, heads };
         let files = Arc::new(Self::start(disk, folder, shard, options, fatal, recovered));

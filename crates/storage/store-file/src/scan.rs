@@ -68,7 +68,7 @@ pub(crate) async fn scan(
     let mut scan = ScanResult { end: range.start, torn_end: range.start, ..ScanResult::default() };
     let mut position = range.start;
     loop {
-        let entry = match scanner.header(position).await? {
+        let entry = match scanner.read_header(position).await? {
             Some(header) => scanner.verify_payload(position, &header).await?.then_some(header),
             None => None,
         };
@@ -118,7 +118,7 @@ impl Scanner<'_> {
     }
 
     /// Returns the header at `position` if it is valid, belongs to this shard, and its payload ends within the limit.
-    async fn header(&mut self, position: u64) -> Result<Option<Header>, ScanError> {
+    async fn read_header(&mut self, position: u64) -> Result<Option<Header>, ScanError> {
         let bytes = self.bytes(position, HEADER_BYTES as u64).await?;
         let header = match Header::decode(bytes) {
             Ok(header) => header,
@@ -155,7 +155,7 @@ impl Scanner<'_> {
     ) -> Result<Option<(u64, Header)>, ScanError> {
         let (mut at, mut from) = (position, position + 1);
         // If the header is intact and only the payload is damaged, the next entry can't start before the payload's end.
-        if let Some(header) = self.header(position).await? {
+        if let Some(header) = self.read_header(position).await? {
             from = position + entry_bytes(&header);
         }
         while at < self.limit {
@@ -181,7 +181,7 @@ impl Scanner<'_> {
                 .filter(|candidate| *candidate >= from)
                 .collect();
             for candidate in candidates {
-                let Some(header) = self.header(candidate).await? else { continue };
+                let Some(header) = self.read_header(candidate).await? else { continue };
                 let left = self.search_bytes_left.checked_sub(entry_bytes(&header));
                 self.search_bytes_left = left.ok_or(ScanError::SearchBudgetExceeded(position))?;
                 if self.verify_payload(candidate, &header).await? {

@@ -1,5 +1,5 @@
-//! Seals files: a complete file gets its index and becomes a segment. The index is durable before the trailer is
-//! written, so a file with a trailer is whole. After a crash before that, the file is scanned and sealed again.
+//! Implements `Segments`. Sealing appends an index to a complete journal file, which makes the file a segment. The index is durable before
+//! the trailer is written, so a file with a trailer is intact. After a crash before that point, the file is scanned and sealed again.
 
 use std::{io, io::IoSlice, ops::Range, sync::Arc, sync::atomic::Ordering};
 
@@ -23,11 +23,11 @@ use crate::{
     read::Missing,
 };
 
-/// How much of an index is written before others may run.
+/// The most index bytes that are written before yielding to other tasks.
 const WRITE_BYTES: usize = 256 << 10;
-/// How many batches get their positions before others may run.
-const BATCHES_AT_ONCE: usize = 4096;
-const DIRECTORIES_AT_ONCE: usize = 16;
+/// The number of batches whose positions are resolved before yielding to other tasks.
+const BATCHES_PER_YIELD: usize = 4096;
+const CONCURRENT_DIRECTORY_READS_MAX: usize = 16;
 
 #[async_trait]
 impl Segments for FileStore {
@@ -40,8 +40,8 @@ impl Segments for FileStore {
     }
 
     fn make_room(&self, bytes: u64) -> Option<BoxFuture<'_, ()>> {
-        let answer = self.shared.submit_reservation(bytes)?;
-        Some(answer.map(drop).boxed())
+        let receiver = self.shared.submit_reservation(bytes)?;
+        Some(receiver.map(drop).boxed())
     }
 
     fn room(&self) -> u64 {
@@ -56,9 +56,9 @@ impl Segments for FileStore {
     }
 
     async fn roll(&self, at: Slot) -> Result<(), SegmentError> {
-        let (done, answer) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         self.shared.submit_roll(at, done);
-        answer.await.unwrap_or_else(|_| Err(SegmentError::Io("the store is closed".to_owned())))
+        receiver.await.unwrap_or_else(|_| Err(SegmentError::Io("the store is closed".to_owned())))
     }
 
     fn unsealed(&self) -> Vec<Range<Slot>> {
@@ -70,10 +70,10 @@ impl Segments for FileStore {
         slots: Range<Slot>,
         mut batches: Vec<(PartitionId, BatchAt)>,
     ) -> Result<SegmentInfo, SegmentError> {
-        let _turn = self.seal_turn.lock().await;
+        let _guard = self.seal_turn.lock().await;
         let id = SegmentId::sealed(slots.start);
         self.shared.durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
-        let (file, entries_end) = self.place(id, &slots, &mut batches).await?;
+        let (file, entries_end) = self.resolve_positions(id, &slots, &mut batches).await?;
         let (mut index, extents) = encode_blocks(entries_end, &batches);
         let directory_at = entries_end + index.len() as u64;
         let directory = encode_directory(&extents);
@@ -88,11 +88,11 @@ impl Segments for FileStore {
             directory_bytes,
         };
         if let Err(error) = write_footer(&file, &index, &trailer).await {
-            let what = format!("cannot seal {}: {error}", self.shared.path(slots.start).display());
+            let message = format!("cannot seal {}: {error}", self.shared.path(slots.start).display());
             if !is_full(&error) {
-                self.shared.die(what.clone());
+                self.shared.die(message.clone());
             }
-            return Err(SegmentError::Io(what));
+            return Err(SegmentError::Io(message));
         }
         let bytes = trailer.file_bytes();
         {
@@ -101,18 +101,18 @@ impl Segments for FileStore {
             sealed.sealed = Some(trailer);
             sealed.handle = None;
         }
-        self.reader.keep(id, file);
+        self.reader.cache_handle(id, file);
         self.shared.asked.notify_one();
         Ok(SegmentInfo { id, slots, bytes, extents })
     }
 
     async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
-        // A merge that is being completed has the turn until the catalog knows of it, whether or not anybody waits for it.
-        let _turn = self.merge_turn.lock().await;
+        // Wait for a merge that is committing: it holds this lock until its segment is in the catalog, even if its caller was canceled.
+        let _guard = self.merge_turn.lock().await;
         let segments = self.shared.catalog.lock().segments();
-        let reads: Vec<_> = segments.into_iter().map(|(id, trailer)| self.info(id, trailer)).collect();
+        let reads: Vec<_> = segments.into_iter().map(|(id, trailer)| self.read_info(id, trailer)).collect();
         let infos: Vec<Option<SegmentInfo>> =
-            futures_util::stream::iter(reads).buffered(DIRECTORIES_AT_ONCE).try_collect().await?;
+            futures_util::stream::iter(reads).buffered(CONCURRENT_DIRECTORY_READS_MAX).try_collect().await?;
         Ok(infos.into_iter().flatten().collect())
     }
 
@@ -121,14 +121,14 @@ impl Segments for FileStore {
     }
 
     async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
-        // As in `list`.
-        let _turn = self.merge_turn.lock().await;
+        // Wait for a merge that is committing, as `list` does.
+        let _guard = self.merge_turn.lock().await;
         let mut segments = self.shared.catalog.lock().segments();
         segments.retain(|(id, _)| skipped.binary_search(id).is_err());
         let reads: Vec<_> =
             segments.into_iter().map(|(id, trailer)| self.compressed_info(id, trailer)).collect();
         let infos: Vec<Option<CompressedSegment>> =
-            futures_util::stream::iter(reads).buffered(DIRECTORIES_AT_ONCE).try_collect().await?;
+            futures_util::stream::iter(reads).buffered(CONCURRENT_DIRECTORY_READS_MAX).try_collect().await?;
         Ok(infos.into_iter().flatten().collect())
     }
 
@@ -138,12 +138,12 @@ impl Segments for FileStore {
 
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
         let directory_at = self.shared.catalog.lock().segment(id).map(|trailer| trailer.directory_at);
-        let block = self.block(id, extent, directory_at.ok_or(SegmentError::Gone(id))?).await?;
+        let block = self.read_index_block(id, extent, directory_at.ok_or(SegmentError::Gone(id))?).await?;
         Ok(decode_block(id, &block))
     }
 
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
-        self.batches(batches).await
+        self.read_batches(batches).await
     }
 
     fn is_interleaved(&self) -> bool {
@@ -159,7 +159,7 @@ impl Segments for FileStore {
     }
 
     async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
-        let _turn = self.seal_turn.lock().await;
+        let _guard = self.seal_turn.lock().await;
         self.shared.durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
         if id.generation > 0 {
             return self.delete_merged(id).await;
@@ -171,12 +171,12 @@ impl Segments for FileStore {
                 None => return Ok(()),
                 Some(Some(end)) if end <= head => catalog.remove(first).expect("it is there"),
                 Some(_) => {
-                    let what = format!("segment {first} holds slots that the journal, from {head} on, needs");
-                    return Err(SegmentError::Io(what));
+                    let message = format!("segment {first} holds slots that the journal, from {head} on, needs");
+                    return Err(SegmentError::Io(message));
                 }
             }
         };
-        self.reader.forget(id);
+        self.reader.evict_handle(id);
         let path = self.shared.path(first);
         if let Err(error) = self.shared.disk.remove(&path).await {
             self.shared.catalog.lock().insert(first, file);
@@ -189,41 +189,42 @@ impl Segments for FileStore {
 }
 
 impl FileStore {
-    /// Gives batches their positions in the complete file of these slots; returns the file and where its entries end.
-    async fn place(
+    /// Converts the batches' journal locations to positions in the complete file with these slots. Returns the file and the end of its
+    /// entries.
+    async fn resolve_positions(
         &self,
         id: SegmentId,
         slots: &Range<Slot>,
         batches: &mut [(PartitionId, BatchAt)],
     ) -> Result<(Arc<dyn File>, u64), SegmentError> {
-        // There may be hundreds of thousands: puts go on in between.
-        for some in batches.chunks_mut(BATCHES_AT_ONCE) {
-            self.place_some(id, slots, some)?;
+        // There may be hundreds of thousands of batches, so yield between chunks to let puts proceed.
+        for chunk in batches.chunks_mut(BATCHES_PER_YIELD) {
+            self.resolve_chunk_positions(id, slots, chunk)?;
             tokio::task::yield_now().await;
         }
         let catalog = self.shared.catalog.lock();
-        let file = complete(&catalog, slots)?;
+        let file = unsealed_file(&catalog, slots)?;
         let handle = file.handle.as_ref().expect("unsealed files are open");
         Ok((Arc::clone(handle), file.end))
     }
 
-    fn place_some(
+    fn resolve_chunk_positions(
         &self,
         id: SegmentId,
         slots: &Range<Slot>,
         batches: &mut [(PartitionId, BatchAt)],
     ) -> Result<(), SegmentError> {
         let catalog = self.shared.catalog.lock();
-        let file = complete(&catalog, slots)?;
+        let file = unsealed_file(&catalog, slots)?;
         for (partition, batch) in batches {
             let Place::Journal { key, at } = batch.place else {
                 return Err(SegmentError::Io(format!("a batch of {partition} is in a segment already")));
             };
-            let what = || SegmentError::Io(format!("the entry of slot {} is not in the file {id}", key.slot));
-            let found = file.keys.get(key).ok_or_else(what)?;
+            let not_in_file = || SegmentError::Io(format!("the entry of slot {} is not in the file {id}", key.slot));
+            let location = file.keys.get(key).ok_or_else(not_in_file)?;
             let end = HEADER_BYTES as u64 + u64::from(at) + u64::from(batch.bytes);
-            assert!(end <= u64::from(found.bytes), "a batch lies within its entry");
-            let position = found.position + HEADER_BYTES as u64 + u64::from(at);
+            assert!(end <= u64::from(location.bytes), "a batch lies within its entry");
+            let position = location.position + HEADER_BYTES as u64 + u64::from(at);
             batch.place = Place::Segment { id, position };
         }
         Ok(())
@@ -234,13 +235,13 @@ impl FileStore {
         id: SegmentId,
         trailer: Trailer,
     ) -> Result<Option<CompressedSegment>, SegmentError> {
-        let info = self.info(id, trailer).await?;
+        let info = self.read_info(id, trailer).await?;
         Ok(info.as_ref().map(CompressedSegment::new))
     }
 
-    /// A segment's directory; None if it is deleted meanwhile. A disk that can't read it won't read it later: that is damage,
-    /// which is told, where trying again would go on for ever.
-    pub(crate) async fn info(
+    /// Reads a segment's directory; None if the segment was deleted meanwhile. A read error is reported as damage, because it is unlikely
+    /// to go away and retries would never end.
+    pub(crate) async fn read_info(
         &self,
         id: SegmentId,
         trailer: Trailer,
@@ -262,15 +263,15 @@ impl FileStore {
     }
 }
 
-/// The complete, unsealed file of these slots.
-fn complete<'a>(catalog: &'a Catalog, slots: &Range<Slot>) -> Result<&'a JournalFile, SegmentError> {
+/// Returns the complete but unsealed file with exactly these slots.
+fn unsealed_file<'a>(catalog: &'a Catalog, slots: &Range<Slot>) -> Result<&'a JournalFile, SegmentError> {
     catalog
         .get(slots.start)
         .filter(|file| file.slots_end == Some(slots.end) && file.sealed.is_none())
         .ok_or_else(|| SegmentError::Io(format!("{slots:?} are not the slots of a complete, unsealed file")))
 }
 
-/// Writes and syncs the index, cuts the preallocated rest, then writes and syncs the trailer.
+/// Writes the index, truncates the remaining preallocated space, which also syncs the file, and then writes and syncs the trailer.
 async fn write_footer(file: &Arc<dyn File>, index: &[u8], trailer: &Trailer) -> io::Result<()> {
     let mut position = trailer.entries_end;
     for piece in index.chunks(WRITE_BYTES) {

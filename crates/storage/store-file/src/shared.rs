@@ -1,5 +1,5 @@
-//! The state that the store and its two tasks share. Lock order: writer, catalog, heads. No lock is held across an
-//! await.
+//! The state that the store shares with its flush and preallocation tasks. Lock order: writer, catalog, heads. None of these locks is held
+//! across an await.
 
 use std::{
     io,
@@ -24,10 +24,10 @@ use crate::{
     writer::{After, Waiter, Writer},
 };
 
-/// This part of the reserve is for takeovers and checkpoints alone.
-const LAST_PARTS: u64 = 4;
+/// The reserve divided by this number is set aside for takeovers and checkpoints only.
+const FINAL_RESERVE_DIVISOR: u64 = 4;
 
-/// One shard's state.
+/// The state of one shard's file store.
 pub(crate) struct Shared {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) folder: PathBuf,
@@ -37,30 +37,30 @@ pub(crate) struct Shared {
     pub(crate) writer: Mutex<Writer>,
     pub(crate) catalog: Mutex<Catalog>,
     pub(crate) heads: Mutex<Heads>,
-    /// Closed when nothing more may be written.
+    /// Closed when the store is closed or dropped, which blocks all further appends.
     pub(crate) gate: Gate,
-    /// There is something to write.
+    /// Wakes the flush task when entries are staged.
     pub(crate) dirty: Notify,
-    /// The preallocation has something to do.
+    /// Wakes the preallocation task when there may be something to allocate.
     pub(crate) work: Notify,
-    /// Somebody would like more room while the disk is full.
+    /// Asks the preallocation task to retry on a full disk, because space is wanted or was freed.
     pub(crate) asked: Notify,
-    /// Taken while the length of a file changes.
+    /// Held while the active file is being resized.
     pub(crate) resize_turn: Arc<tokio::sync::Mutex<()>>,
-    /// There was no space a moment ago: no more is asked for now. Then `is_scarce` holds, too.
+    /// True from a failed allocation until the next retry; nothing is allocated proactively meanwhile. Implies `last_allocation_failed`.
     pub(crate) full: AtomicBool,
-    /// There was no space the last time that some was asked for.
+    /// True if the most recent allocation failed for lack of space or file descriptors.
     pub(crate) is_scarce: AtomicBool,
     pub(crate) active_bytes: AtomicU64,
     pub(crate) room: AtomicU64,
     pub(crate) room_owed: AtomicU64,
     pub(crate) syncs: AtomicU64,
-    /// The segments and snapshot chunks in which a read has found a format of a later release.
+    /// The segments and snapshot chunks in which a read found the format of a newer release.
     pub(crate) newer_segments: NewerSet<SegmentId>,
     pub(crate) newer_chunks: NewerSet<String>,
 }
 
-/// Why written data did not become durable.
+/// An error from waiting for staged entries to become durable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SyncError {
     /// The store had already stopped, with this message.
@@ -85,38 +85,38 @@ impl Shared {
         SegmentError::Damaged { id, what: format!("{part}: {error}") }
     }
 
-    /// The file that begins with a slot.
+    /// Returns the path of the journal file that starts at slot `first`.
     pub(crate) fn path(&self, first: Slot) -> PathBuf {
         self.segment_path(SegmentId::sealed(first))
     }
 
-    /// The file of a segment.
+    /// Returns the path of a segment's file.
     pub(crate) fn segment_path(&self, id: SegmentId) -> PathBuf {
         self.journal().join(file_name(id))
     }
 
-    /// The handle for reading of a file that is not sealed.
+    /// Returns the open handle of an unsealed file, for reading.
     pub(crate) fn handle_of(&self, first: Slot) -> io::Result<Arc<dyn File>> {
         let handle = self.catalog.lock().get(first).and_then(|file| file.handle.clone());
         handle.ok_or_else(|| io::Error::other("the file is not open"))
     }
 
-    /// The highest head marker's slot: all below it is trimmed.
+    /// Returns the slot of the highest head marker. The journal is trimmed below it.
     pub(crate) fn head_slot(&self) -> Slot {
         self.heads.lock().last_key_value().map_or(Slot(0), |(slot, _)| *slot)
     }
 
-    /// Whether a put of the key comes too late.
+    /// Returns true if the key can't be put any more: its entry exists, or its slot was trimmed.
     pub(crate) fn taken(&self, key: Key) -> bool {
         key.slot < self.head_slot() || self.catalog.lock().find(key).is_some()
     }
 
-    /// Publishes what a change of the writer means for readers of the gauges.
+    /// Updates `active_bytes`, `room` and `room_owed` from the writer's state, so that they can be read without its lock.
     pub(crate) fn publish(&self, writer: &Writer) {
         self.active_bytes.store(writer.end - FILE_HEADER_BYTES as u64, Ordering::Relaxed);
         let left = writer.space_left();
         let (room, owed) = match &writer.spare {
-            // Files grow: what is asked meanwhile waits, however much it is.
+            // While allocations succeed, the capacity is unlimited: a put of any size just waits for the file to grow.
             _ if !self.is_scarce.load(Ordering::Relaxed) => (u64::MAX, u64::MAX),
             Some(spare) => {
                 let room = left + spare.bytes - FILE_HEADER_BYTES as u64;
@@ -124,14 +124,14 @@ impl Shared {
             }
             None => {
                 let reserve = self.options.reserve();
-                (left.saturating_sub(reserve), left.saturating_sub(reserve / LAST_PARTS))
+                (left.saturating_sub(reserve), left.saturating_sub(reserve / FINAL_RESERVE_DIVISOR))
             }
         };
         self.room.store(room, Ordering::Relaxed);
         self.room_owed.store(owed, Ordering::Relaxed);
     }
 
-    /// Ends the shard: nothing is acknowledged any more, and the process is told to end.
+    /// Stops the store after a fatal error. Rejects all pending and future writes, and calls the `fatal` handler to stop the process.
     pub(crate) fn die(&self, message: String) {
         {
             let mut writer = self.writer.lock();
@@ -145,15 +145,15 @@ impl Shared {
         (self.fatal)(message);
     }
 
-    /// Refuses all further work without calling it an error.
+    /// Rejects all pending and future writes, without reporting a fatal error.
     pub(crate) fn close(&self) {
         let mut writer = self.writer.lock();
-        let why = "the store is closed".to_owned();
-        writer.refuse_all(&why);
-        writer.dead.get_or_insert(why);
+        let reason = "the store is closed".to_owned();
+        writer.refuse_all(&reason);
+        writer.dead.get_or_insert(reason);
     }
 
-    /// Space was made.
+    /// Records a successful allocation, which ends the disk-full state.
     pub(crate) fn has_space(&self, writer: &Writer) {
         self.full.store(false, Ordering::Relaxed);
         if self.is_scarce.swap(false, Ordering::Relaxed) {
@@ -162,48 +162,49 @@ impl Shared {
         self.publish(writer);
     }
 
-    /// No space could be made: where there was none it is asked for later, anything else ends the process.
-    pub(crate) fn has_no_space(&self, what: &str, error: &io::Error) {
+    /// Handles a failed allocation. A lack of space or file descriptors pauses preallocation until a retry; any other error stops the
+    /// process.
+    pub(crate) fn has_no_space(&self, context: &str, error: &io::Error) {
         if !is_scarce(error) {
-            self.die(format!("{what} in {}: {error}", self.folder.display()));
+            self.die(format!("{context} in {}: {error}", self.folder.display()));
             return;
         }
         self.options.measure_soon();
-        let is_news = {
-            // Whoever sees that it is full sees the room that there is, too.
+        let is_first_failure = {
+            // Hold the writer's lock, so that a submitter that sees the disk-full state also sees the updated capacity.
             let writer = self.writer.lock();
             self.full.store(true, Ordering::Relaxed);
-            let is_news = !self.is_scarce.swap(true, Ordering::Relaxed);
+            let is_first_failure = !self.is_scarce.swap(true, Ordering::Relaxed);
             self.publish(&writer);
-            is_news
+            is_first_failure
         };
-        if is_news {
+        if is_first_failure {
             tracing::warn!(
                 shard = self.shard.0,
                 folder = %self.folder.display(),
                 room = self.room.load(Ordering::Relaxed),
-                "{what}: {error}; {}, it is tried again once a second",
+                "{context}: {error}; {}, it is tried again once a second",
                 remedy(error)
             );
         }
     }
 
-    /// Returns once all that was written before the call is durable.
+    /// Waits until all entries that were staged before this call are durable.
     pub(crate) async fn durable(&self) -> Result<(), SyncError> {
-        let (done, answer) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         {
             let mut writer = self.writer.lock();
-            if let Some(why) = &writer.dead {
-                return Err(SyncError::Dead(why.clone()));
+            if let Some(reason) = &writer.dead {
+                return Err(SyncError::Dead(reason.clone()));
             }
-            if writer.synced == writer.written {
+            if writer.synced == writer.staged_ticket {
                 return Ok(());
             }
-            let ticket = writer.written;
+            let ticket = writer.staged_ticket;
             writer.waiters.push_back(Waiter { ticket, done, after: After::Written });
         }
         self.dirty.notify_one();
-        match answer.await {
+        match receiver.await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(SyncError::Write(error)),
             Err(_) => Err(SyncError::Closed),

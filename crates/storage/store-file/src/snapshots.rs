@@ -1,5 +1,4 @@
-//! Snapshot chunks, one file each. Chunks are written one at a time, which also limits how much of the disk
-//! background work uses.
+//! Stores snapshot chunks, one file each. Chunks are written one at a time, which also limits the disk bandwidth that background work uses.
 
 use std::io;
 
@@ -20,13 +19,13 @@ use crate::{
 impl Snapshots for FileStore {
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), SnapshotError> {
         let path = self.chunk_path(name)?;
-        let _turn = self.snapshot_turn.lock().await;
+        let _guard = self.snapshot_turn.lock().await;
         self.shared.disk.replace(&path, &chunk::encode(&bytes)).await.map_err(|error| {
             let what = format!("cannot write {}: {error}", path.display());
             if !is_scarce(&error) {
                 self.shared.die(what.clone());
             }
-            failed(name, what)
+            io_error(name, what)
         })
     }
 
@@ -38,8 +37,8 @@ impl Snapshots for FileStore {
             let what = format!("cannot read {}: {error}", path.display());
             match error.kind() {
                 io::ErrorKind::NotFound => SnapshotError::Missing(name.to_owned()),
-                _ if is_scarce(&error) => failed(name, what),
-                // A disk that can't read a file won't read it later.
+                _ if is_scarce(&error) => io_error(name, what),
+                // Any other read error is unlikely to go away, so report it as damage.
                 _ => damaged(what),
             }
         })?);
@@ -60,24 +59,24 @@ impl Snapshots for FileStore {
         let folder = self.shared.folder.join("snapshots");
         let names = self.shared.disk.list(&folder).await;
         let names =
-            names.map_err(|error| failed("", format!("cannot list {}: {error}", folder.display())))?;
+            names.map_err(|error| io_error("", format!("cannot list {}: {error}", folder.display())))?;
         Ok(names.iter().filter_map(|file| chunk_name(file)).collect())
     }
 
     async fn delete(&self, name: &str) -> Result<(), SnapshotError> {
         let path = self.chunk_path(name)?;
         let removed = self.shared.disk.remove(&path).await;
-        removed.map_err(|error| failed(name, format!("cannot remove {}: {error}", path.display())))
+        removed.map_err(|error| io_error(name, format!("cannot remove {}: {error}", path.display())))
     }
 }
 
 impl FileStore {
     fn chunk_path(&self, name: &str) -> Result<std::path::PathBuf, SnapshotError> {
-        let file = file_name(name).ok_or_else(|| failed(name, "the name is empty or too long".to_owned()))?;
+        let file = file_name(name).ok_or_else(|| io_error(name, "the name is empty or too long".to_owned()))?;
         Ok(self.shared.folder.join("snapshots").join(file))
     }
 }
 
-fn failed(name: &str, what: String) -> SnapshotError {
+fn io_error(name: &str, what: String) -> SnapshotError {
     SnapshotError::Io { name: name.to_owned(), what }
 }

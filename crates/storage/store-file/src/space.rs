@@ -1,7 +1,8 @@
-//! Watches the free space of a data folder's disk, and keeps a reserve on it (`docs/adr/0050`).
+//! Monitors the free space on a data directory's disk, and maintains a reserve file there (`docs/adr/0050`).
 //!
-//! The *available* space is the free space plus the file `reserve`. Below the *threshold*, records are refused. The file holds up to half
-//! of the threshold, so that another program can't take all of it, and is deleted when the disk is about to run out.
+//! The *available* space is the free space plus the size of the file `reserve`. Below the *threshold*, new records are rejected. The file
+//! holds up to half of the threshold, so that another program can't take all of that space, and is deleted when the disk is about to run
+//! out.
 
 use std::{
     fmt,
@@ -19,31 +20,31 @@ use klamm_store::SpacePressure;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
 const RESERVE_FILE: &str = "reserve";
-/// The default threshold has room for so many journal files, within the bounds below, and is at most a quarter of the disk.
+/// The default threshold is the size of this many journal files, clamped to `THRESHOLD_BYTES`, and at most a quarter of the disk.
 const THRESHOLD_FILES: u64 = 8;
 const THRESHOLD_BYTES: (u64, u64) = (128 << 20, 8 << 30);
-/// A disk with so much space above the threshold needs no reserve file yet. With twice as much, the file is deleted.
-const ROOMY_BYTES: u64 = 4 << 30;
-/// The time between two measurements of a disk that is under pressure, is not roomy, and is roomy.
+/// A disk with this much space above the threshold needs no reserve file yet. With twice as much, an existing file is deleted.
+const AMPLE_SPACE_BYTES: u64 = 4 << 30;
+/// The measurement intervals for a disk that is under pressure, has moderate free space, and has ample free space.
 const INTERVALS: [Duration; 3] =
     [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(10)];
-/// Space that was released stays free for at least this long.
+/// After the reserve file was released, or could not be created, it is not created again for this long.
 const RESERVE_COOLDOWN: Duration = Duration::from_secs(5);
-/// A writer waits at most so long for a measurement. The monitor may be writing the reserve.
+/// The longest time that a writer waits for a measurement. The monitor may be busy writing the reserve file.
 const MEASUREMENT_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The reserve is written in pieces of this size.
+/// The reserve file is written in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The last measurement. All stores in a data folder share it.
+/// The latest measurement of a disk's available space. All stores in a data directory share it.
 pub struct DiskSpace {
     available_bytes: AtomicU64,
     threshold_bytes: AtomicU64,
     /// The bytes that may be written before the disk is measured again.
     credit_bytes: AtomicI64,
-    stale: Notify,
+    measurement_needed: Notify,
     /// Counts the calls of [`Self::measure`].
     requested: AtomicU64,
-    /// The value that `requested` had when the last complete measurement began.
+    /// The value of `requested` at the start of the last completed measurement.
     measured: watch::Sender<u64>,
 }
 
@@ -53,18 +54,18 @@ impl DiskSpace {
         (available / 2 < threshold).then(|| SpacePressure::new(available < threshold, available))
     }
 
-    /// How many more bytes the disk takes before records are refused; None if it is not measured.
+    /// Returns how many more bytes can be written before records are rejected; None if the disk is not measured.
     pub fn bytes_for_records(&self) -> Option<u64> {
         let available = self.available_bytes.load(Relaxed);
         (available < u64::MAX).then(|| available.saturating_sub(self.threshold_bytes.load(Relaxed)))
     }
 
-    /// A part of the space above the threshold. A journal allocates no more than this ahead of its entries.
+    /// Returns a quarter of the space above the threshold, which is the most that a journal preallocates ahead of its entries.
     pub(crate) fn headroom_bytes(&self) -> u64 {
         self.available_bytes.load(Relaxed).saturating_sub(self.threshold_bytes.load(Relaxed)) / 4
     }
 
-    /// Counts bytes that were written or allocated.
+    /// Accounts for bytes that were written or allocated, and triggers a measurement when the credit is used up.
     pub fn consumed(&self, bytes: u64) {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         if self.credit_bytes.fetch_sub(bytes, Relaxed) <= bytes {
@@ -73,10 +74,10 @@ impl DiskSpace {
     }
 
     pub(crate) fn measure_soon(&self) {
-        self.stale.notify_one();
+        self.measurement_needed.notify_one();
     }
 
-    /// Waits for a new measurement, which releases the reserve if the disk is full.
+    /// Triggers a measurement and waits for it, up to a timeout. The measurement releases the reserve if the disk is full.
     pub(crate) async fn measure(&self) {
         let request = self.requested.fetch_add(1, Relaxed) + 1;
         self.measure_soon();
@@ -91,26 +92,26 @@ impl fmt::Debug for DiskSpace {
     }
 }
 
-/// The task that measures a disk. Dropping this ends it.
+/// The handle of the task that measures a disk. Dropping it stops the task.
 pub struct SpaceMonitor {
     space: Arc<DiskSpace>,
     task: JoinHandle<()>,
 }
 
 impl SpaceMonitor {
-    /// Measures the disk of a data folder that this process has locked, and keeps doing so. A full disk has the reserve's space when
-    /// this returns. `threshold_bytes` is `klamm.disk.min.free.bytes`.
+    /// Measures the disk of a data directory that this process has locked, and starts the task that keeps measuring it. If the disk is
+    /// full, the reserve has been released when this returns. `threshold_bytes` is `klamm.disk.min.free.bytes`.
     #[klamm_env::boxed]
     pub async fn start(env: &Env, folder: &Path, threshold_bytes: Option<u64>, file_bytes: u64) -> Self {
         let space = Arc::new(DiskSpace {
             available_bytes: AtomicU64::new(u64::MAX),
             threshold_bytes: AtomicU64::new(0),
             credit_bytes: AtomicI64::new(i64::MAX),
-            stale: Notify::new(),
+            measurement_needed: Notify::new(),
             requested: AtomicU64::new(0),
             measured: watch::Sender::new(0),
         });
-        let mut task = Task {
+        let mut task = MonitorTask {
             env: env.clone(),
             folder: folder.to_owned(),
             configured_bytes: threshold_bytes,
@@ -129,7 +130,7 @@ impl SpaceMonitor {
         Self { space, task }
     }
 
-    /// For [`crate::Options::space`].
+    /// Returns the shared measurement, for [`crate::Options::space`].
     pub fn space(&self) -> Arc<DiskSpace> {
         Arc::clone(&self.space)
     }
@@ -141,13 +142,13 @@ impl Drop for SpaceMonitor {
     }
 }
 
-struct Task {
+struct MonitorTask {
     env: Env,
     folder: PathBuf,
     configured_bytes: Option<u64>,
     file_bytes: u64,
     space: Arc<DiskSpace>,
-    /// The size of the reserve file; None until the folder has been looked at.
+    /// The size of the reserve file; None if it must be read from the disk.
     reserve_bytes: Option<u64>,
     /// When the reserve file may be created again, by the monotonic clock.
     reserve_not_before: Duration,
@@ -160,28 +161,29 @@ fn default_threshold(total_bytes: u64, file_bytes: u64) -> u64 {
         .min(total_bytes / 4)
 }
 
-/// The size of a reserve file that should replace the present one. It leaves a margin above the free space at which it is released.
+/// Returns the size of a larger reserve file that should replace the present one, if any. The size leaves a margin above the free space at
+/// which the reserve is released.
 fn larger_reserve(present: u64, available: u64, threshold: u64) -> Option<u64> {
-    let (eighth, whole) = (threshold / 8, threshold / 2);
-    let bytes = available.saturating_sub(3 * eighth).min(whole);
-    (bytes > present && (bytes == whole || bytes - present >= eighth)).then_some(bytes)
+    let (eighth, bytes_max) = (threshold / 8, threshold / 2);
+    let bytes = available.saturating_sub(3 * eighth).min(bytes_max);
+    (bytes > present && (bytes == bytes_max || bytes - present >= eighth)).then_some(bytes)
 }
 
-impl Task {
+impl MonitorTask {
     async fn run(mut self) {
         loop {
-            // After an error, the last measurement stands until the next one.
-            let interval = self.tend().await.unwrap_or(INTERVALS[2]);
-            let _ = timeout(interval, self.space.stale.notified()).await;
+            // After an error, the previous measurement stays in effect until the next one.
+            let interval = self.run_once().await.unwrap_or(INTERVALS[2]);
+            let _ = timeout(interval, self.space.measurement_needed.notified()).await;
         }
     }
 
-    /// Measures, and creates the reserve file if it is due. Returns the time until the next measurement.
-    async fn tend(&mut self) -> io::Result<Duration> {
+    /// Measures the disk, and creates or enlarges the reserve file if that is due. Returns the time until the next measurement.
+    async fn run_once(&mut self) -> io::Result<Duration> {
         let (available, threshold) = self.measure().await?;
-        let is_roomy = available.saturating_sub(threshold) >= ROOMY_BYTES;
+        let has_ample_space = available.saturating_sub(threshold) >= AMPLE_SPACE_BYTES;
         let (path, reserve) = (self.folder.join(RESERVE_FILE), self.reserve_bytes.unwrap_or(0));
-        if !is_roomy
+        if !has_ample_space
             && self.env.clock.monotonic() >= self.reserve_not_before
             && let Some(bytes) = larger_reserve(reserve, available, threshold)
         {
@@ -193,7 +195,7 @@ impl Task {
                 return Err(error);
             }
         }
-        Ok(INTERVALS[if self.space.pressure().is_some() { 0 } else { 1 + usize::from(is_roomy) }])
+        Ok(INTERVALS[if self.space.pressure().is_some() { 0 } else { 1 + usize::from(has_ample_space) }])
     }
 
     /// Publishes the available bytes and the threshold, and returns both. Deletes the reserve file if its space is needed.
@@ -213,7 +215,7 @@ impl Task {
         let threshold = configured.unwrap_or_else(|| default_threshold(total, self.file_bytes));
         let available = usable.saturating_add(reserve);
         let is_needed = usable < threshold / 4;
-        let is_outdated = reserve > threshold / 2 || available.saturating_sub(threshold) >= 2 * ROOMY_BYTES;
+        let is_outdated = reserve > threshold / 2 || available.saturating_sub(threshold) >= 2 * AMPLE_SPACE_BYTES;
         if reserve > 0 && (is_needed || is_outdated) {
             self.env.disk.remove(&path).await?;
             if is_needed {
@@ -247,7 +249,8 @@ impl Task {
         if self.env.disk.space(&self.folder).await?.usable <= free_before.saturating_sub(bytes / 2) {
             return Ok(());
         }
-        // This file system reserves nothing, and may compress what is written. The file is always as long as what it holds.
+        // The allocation reserved nothing on this file system, so write real data, which is random because the file system may compress it.
+        // Truncating first keeps the file's length equal to the space that it holds.
         file.truncate(0).await?;
         let mut piece = vec![0; PIECE_BYTES];
         self.env.entropy.fill(&mut piece);

@@ -1,4 +1,4 @@
-//! A shard's store: its parts, its options, its end.
+//! `FileStore` and its options: construction, the background tasks, and shutdown.
 
 use std::{
     path::Path,
@@ -18,23 +18,23 @@ use crate::{
     writer::Writer,
 };
 
-/// Told why the process must end, before anything is answered.
+/// The handler that is called with the reason when the process must stop, because the state on disk can no longer be trusted.
 pub type Fatal = Arc<dyn Fn(String) + Send + Sync>;
 
-/// How a shard's files are kept.
+/// The settings of a shard's file store.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The full length of a journal file. Files may grow beyond it.
+    /// The target length of a journal file. A file may grow beyond it.
     pub file_bytes: u64,
-    /// How much of a file is allocated when it is begun, at least twice the reserve. It grows with the load.
+    /// The space that is preallocated for a new file; at least twice the reserve is used. The amount grows with the load.
     pub first_bytes: u64,
-    /// Kept for entries that free space when the disk is full; at most a quarter of `file_bytes`.
+    /// The space held back on a full disk for entries that free space. At most a quarter of `file_bytes` is used.
     pub reserve_bytes: u64,
-    /// How many sealed files are kept open.
+    /// The most sealed files that are kept open.
     pub handles_max: usize,
-    /// The cache of index blocks of sealed files.
+    /// The capacity of the cache for segments' index blocks.
     pub index_cache_bytes: u64,
-    /// The free space of the disk, if it is watched.
+    /// The disk's available space, if it is monitored.
     pub space: Option<Arc<DiskSpace>>,
 }
 
@@ -52,28 +52,28 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The most space to allocate ahead of the writer.
+    /// Returns the most space that may be preallocated ahead of the writer.
     pub(crate) fn headroom_bytes(&self) -> u64 {
         self.space.as_ref().map_or(u64::MAX, |space| space.headroom_bytes())
     }
 
-    /// Counts bytes that the store took of the disk.
+    /// Reports disk space that the store has used to the space monitor.
     pub(crate) fn consumed(&self, bytes: u64) {
         self.space.iter().for_each(|space| space.consumed(bytes));
     }
 
-    /// Has the disk measured again, because the store ran out of space or freed some.
+    /// Triggers a new measurement of the disk, because the store ran out of space or freed some.
     pub(crate) fn measure_soon(&self) {
         self.space.iter().for_each(|space| space.measure_soon());
     }
 
-    /// Kept for entries that free space when the disk is full.
+    /// Returns the effective reserve: the space held back on a full disk for entries that free space.
     pub(crate) fn reserve(&self) -> u64 {
         self.reserve_bytes.min(self.file_bytes / 4)
     }
 }
 
-/// One shard's folder. Its two tasks end when it is dropped.
+/// The store for one shard's directory. Dropping it stops its flush and preallocation tasks.
 pub struct FileStore {
     pub(crate) shared: Arc<Shared>,
     pub(crate) reader: Reader,
@@ -84,7 +84,7 @@ pub struct FileStore {
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// What `open` found out.
+/// The state that `open` recovered from the directory.
 pub(crate) struct Parts {
     pub(crate) catalog: Catalog,
     pub(crate) writer: Writer,
@@ -98,7 +98,7 @@ impl FileStore {
         shard: ShardId,
         options: Options,
         fatal: Fatal,
-        parts: Parts,
+        recovered: Parts,
     ) -> Self {
         let reader = Reader::new(&options);
         let shared = Arc::new(Shared {
@@ -107,9 +107,9 @@ impl FileStore {
             shard,
             options,
             fatal,
-            writer: Mutex::new(parts.writer),
-            catalog: Mutex::new(parts.catalog),
-            heads: Mutex::new(parts.heads),
+            writer: Mutex::new(recovered.writer),
+            catalog: Mutex::new(recovered.catalog),
+            heads: Mutex::new(recovered.heads),
             gate: Gate::default(),
             dirty: Notify::new(),
             work: Notify::new(),
@@ -141,13 +141,13 @@ impl FileStore {
         }
     }
 
-    /// How many times the journal was synced since it was opened.
+    /// Returns the number of journal syncs since the store was opened.
     pub fn syncs(&self) -> u64 {
         self.shared.syncs.load(Ordering::Relaxed)
     }
 
-    /// Ends the tasks and refuses all that waits; what was answered Ok is durable anyway. Await it before the same
-    /// folder is opened again in this process.
+    /// Stops the tasks and rejects all pending writes. Entries that were acknowledged are already durable. Await this before the same
+    /// directory is opened again in this process.
     pub async fn close(&self) {
         self.shared.close();
         let tasks = std::mem::take(&mut *self.tasks.lock());
@@ -155,8 +155,8 @@ impl FileStore {
             task.abort();
             let _ = task.await;
         }
-        drop(self.merge_turn.lock().await); // a merge that is being completed
-        drop(self.shared.resize_turn.lock().await); // a file that is being cut
+        drop(self.merge_turn.lock().await); // waits for a merge that is committing
+        drop(self.shared.resize_turn.lock().await); // waits for a resize in progress
         self.shared.gate.close();
     }
 }

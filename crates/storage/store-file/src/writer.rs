@@ -1,9 +1,9 @@
-//! The state of the writer: the active file, the puts that wait, and the entries that are staged. `placing` gives
-//! each put its place in the file, in order of arrival; `flush` writes the entries. A put waits in the queue only
-//! while the file grows, or while a roll needs its next file.
+//! The writer's state: the active file, the queued operations, and the staged entries. `placing` assigns each put its position in the file,
+//! in order of arrival, and `flush` writes the entries. A put waits in the queue only while the file grows, or while a roll waits for its
+//! next file.
 //!
-//! Invariants: Entries lie back to back. The last [`TRAILER_BYTES`] of an unsealed file stay zero, so that no payload
-//! is mistaken for a trailer.
+//! Invariants: Entries are contiguous. The last [`TRAILER_BYTES`] of an unsealed file stay zero, so that no payload is mistaken for a
+//! trailer.
 
 use std::{collections::VecDeque, path::PathBuf, sync::Arc};
 
@@ -20,43 +20,43 @@ use crate::{
     staged::{STAGED_BYTES, Staged},
 };
 
-/// Where puts go.
+/// The append state of the journal's active file.
 pub(crate) struct Writer {
     /// The active file's first slot.
     pub(crate) first: Slot,
     pub(crate) file: Arc<dyn File>,
     /// The same file, opened for appending.
     pub(crate) appender: Arc<dyn File>,
-    /// Where the next entry goes.
+    /// The position of the next entry.
     pub(crate) end: u64,
-    /// Counts the bytes of all entries since the store was opened.
+    /// The total size of the entries that were put since the store was opened.
     pub(crate) put_bytes: u64,
-    /// Up to here the disk has promised space.
+    /// The position up to which the active file is preallocated.
     pub(crate) allocated: u64,
-    /// How much space is kept ahead of `end`.
+    /// Decides how much space is preallocated beyond `end`.
     pub(crate) ahead: Ahead,
-    /// The length of the active file is being changed. A roll waits for that: a file that is sealed must keep its length.
+    /// True while the active file is being resized. A roll waits for the resize, because a sealed file must keep its length.
     pub(crate) resizing: bool,
-    /// A write broke off on a full disk: there may be garbage after `end`.
+    /// True after a write failed on a full disk, which may have left garbage after `end`.
     pub(crate) torn: bool,
-    /// The file after the active one.
+    /// The preallocated file that becomes active at the next roll.
     pub(crate) spare: Option<Spare>,
     pub(crate) queue: VecDeque<Waiting>,
-    /// The lowest slot whose put was refused, until it is put again, or one below it. Whoever put it may not know yet, and ask
-    /// for a roll that counts on it.
+    /// The lowest slot whose put was rejected; cleared when that slot or a lower one is put again. The caller may not have seen the
+    /// rejection yet, and may request a roll that assumes the entry exists.
     pub(crate) refused: Option<Slot>,
-    /// Counts what was staged; what is synced up to a count is durable.
-    pub(crate) written: u64,
+    /// The ticket of the latest staged write. Tickets count up from 1, and all writes up to `synced_ticket` are durable.
+    pub(crate) staged_ticket: u64,
     pub(crate) synced: u64,
-    /// What is to be written, in order.
+    /// The groups of entries that wait for the flush task, in order.
     pub(crate) staged: VecDeque<Staged>,
-    /// Sorted by ticket.
+    /// The callers that wait for a sync, sorted by ticket.
     pub(crate) waiters: VecDeque<Waiter>,
-    /// Why nothing more is written.
+    /// The reason why the store has stopped accepting writes; None while it is running.
     pub(crate) dead: Option<String>,
 }
 
-/// An allocated file without a first slot.
+/// A preallocated file with a temporary name, which gets its first slot at the next roll.
 pub(crate) struct Spare {
     pub(crate) file: Arc<dyn File>,
     /// The same file, opened for appending.
@@ -65,7 +65,7 @@ pub(crate) struct Spare {
     pub(crate) bytes: u64,
 }
 
-/// An entry on its way.
+/// A request to append one entry.
 pub(crate) struct Put {
     pub(crate) key: Key,
     pub(crate) value: Value,
@@ -74,49 +74,49 @@ pub(crate) struct Put {
     pub(crate) done: oneshot::Sender<Result<(), PutError>>,
 }
 
-/// What waits for the preallocation, in order.
+/// An operation that is queued until the preallocation task has allocated space for it or for an earlier operation.
 pub(crate) enum Waiting {
     Put(Put),
     Roll {
         at: Slot,
         done: oneshot::Sender<Result<(), SegmentError>>,
     },
-    /// Entries of so many bytes are to be put; told when there is space, or when there is none.
+    /// A request for space for `bytes` of entries. `done` is signaled when the allocation has succeeded or failed.
     Room {
         bytes: u64,
         done: oneshot::Sender<()>,
     },
 }
 
-/// What to say once all up to a ticket is durable.
+/// The response that a waiter gets once all writes up to its ticket are durable.
 pub(crate) enum After {
     Written,
     Exists,
 }
 
-/// Who waits for a sync.
+/// A caller that waits until all writes up to `ticket` are durable.
 pub(crate) struct Waiter {
     pub(crate) ticket: u64,
     pub(crate) done: oneshot::Sender<Result<(), PutError>>,
     pub(crate) after: After,
 }
 
-/// What the preallocation is to do.
+/// The next allocation that the preallocation task should perform.
 pub(crate) enum Need {
     Nothing,
-    /// The queue's first item waits for `least` bytes in the active file; it and the puts behind it need `all`. A roll needs
-    /// none, but a file whose length is settled.
+    /// The first queued operation needs `bytes_min` in the active file, and `bytes_total` together with the puts behind it. A roll needs no
+    /// bytes, only a file that is neither torn nor being resized.
     Space {
         least: u64,
         all: u64,
     },
-    /// Nobody waits, but the active file should be longer.
+    /// No operation is waiting, but the active file should grow proactively.
     SpaceAhead,
     NextFile,
 }
 
 impl Waiter {
-    pub(crate) fn tell(self) {
+    pub(crate) fn notify(self) {
         let _ = self.done.send(match self.after {
             After::Written => Ok(()),
             After::Exists => Err(PutError::Exists),
@@ -125,7 +125,7 @@ impl Waiter {
 }
 
 impl Writer {
-    /// Bytes that entries may still take in the active file.
+    /// Returns the preallocated bytes that are still available for entries in the active file.
     pub(crate) fn space_left(&self) -> u64 {
         if self.torn {
             return 0;
@@ -133,34 +133,34 @@ impl Writer {
         self.allocated.saturating_sub(self.end + TRAILER_BYTES as u64)
     }
 
-    /// Whether entries of so many bytes fit, and the reserve is kept. The next file has it, if there is one.
+    /// Returns true if `bytes` of entries fit without using the reserve. If there is a spare file, it provides the reserve.
     pub(crate) fn has_room(&self, bytes: u64, reserve: u64) -> bool {
         bytes + if self.spare.is_none() { reserve } else { 0 } <= self.space_left()
     }
 
-    /// Whether all that was put is in the file.
+    /// Returns true if all puts are durable, nothing is queued, and no failed write has left garbage.
     pub(crate) fn is_settled(&self) -> bool {
-        !self.torn && self.queue.is_empty() && self.synced == self.written
+        !self.torn && self.queue.is_empty() && self.synced == self.staged_ticket
     }
 
-    /// Whether there is more space than an idle shard needs, or than the load needed lately.
+    /// Returns true if more space is preallocated than an idle shard needs, or than the recent load needed.
     pub(crate) fn has_surplus(&self) -> bool {
         self.ahead.is_raised() || self.is_too_long() || self.has_surplus_spare()
     }
 
-    /// Whether the active file has more space than is needed.
+    /// Returns true if the active file has much more preallocated space than it needs.
     pub(crate) fn is_too_long(&self) -> bool {
         self.ahead.is_surplus(self.end, self.allocated)
     }
 
-    /// Whether the next file is too long, or not needed soon.
+    /// Returns true if there is a spare file that is too large, or is not needed soon.
     pub(crate) fn has_surplus_spare(&self) -> bool {
         let is_surplus =
             |spare: &Spare| self.ahead.is_surplus(0, spare.bytes) || !self.ahead.wants_next_file(self.end);
         self.spare.as_ref().is_some_and(is_surplus)
     }
 
-    /// What is to be made before somebody waits for it.
+    /// Returns the allocation to perform proactively, before an operation has to wait for it.
     pub(crate) fn need_ahead(&self) -> Need {
         if self.dead.is_some() {
             Need::Nothing
@@ -173,7 +173,7 @@ impl Writer {
         }
     }
 
-    /// What the queue's first puts need.
+    /// Returns the space that the puts at the front of the queue need.
     pub(crate) fn need_of_puts(&self) -> Need {
         let mut bytes = self.queue.iter().map_while(|waiting| match waiting {
             Waiting::Put(put) => Some(u64::from(put.bytes)),
@@ -183,7 +183,8 @@ impl Writer {
         Need::Space { least, all: least + bytes.sum::<u64>() }
     }
 
-    /// Stages pieces at `position` of the active file; `key` is the entry that they are, `rename` the name of a new file.
+    /// Stages `pieces` at `position` in the active file. `entry` has their key and write notification, unless they are a file header.
+    /// `rename` has the temporary and final paths of a new file.
     pub(crate) fn stage(
         &mut self,
         position: u64,
@@ -191,9 +192,9 @@ impl Writer {
         entry: Option<(Key, Written)>,
         rename: Option<(PathBuf, PathBuf)>,
     ) {
-        self.written += 1;
-        let goes_on = |last: &Staged| last.first == self.first && last.bytes < STAGED_BYTES;
-        if self.staged.back().is_none_or(|last| !goes_on(last)) {
+        self.staged_ticket += 1;
+        let can_extend = |last: &Staged| last.first == self.first && last.bytes < STAGED_BYTES;
+        if self.staged.back().is_none_or(|last| !can_extend(last)) {
             self.staged.push_back(Staged {
                 first: self.first,
                 file: Arc::clone(&self.appender),
@@ -212,39 +213,39 @@ impl Writer {
         last.bytes += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
         last.pieces.extend(pieces);
         last.allocated = self.allocated;
-        last.ticket = self.written;
+        last.ticket = self.staged_ticket;
         if let Some((key, written)) = entry {
             last.keys.push(key);
             last.written.push(written);
         }
     }
 
-    /// Refuses all that waits.
-    pub(crate) fn refuse_all(&mut self, why: &str) {
+    /// Drops the staged entries, and rejects all waiters and queued operations.
+    pub(crate) fn refuse_all(&mut self, reason: &str) {
         self.staged.clear();
         for waiter in self.waiters.drain(..) {
-            let _ = waiter.done.send(Err(PutError::Refused(why.to_owned())));
+            let _ = waiter.done.send(Err(PutError::Refused(reason.to_owned())));
         }
-        self.refuse_queue(why);
+        self.refuse_queue(reason);
     }
 
-    /// Refuses the queue. What waits behind a put that is refused counts on its slot: a roll after it would begin the
-    /// next file in front of the entry that fills the slot later.
-    pub(crate) fn refuse_queue(&mut self, why: &str) {
-        self.queue.drain(..).for_each(|waiting| waiting.refuse(why));
+    /// Rejects all queued operations. They rely on the slot of the rejected put before them: a queued roll would start the next file before
+    /// the entry that later fills that slot.
+    pub(crate) fn refuse_queue(&mut self, reason: &str) {
+        self.queue.drain(..).for_each(|waiting| waiting.refuse(reason));
     }
 
-    /// Puts were refused, or taken back.
+    /// Records that the puts of these slots were rejected or aborted.
     pub(crate) fn note_refused(&mut self, slots: impl Iterator<Item = Slot>) {
         self.refused = self.refused.into_iter().chain(slots).min();
     }
 }
 
 impl Waiting {
-    pub(crate) fn refuse(self, why: &str) {
+    pub(crate) fn refuse(self, reason: &str) {
         match self {
-            Self::Put(put) => drop(put.done.send(Err(PutError::Refused(why.to_owned())))),
-            Self::Roll { done, .. } => drop(done.send(Err(SegmentError::Io(why.to_owned())))),
+            Self::Put(put) => drop(put.done.send(Err(PutError::Refused(reason.to_owned())))),
+            Self::Roll { done, .. } => drop(done.send(Err(SegmentError::Io(reason.to_owned())))),
             Self::Room { done, .. } => drop(done.send(())),
         }
     }

@@ -1,5 +1,5 @@
-//! The URL of a store, such as `s3://bucket/prefix?region=eu-central-1`. Pure.
-//! Invariant: no secret comes in by a URL, and no message repeats a parameter's value.
+//! Parses the URL of an object store, such as `s3://bucket/prefix?region=eu-central-1`. Does no I/O. Invariant: a URL can't carry a secret,
+//! and no error message repeats a parameter's value.
 
 use std::{collections::BTreeMap, fmt, net::IpAddr, path::PathBuf};
 
@@ -8,7 +8,7 @@ use url::{Host, Url};
 
 use crate::error::UrlError;
 
-/// Which kind of store.
+/// The kind of object store, as selected by the URL's scheme.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     S3,
@@ -30,18 +30,18 @@ impl Kind {
     }
 }
 
-/// A place in a store.
+/// A parsed store URL: the bucket, the key prefix and the parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) kind: Kind,
-    /// The bucket, the container or the folder.
+    /// The bucket, the Azure container, or the local directory.
     pub(crate) bucket: String,
-    /// What the names of all objects begin with.
+    /// The common prefix of all object names.
     pub(crate) prefix: Path,
     parameters: BTreeMap<String, String>,
 }
 
-/// As people write it, without parameters.
+/// Formats the address as a URL without its parameters.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = match self.kind {
@@ -86,12 +86,12 @@ impl Address {
         Ok(Self { kind, bucket: bucket.to_owned(), prefix, parameters })
     }
 
-    /// A parameter's value.
+    /// Returns the value of a query parameter.
     pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.get(name).map(String::as_str)
     }
 
-    /// A parameter that is true or false.
+    /// Parses a query parameter that must be `true` or `false`.
     pub(crate) fn flag(&self, name: &'static str) -> Result<Option<bool>, UrlError> {
         match self.parameter(name) {
             None => Ok(None),
@@ -101,29 +101,30 @@ impl Address {
         }
     }
 
-    /// The folder of a `file` URL.
+    /// Returns the directory of a `file` URL.
     pub(crate) fn folder(&self) -> PathBuf {
         PathBuf::from(&self.bucket)
     }
 
-    /// The endpoint of the URL, or else this one. Plain HTTP is for this machine, unless the URL or else `allow_http` allows it.
-    pub(crate) fn endpoint(&self, or: Option<&str>, allow_http: bool) -> Result<Option<Url>, UrlError> {
-        let Some(text) = self.parameter("endpoint").or(or) else { return Ok(None) };
+    /// Returns the URL's `endpoint` parameter, or else `fallback`. Plain HTTP is accepted only for the local machine, unless the URL's
+    /// `allow_http` parameter or, in its absence, the `allow_http` argument permits it.
+    pub(crate) fn endpoint(&self, fallback: Option<&str>, allow_http: bool) -> Result<Option<Url>, UrlError> {
+        let Some(text) = self.parameter("endpoint").or(fallback) else { return Ok(None) };
         let url = Url::parse(text).map_err(|_| UrlError::InvalidEndpoint)?;
         if url.host().is_none() {
             return Err(UrlError::InvalidEndpoint);
         }
         match url.scheme() {
             "https" => Ok(Some(url)),
-            "http" if is_here(&url) || self.flag("allow_http")?.unwrap_or(allow_http) => Ok(Some(url)),
+            "http" if is_loopback_url(&url) || self.flag("allow_http")?.unwrap_or(allow_http) => Ok(Some(url)),
             "http" => Err(UrlError::UnencryptedEndpoint),
             _ => Err(UrlError::InvalidEndpoint),
         }
     }
 }
 
-/// Whether a server is on this machine.
-pub(crate) fn is_here(url: &Url) -> bool {
+/// Returns true if the URL's host is `localhost` or a loopback address.
+pub(crate) fn is_loopback_url(url: &Url) -> bool {
     match url.host() {
         Some(Host::Domain(name)) => name == "localhost" || name.ends_with(".localhost"),
         Some(Host::Ipv4(ip)) => IpAddr::V4(ip).is_loopback(),
@@ -144,8 +145,8 @@ mod tests {
     }
 
     #[test]
-    fn urls() {
-        for (url, wanted) in [
+    fn parses_urls() {
+        for (url, expected) in [
             ("s3://bucket", "s3://bucket {}"),
             ("s3://Bucket_1/", "s3://Bucket_1 {}"),
             (
@@ -157,13 +158,13 @@ mod tests {
             ("az://container/klamm?account=a", r#"az://container/klamm {"account": "a"}"#),
             ("file:///tmp/a%20folder", "file:///tmp/a folder {}"),
         ] {
-            assert_eq!(parsed(url), wanted);
+            assert_eq!(parsed(url), expected);
         }
     }
 
     #[test]
-    fn mistakes_are_told_without_secrets() {
-        for (url, said) in [
+    fn url_errors_do_not_reveal_secrets() {
+        for (url, expected) in [
             ("bucket/prefix", "not valid"),
             ("http://bucket", "http:// is not an object store"),
             ("s3:///prefix", "names no bucket"),
@@ -172,16 +173,16 @@ mod tests {
             ("file:///tmp?region=S3CRET", "unknown parameter, region: there are none"),
             ("file://host/tmp", "no folder of this machine"),
         ] {
-            let told = parsed(url);
-            assert!(told.contains(said) && !told.contains("S3CRET"), "{url}: {told}");
+            let message = parsed(url);
+            assert!(message.contains(expected) && !message.contains("S3CRET"), "{url}: {message}");
         }
     }
 
     #[test]
-    fn plain_http_is_for_this_machine() {
-        let endpoint = |url: &str, or| {
+    fn plain_http_needs_loopback_or_allow_http() {
+        let endpoint = |url: &str, fallback| {
             let endpoint =
-                Address::parse(url).unwrap().endpoint(or, false).map_err(|error| error.to_string());
+                Address::parse(url).unwrap().endpoint(fallback, false).map_err(|error| error.to_string());
             endpoint.map(|endpoint| endpoint.map(|endpoint| endpoint.to_string()))
         };
         let found = |text: &str| Ok(Some(text.to_owned()));

@@ -1,6 +1,8 @@
-//! Where credentials for S3 come from. In order: keys in the environment, a web identity, the profile `AWS_PROFILE`, the container's
+//! Selects the source of S3 credentials. In order: keys in the environment, a web identity, the profile `AWS_PROFILE`, the container's
 //! endpoint, the default profile, the instance's metadata service.
-//! Invariant: a source that the environment names and can't be used is an error. The next source would be another identity.
+//!
+//! Invariant: if the environment names a source that can't be used, that is an error. Falling back to the next source would switch to
+//! another identity.
 
 mod profile;
 mod temporary;
@@ -43,12 +45,12 @@ pub(crate) struct Role {
     duration_s: Option<String>,
 }
 
-/// The domain of a region's services.
+/// Returns the DNS domain of a region's AWS services.
 pub(crate) fn domain(region: &str) -> &'static str {
     if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" }
 }
 
-/// The source that the environment selects, and the profile in use. That is empty if none is.
+/// Returns the credential source that the environment selects, and the profile in use. The profile is empty if none is used.
 pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), ConfigError> {
     if let Some(source) = from_environment(options)? {
         return Ok((source, Profile::default()));
@@ -63,7 +65,7 @@ pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), ConfigErro
         match default_profile(options) {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {}
-            // Nobody chose it for Klamm: it may be that of a person who logs in to this instance.
+            // The default profile was not chosen for Klamm, and may belong to a person who logs in to this instance, so only warn.
             Err(error) => {
                 let why = error.to_string();
                 tracing::warn!(why, "the default AWS profile can't be used; trying the instance's role")
@@ -73,7 +75,7 @@ pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), ConfigErro
     Ok((machine, Profile::default()))
 }
 
-/// None if there is none, or it has no credentials.
+/// Returns the default profile and its credential source; None if the profile does not exist or has no credentials.
 fn default_profile(options: &Options) -> Result<Option<(Source, Profile)>, ProfileError> {
     let profiles = Profiles::load(options)?;
     let Ok(profile) = profiles.get("default") else { return Ok(None) };
@@ -100,17 +102,17 @@ fn from_environment(options: &Options) -> Result<Option<Source>, ConfigError> {
     }))
 }
 
-/// What providers are made with.
-pub(crate) struct Providers<'a> {
+/// The settings and the HTTP client from which credential providers are created.
+pub(crate) struct ProviderFactory<'a> {
     pub(crate) options: &'a Options,
     pub(crate) region: &'a str,
     pub(crate) http: HttpClient,
-    /// Without credentials. The library offers its own providers only as a part of a store.
+    /// A builder without credentials. `object_store` exposes its built-in providers only as part of a store.
     pub(crate) builder: &'a AmazonS3Builder,
 }
 
-impl Providers<'_> {
-    /// A source's provider. No request is made yet.
+impl ProviderFactory<'_> {
+    /// Creates the provider for a credential source. No request is made yet.
     pub(crate) fn of(&self, source: Source) -> Result<AwsCredentialProvider, ConfigError> {
         match source {
             Source::Keys(keys) => Ok(Arc::new(StaticCredentialProvider::new(keys))),

@@ -1,9 +1,9 @@
-//! A whole store behind one URL.
+//! The storage backend for one object store URL. Its objects are laid out as follows:
 //!
 //! ```text
 //! <prefix>/shard/<number>/…     the journal of a shard
-//! <prefix>/blob/<name>          named values
-//! <prefix>/check/<random>       there for the moment of a check
+//! <prefix>/blob/<name>          blobs
+//! <prefix>/check/<random>       temporary objects of a check
 //! ```
 
 use std::sync::{Arc, OnceLock, atomic::AtomicBool};
@@ -29,27 +29,27 @@ use crate::{
     staging,
 };
 
-/// A store that a URL names, for example `s3://bucket/prefix?region=eu-central-1`. `options` is the environment: the
-/// variables that the store's own tools read, with their names. No request is made before the first call.
+/// Opens the store at a URL, such as `s3://bucket/prefix?region=eu-central-1`. `options` holds the environment variables that the store's
+/// own tools read, under their usual names. No request is made before the first call.
 pub fn open(url: &str, options: &Options) -> Result<Arc<dyn Backend>, ConnectError> {
     Ok(Arc::new(ObjectBackend::open(url, options)?))
 }
 
-/// An object store for a library that keeps objects of its own there.
+/// Direct access to an object store, for a library that manages its own objects there.
 pub struct Objects {
-    /// The same store as [`open`] gives it.
+    /// The same store as a backend, as [`open`] returns it.
     pub backend: Arc<dyn Backend>,
-    /// The store. Deletes and the parts of uploads are retried; other calls have no deadline and are made once.
+    /// The raw object store. Deletes and the parts of multipart uploads are retried; other calls have no deadline and are not retried.
     pub store: Arc<dyn ObjectStore>,
-    /// What the names of all objects begin with.
+    /// The common prefix of all object names.
     pub prefix: Path,
-    /// The URL without parameters, for people.
+    /// The URL without its parameters, for messages.
     pub place: String,
-    /// Whether it is a folder of this machine.
+    /// True if the store is a local directory.
     pub is_folder: bool,
 }
 
-/// What a URL names, as in [`open`].
+/// Opens the store at a URL for direct access. The arguments are as for [`open`].
 pub fn objects(url: &str, options: &Options) -> Result<Objects, ConnectError> {
     let backend = ObjectBackend::open(url, options)?;
     let (store, address) = (LibraryStore::wrap(&backend.client), &backend.address);
@@ -58,7 +58,7 @@ pub fn objects(url: &str, options: &Options) -> Result<Objects, ConnectError> {
     Ok(Objects { backend: Arc::new(backend), store, prefix, place, is_folder })
 }
 
-/// A store in this process's memory that takes as long as a cloud's, and counts as they do.
+/// Returns an in-memory store that simulates a cloud store's latency, and counts requests as a cloud store would.
 pub fn simulated() -> Arc<dyn Backend> {
     let usage = Arc::<Usage>::default();
     let store = Arc::new(Simulated::new(Arc::clone(&usage)));
@@ -67,7 +67,7 @@ pub fn simulated() -> Arc<dyn Backend> {
     Arc::new(ObjectBackend::new(client, address, Some(usage), true))
 }
 
-/// A store in this process's memory that responds at once, for several brokers in one process.
+/// Returns an in-memory store without added latency, for several brokers in one process.
 pub fn in_memory() -> Arc<dyn Backend> {
     let store = Arc::new(InMemory::new());
     let client = Client::new(Arc::clone(&store) as _).with_multipart(store).with_clock(Arc::new(OsClock::new()));
@@ -75,7 +75,7 @@ pub fn in_memory() -> Arc<dyn Backend> {
     Arc::new(ObjectBackend { pace: Pace::DATABASE, ..ObjectBackend::new(client, address, None, true) })
 }
 
-/// Deletes all objects under the prefix that a URL names.
+/// Deletes all objects under the URL's prefix. Fails if the URL has no prefix.
 pub async fn remove(url: &str, options: &Options) -> Result<(), ConnectError> {
     let ObjectBackend { client, address, .. } = &ObjectBackend::open(url, options)?;
     if address.prefix.is_root() {
@@ -89,14 +89,14 @@ pub async fn remove(url: &str, options: &Options) -> Result<(), ConnectError> {
 pub(crate) struct ObjectBackend {
     pub(crate) client: Client,
     pub(crate) address: Address,
-    /// None for a folder: nothing is sent.
+    /// The request counters; None if no requests are counted, as for a local directory.
     pub(crate) usage: Option<Arc<Usage>>,
-    /// Whether credentials were given.
+    /// True if credentials were configured, or none are needed.
     pub(crate) credentials: bool,
-    /// Whether the full check has passed.
+    /// True once the full check has passed.
     pub(crate) is_verified: AtomicBool,
     pace: Pace,
-    /// Removes a folder's abandoned staging files, from the first check until this is dropped.
+    /// The task that removes a local directory's abandoned staging files. It runs from the first check until this backend is dropped.
     sweeper: OnceLock<JoinSet<()>>,
 }
 

@@ -1,4 +1,4 @@
-//! Named values as objects: a value's name is the end of its object's.
+//! Stores blobs as objects. An object's name is the prefix followed by the blob's name.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use object_store::{ObjectStore, path::Path};
 
 use crate::{client::Client, failure::Failure};
 
-/// The named values under a prefix that holds nothing else.
+/// The blobs under a prefix that holds no other objects.
 #[derive(Debug)]
 pub struct ObjectBlobs {
     client: Client,
@@ -18,7 +18,7 @@ pub struct ObjectBlobs {
 }
 
 impl ObjectBlobs {
-    /// The values under a prefix, with the usual deadline for each call.
+    /// Creates a blob store under `prefix`, with the default deadline for each call.
     pub fn new(store: Arc<dyn ObjectStore>, prefix: Path) -> Self {
         Self::over(Client::new(store), prefix)
     }
@@ -27,17 +27,17 @@ impl ObjectBlobs {
         Self { client, prefix }
     }
 
-    /// With another deadline for each call.
+    /// Sets the deadline for each call.
     pub fn with_deadline(self, deadline: Duration) -> Self {
         Self { client: self.client.with_deadline(deadline), ..self }
     }
 
-    /// Sends a put or a get again that takes much longer than usual, by this clock.
+    /// Enables hedging: a put or a get that takes much longer than usual, as measured by `clock`, is sent again.
     pub fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
         Self { client: self.client.with_clock(clock), ..self }
     }
 
-    /// Reads a value, unless it has more than `bytes_max` bytes.
+    /// Reads a blob, unless it has more than `bytes_max` bytes.
     ///
     /// # Errors
     /// If the store fails.
@@ -46,7 +46,7 @@ impl ObjectBlobs {
     }
 
     fn path(&self, name: &str) -> Path {
-        name.split('/').fold(self.prefix.clone(), |path, word| path.join(word))
+        name.split('/').fold(self.prefix.clone(), |path, component| path.join(component))
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>, BlobError> {
@@ -89,7 +89,7 @@ impl Blobs for ObjectBlobs {
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
         let paths: Vec<_> = names.iter().map(|name| self.path(name)).collect();
-        let what = || names.first().map_or("delete", String::as_str);
-        self.client.delete(&paths).await.map_err(error(what()))
+        let first_name = || names.first().map_or("delete", String::as_str);
+        self.client.delete(&paths).await.map_err(error(first_name()))
     }
 }

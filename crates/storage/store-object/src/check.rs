@@ -1,7 +1,7 @@
-//! The check that a store offers what journals need: conditional creates, and strong reads and listings.
+//! Checks that a store offers the guarantees that journals need: conditional creates, and strongly consistent reads and listings.
 //!
-//! The full check writes a name several times, which takes seconds where a name takes one write a second (GCS, R2). Brokers also
-//! use the check as a health probe with a short deadline, so after one pass it only writes and reads a fresh name.
+//! The full check writes one name several times, which takes seconds on stores that allow one write per name per second (GCS, R2). Brokers
+//! also use the check as a health probe with a short deadline, so after one pass it only writes and reads a new name.
 
 use std::{slice, sync::atomic::Ordering, time::Duration};
 
@@ -19,11 +19,11 @@ use crate::{
     failure::{Failure, advice},
 };
 
-/// So many puts of one name are sent at once: one may win.
-const RIVALS: u8 = 4;
-/// How often a put is sent that has no effect.
-const TRIES: u32 = 8;
-/// How long a source of credentials that fails is retried. A pod's metadata service may start after the pod.
+/// The number of concurrent conditional puts of one name, of which at most one may succeed.
+const RACING_PUTS: u8 = 4;
+/// The most attempts for a put that keeps failing without taking effect.
+const ATTEMPTS_MAX: u32 = 8;
+/// How long a failing source of credentials is retried. A pod's metadata service may start after the pod.
 const CREDENTIALS_WAIT: Duration = Duration::from_secs(4);
 
 impl ObjectBackend {
@@ -32,7 +32,8 @@ impl ObjectBackend {
         let random = u128::from_be_bytes(entropy.bytes16());
         let folder = self.folder("check").join(format!("{random:032x}"));
         let (first, raced) = (folder.clone().join("first"), folder.clone().join("raced"));
-        // Alone: a wrong key is one failed request, and a store that does not answer is not asked to clean up.
+        // Send the first put alone, so that invalid credentials cost one failed request, and an unresponsive store gets no cleanup
+        // requests.
         self.create(&first, 0).await?;
         if self.is_verified.load(Ordering::Relaxed) {
             return self.probe(first).await;
@@ -63,7 +64,8 @@ impl ObjectBackend {
         read.map(drop)
     }
 
-    /// One put of several for one name must win, and what it put must be read, listed and kept. `first` was put before.
+    /// Checks that exactly one of several conditional puts of a name succeeds, and that its object can be read and listed and is not
+    /// overwritten. `first` must already exist.
     async fn verify(&self, folder: &Path, first: &Path, raced: &Path) -> Result<(), ConnectError> {
         let (overwrote, winners) = join(self.create(first, 1), self.race(raced)).await;
         let winners = winners?;
@@ -87,25 +89,26 @@ impl ObjectBackend {
         Ok(())
     }
 
-    /// The rivals whose create succeeded. One that is rejected for contention has lost.
+    /// Sends concurrent creates of one name, and returns the numbers of those that succeeded. A create that is rejected for contention
+    /// counts as lost.
     async fn race(&self, path: &Path) -> Result<Vec<u8>, ConnectError> {
-        let puts = (1..=RIVALS).map(|number| self.client.create(path, vec![Bytes::from(vec![number])]));
+        let puts = (1..=RACING_PUTS).map(|number| self.client.create(path, vec![Bytes::from(vec![number])]));
         let mut winners = Vec::new();
-        for (number, put) in (1..=RIVALS).zip(join_all(puts).await) {
+        for (number, put) in (1..=RACING_PUTS).zip(join_all(puts).await) {
             match put {
                 Ok(won) => winners.extend(won.then_some(number)),
                 Err(failure) if failure.is_contended() => {}
                 Err(failure) => return Err(self.advice(&failure)),
             }
         }
-        // A conflict can reject all of them.
+        // A conflict can reject all the concurrent creates.
         if winners.is_empty() && self.create(path, 0).await? {
             winners.push(0);
         }
         Ok(winners)
     }
 
-    /// Whether the name was free. Retries the failures after which certainly nothing was written.
+    /// Creates an object if it is absent, and returns true if it was. Retries only the failures that certainly wrote nothing.
     async fn create(&self, path: &Path, number: u8) -> Result<bool, ConnectError> {
         let clock = OsClock::new();
         let (deadline, mut failed) = (clock.monotonic() + CREDENTIALS_WAIT, 0);
@@ -116,7 +119,7 @@ impl ObjectBackend {
             };
             failed += 1;
             let awaits_credentials = !self.has_sent() && (failed == 1 || clock.monotonic() < deadline);
-            if failed == TRIES || failure.refused() || !(failure.is_contended() || awaits_credentials) {
+            if failed == ATTEMPTS_MAX || failure.refused() || !(failure.is_contended() || awaits_credentials) {
                 return Err(self.advice(&failure));
             }
             sleep(backoff(&failure, failed)).await;
@@ -132,13 +135,13 @@ impl ObjectBackend {
         }
     }
 
-    /// Whether a put was sent to the bucket. Earlier failures come from the source of credentials.
+    /// Returns true if a put has been sent to the bucket. Any failure before that comes from the source of credentials.
     fn has_sent(&self) -> bool {
         self.usage.as_ref().is_none_or(|usage| usage.count(Request::Put).requests > 0)
     }
 
-    fn refused(&self, what: &str) -> ConnectError {
-        ConnectError::Refused(format!("{}: {what}", self.address))
+    fn refused(&self, reason: &str) -> ConnectError {
+        ConnectError::Refused(format!("{}: {reason}", self.address))
     }
 
     fn advice(&self, failure: &Failure) -> ConnectError {
@@ -154,11 +157,11 @@ impl ObjectBackend {
             return self
                 .refused(&format!("there are no credentials: set {variables} (the machine's own: {cause})"));
         }
-        let what = if sent { "" } else { "the source of credentials: " };
+        let context = if sent { "" } else { "the source of credentials: " };
         match advice(failure) {
-            ConnectError::Refused(why) => self.refused(&format!("{what}{why}")),
-            ConnectError::Unreachable(why) => {
-                ConnectError::Unreachable(format!("{}: {what}{why}", self.address))
+            ConnectError::Refused(reason) => self.refused(&format!("{context}{reason}")),
+            ConnectError::Unreachable(reason) => {
+                ConnectError::Unreachable(format!("{}: {context}{reason}", self.address))
             }
         }
     }

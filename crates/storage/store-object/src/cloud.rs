@@ -14,8 +14,8 @@ use object_store::{
 use url::Url;
 
 use crate::{
-    address::{Address, is_here},
-    aws::{self, Providers, Source},
+    address::{Address, is_loopback_url},
+    aws::{self, ProviderFactory, Source},
     environment::{Options, flag, settings, variable},
     error::ConfigError,
     failure::error_summary,
@@ -84,7 +84,7 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
     }
     // Payloads are not signed if TLS protects them, or if the endpoint is on this machine. Signing takes 0.7 s per GB, as much as all the
     // broker's other work on those bytes.
-    let is_secure = endpoint.scheme() == "https" || is_here(&endpoint);
+    let is_secure = endpoint.scheme() == "https" || is_loopback_url(&endpoint);
     let builder = AmazonS3Builder::new()
         .with_bucket_name(&address.bucket)
         .with_region(region)
@@ -95,7 +95,7 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
         .with_http_connector(connections.clone());
     let builder = aws::uploads::configure(builder, address, options)?;
     let has_credentials = !matches!(source, Source::Instance);
-    let providers = Providers { options, region, http: HttpClient::new(connections), builder: &builder };
+    let providers = ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
     let provider = with_fallback(&providers.of(source)?);
     let store = builder.with_credentials(provider).build();
     Ok(Cloud::new(store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?, has_credentials))

@@ -7,7 +7,7 @@ use klamm_env::Disk;
 use klamm_model::{Offset, PartitionId, ShardId, Slot};
 use klamm_records::BatchHeader;
 use klamm_store::{BatchAt, BatchTime, Place, SegmentId};
-use klamm_store_file::offline::{Listed, RawFile, encode_segment};
+use klamm_store_file::offline::{ListedFile, RawFile, encode_segment};
 
 use crate::RecoveryError;
 
@@ -15,7 +15,7 @@ use crate::RecoveryError;
 pub(crate) struct Segment {
     pub(crate) shard: ShardId,
     /// None for the one after the last file, which can only get fillers.
-    pub(crate) listed: Option<Listed>,
+    pub(crate) listed: Option<ListedFile>,
     pub(crate) slots: Range<Slot>,
     /// Whether it, or the journal just before it, may have lost batches.
     pub(crate) has_loss: bool,

@@ -11,7 +11,7 @@ use klamm_store::{
     index::{block_bytes, check_block, decode_block, decode_directory},
 };
 
-use super::{Listed, read_or_zero_fill};
+use super::{ListedFile, read_or_zero_fill};
 use crate::{
     OpenError,
     format::{
@@ -28,7 +28,7 @@ const SEARCH_FACTOR_MAX: u64 = 4;
 /// The possibly damaged contents of a journal file or a merged segment.
 pub struct RawFile {
     /// The file's id, path and shard.
-    pub listed: Listed,
+    pub listed: ListedFile,
     /// The file's contents, without the preallocated space at its end.
     pub bytes: Bytes,
 }
@@ -57,7 +57,7 @@ pub struct RawIndex {
 
 impl RawFile {
     /// Reads a file into memory, and substitutes zeros for the pages that the disk can't read.
-    pub async fn read(disk: &dyn Disk, listed: &Listed) -> Result<Self, OpenError> {
+    pub async fn read(disk: &dyn Disk, listed: &ListedFile) -> Result<Self, OpenError> {
         let read = async {
             let file = disk.open(&listed.path, OpenMode::Read).await?;
             let end = file.data_end().await?.min(file.size().await?);
@@ -69,7 +69,7 @@ impl RawFile {
 
     /// Returns true if a journal file starts with a valid header that matches its shard and name.
     pub fn has_header(&self) -> Result<bool, OpenError> {
-        let Listed { id, path, shard, .. } = &self.listed;
+        let ListedFile { id, path, shard, .. } = &self.listed;
         match FileHeader::decode(&self.bytes) {
             Ok(header) => Ok(header == FileHeader { shard: *shard, first: id.first }),
             Err(FormatError::Damaged(_)) => Ok(false),

@@ -52,7 +52,7 @@ pub(super) async fn resume_active_file(
 }
 
 /// Creates a new active file: the journal's first, or the one after the last sealed file.
-pub(super) async fn begin(
+pub(super) async fn create_active_file(
     disk: &Arc<dyn Disk>,
     journal: &Path,
     shard: ShardId,

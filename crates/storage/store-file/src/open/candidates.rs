@@ -46,7 +46,7 @@ pub(super) async fn segment_ids(
             Some(id) => drop(ids.insert(id)),
             None => {
                 let folder = journal.display();
-                tracing::warn!(shard = shard.0, %folder, name, "a file is none of the journal's and is left alone");
+                tracing::warn!(shard = shard.0, %folder, name, "ignoring a file that does not belong to the journal");
             }
         }
     }

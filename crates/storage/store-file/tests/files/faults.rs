@@ -1,4 +1,4 @@
-//! A disk over the disk that fails, or waits, on request.
+//! A wrapper around the real disk that injects errors and delays, and tests of syncs and write failures that use it.
 
 use std::{
     future::poll_fn,
@@ -23,40 +23,40 @@ use klamm_store_file::{FileStore, Opened, Options};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::temp::{SHARD, Temp, entry, key, keys, no_fatal, put, small};
+use crate::temp::{SHARD, Temp, entry, key, keys, no_fatal, put, small_files};
 
 #[derive(Default)]
 pub(crate) struct Faults {
     sync_error: AtomicBool,
     write_error: AtomicBool,
-    /// No allocation succeeds.
+    /// If true, every allocation fails with a full disk.
     pub(crate) full: AtomicBool,
-    /// The next so many allocations fail.
-    pub(crate) refusals: AtomicU64,
-    /// Allocations wait for permits.
-    pub(crate) allocations: Mutex<Option<Arc<Semaphore>>>,
-    /// A write stops after so many bytes and says that the disk is full.
+    /// The number of upcoming allocations that fail.
+    pub(crate) allocation_failures: AtomicU64,
+    /// If set, each allocation waits for a permit.
+    pub(crate) allocation_gate: Mutex<Option<Arc<Semaphore>>>,
+    /// If not 0, the next write stops after this many bytes and reports a full disk.
     pub(crate) write_full_after: AtomicU64,
-    /// The next rename has its effect, and then fails with this number of Linux's.
+    /// If not 0, the next rename takes effect and then fails with this errno.
     pub(crate) rename_error: AtomicI32,
-    /// The next sync says that the disk is full.
+    /// If true, the next sync reports a full disk.
     pub(crate) sync_full: AtomicBool,
-    /// Opening a file for reading fails with this number of Linux's; so do reads of open files with the next.
+    /// If not 0, opening a file for reading fails with this errno. `read_error` does the same for reads of open files.
     pub(crate) open_error: AtomicI32,
     pub(crate) read_error: AtomicI32,
-    /// Syncs wait for permits.
-    held: Mutex<Option<Arc<Semaphore>>>,
+    /// If set, each sync waits for a permit.
+    sync_gate: Mutex<Option<Arc<Semaphore>>>,
     syncs: AtomicU64,
     written_bytes: AtomicU64,
-    /// Files without a name that were made ready, the first one too.
+    /// The number of spare files that were created, including the one that became the first journal file.
     spares: AtomicU64,
 }
 
-/// What the field says.
-fn fail(number: &AtomicI32) -> io::Result<()> {
-    match number.load(Ordering::Relaxed) {
+/// Fails with the stored errno, unless it is 0.
+fn fail_if_set(errno: &AtomicI32) -> io::Result<()> {
+    match errno.load(Ordering::Relaxed) {
         0 => Ok(()),
-        number => Err(io::Error::from_raw_os_error(number)),
+        errno => Err(io::Error::from_raw_os_error(errno)),
     }
 }
 
@@ -72,7 +72,7 @@ impl Disk for FaultyDisk {
         self.0.list(folder).await
     }
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        fail(&self.1.open_error)?;
+        fail_if_set(&self.1.open_error)?;
         self.0.read(path).await
     }
     async fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -90,9 +90,9 @@ impl Disk for FaultyDisk {
     }
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         if mode == OpenMode::Read {
-            fail(&self.1.open_error)?;
+            fail_if_set(&self.1.open_error)?;
         }
-        // A write that stops in the middle needs the page cache.
+        // Simulating a partial write needs buffered I/O, so don't open the file for direct appends.
         let appends = mode == OpenMode::Append;
         let file = self.0.open(path, if appends { OpenMode::Write } else { mode }).await?;
         if appends && path.extension().is_some_and(|extension| extension == "tmp") {
@@ -113,8 +113,8 @@ impl File for FaultyFile {
         }
         let after = self.1.write_full_after.swap(0, Ordering::Relaxed);
         if after > 0 {
-            let some: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).take(after as usize).collect();
-            self.0.write_at(position, &mut [IoSlice::new(&some)])?;
+            let prefix: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).take(after as usize).collect();
+            self.0.write_at(position, &mut [IoSlice::new(&prefix)])?;
             return Err(io::ErrorKind::StorageFull.into());
         }
         let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
@@ -122,11 +122,11 @@ impl File for FaultyFile {
         self.0.write_at(position, slices)
     }
     async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes> {
-        fail(&self.1.read_error)?;
+        fail_if_set(&self.1.read_error)?;
         self.0.read_at(position, bytes).await
     }
     async fn sync_data(&self) -> io::Result<()> {
-        let held = self.1.held.lock().clone();
+        let held = self.1.sync_gate.lock().clone();
         if let Some(held) = held {
             held.acquire().await.unwrap().forget();
         }
@@ -143,12 +143,12 @@ impl File for FaultyFile {
         self.0.size().await
     }
     async fn allocate(&self, bytes: u64) -> io::Result<()> {
-        let held = self.1.allocations.lock().clone();
+        let held = self.1.allocation_gate.lock().clone();
         if let Some(held) = held {
             held.acquire().await.unwrap().forget();
         }
         let refused =
-            self.1.refusals.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            self.1.allocation_failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if refused.is_ok() || self.1.full.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -161,11 +161,11 @@ impl File for FaultyFile {
 
 pub(crate) type Messages = Arc<Mutex<Vec<String>>>;
 
-/// Opens what is there.
-pub(crate) async fn open_again(temp: &Temp) -> (Opened, Arc<Faults>) {
+/// Reopens an existing store on a faulty disk, without putting an entry.
+pub(crate) async fn reopen(temp: &Temp) -> (Opened, Arc<Faults>) {
     let faults = Arc::new(Faults::default());
     let disk = Arc::new(FaultyDisk(OsDisk::default(), Arc::clone(&faults)));
-    let opened = FileStore::open(disk, temp.path(), SHARD, small(), no_fatal()).await.unwrap();
+    let opened = FileStore::open(disk, temp.path(), SHARD, small_files(), no_fatal()).await.unwrap();
     (opened, faults)
 }
 
@@ -176,12 +176,12 @@ pub(crate) async fn open(temp: &Temp) -> (Opened, Arc<Faults>, Messages) {
         Arc::new(move |message| messages.lock().push(message))
     };
     let disk = Arc::new(FaultyDisk(OsDisk::default(), Arc::clone(&faults)));
-    let opened = FileStore::open(disk, temp.path(), SHARD, small(), fatal).await.unwrap();
+    let opened = FileStore::open(disk, temp.path(), SHARD, small_files(), fatal).await.unwrap();
     put(&opened.files, &entry(1, 0, b"first")).await.unwrap();
     (opened, faults, messages)
 }
 
-/// Polls once: what the future does before it waits is done.
+/// Polls the future once, so that it runs until it first has to wait.
 pub(crate) async fn start<T>(future: &mut Pin<Box<impl Future<Output = T>>>) -> Option<T> {
     poll_fn(|context| match future.as_mut().poll(context) {
         Poll::Ready(value) => Poll::Ready(Some(value)),
@@ -190,8 +190,8 @@ pub(crate) async fn start<T>(future: &mut Pin<Box<impl Future<Output = T>>>) -> 
     .await
 }
 
-/// Waits until there is that much room.
-async fn room_in(store: &FileStore, wanted: RangeInclusive<u64>) -> u64 {
+/// Waits until the store's free capacity is in the range `wanted`, and returns it.
+async fn wait_for_room(store: &FileStore, wanted: RangeInclusive<u64>) -> u64 {
     for _ in 0..2000 {
         if wanted.contains(&store.room()) {
             return store.room();
@@ -201,8 +201,8 @@ async fn room_in(store: &FileStore, wanted: RangeInclusive<u64>) -> u64 {
     panic!("room: {} is not in {wanted:?}", store.room())
 }
 
-/// Waits until the next file is there, too: the store goes on with it at once, and its making takes nothing more.
-pub(crate) async fn spare(faults: &Faults) {
+/// Waits until the spare file exists. A roll then succeeds immediately, and the spare's creation can't consume an injected fault.
+pub(crate) async fn wait_for_spare(faults: &Faults) {
     for _ in 0..2000 {
         if faults.spares.load(Ordering::Relaxed) >= 2 {
             return;
@@ -236,7 +236,7 @@ async fn zeros_are_written_ahead_under_light_load_only() {
 }
 
 #[tokio::test]
-async fn a_sync_error_ends_everything() {
+async fn sync_error_is_fatal() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
@@ -247,8 +247,8 @@ async fn a_sync_error_ends_everything() {
     faults.sync_error.store(false, Ordering::Relaxed);
     let late = put(store, &entry(1, 9, b"late")).await;
     assert!(matches!(late, Err(PutError::Refused(_))), "a sync is never retried: {late:?}");
-    let again = put(store, &entries[0]).await;
-    assert!(matches!(again, Err(PutError::Refused(_))), "nor is anything believed: {again:?}");
+    let duplicate = put(store, &entries[0]).await;
+    assert!(matches!(duplicate, Err(PutError::Refused(_))), "an unsynced entry is not trusted: {duplicate:?}");
     assert!(store.roll(Slot(9)).await.is_err());
     let messages = messages.lock();
     assert!(
@@ -258,7 +258,7 @@ async fn a_sync_error_ends_everything() {
 }
 
 #[tokio::test]
-async fn a_write_error_ends_everything() {
+async fn write_error_is_fatal() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     faults.write_error.store(true, Ordering::Relaxed);
@@ -270,40 +270,40 @@ async fn a_write_error_ends_everything() {
 }
 
 #[tokio::test]
-async fn many_puts_share_a_sync_and_none_is_answered_before_it() {
+async fn puts_share_a_sync_and_none_is_acknowledged_before_it() {
     let temp = Temp::new();
     let (opened, faults, _) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     let gate = Arc::new(Semaphore::new(0));
-    *faults.held.lock() = Some(Arc::clone(&gate));
+    *faults.sync_gate.lock() = Some(Arc::clone(&gate));
     let before = faults.syncs.load(Ordering::Relaxed);
     let entries: Vec<_> = (1..=64).map(|slot| entry(1, slot, b"x")).collect();
     let mut puts = Vec::new();
-    let mut tokens = Vec::new();
+    let mut notifications = Vec::new();
     for entry in &entries {
-        let (written, told) = Written::channel();
+        let (written, notification) = Written::channel();
         let mut put = Box::pin(store.put(Name::Entry(entry.header.key), entry.encode(), written));
         assert!(start(&mut put).await.is_none());
         puts.push(put);
-        tokens.push(told);
+        notifications.push(notification);
     }
     assert_eq!(keys(store).await.len(), 65, "each has its place");
-    for told in tokens {
-        let told = tokio::time::timeout(Duration::from_secs(20), told).await;
-        told.expect("in time").expect("written, not yet synced");
+    for notification in notifications {
+        let notification = tokio::time::timeout(Duration::from_secs(20), notification).await;
+        notification.expect("in time").expect("written, not yet synced");
     }
     for put in &mut puts {
         assert!(start(put).await.is_none(), "not durable yet");
     }
-    // The same put again: it exists, but nobody may take that for durable yet.
-    let mut again = Box::pin(put(store, &entries[0]));
-    assert!(start(&mut again).await.is_none());
+    // A duplicate put finds that the entry exists, but its response must also wait for the sync.
+    let mut duplicate = Box::pin(put(store, &entries[0]));
+    assert!(start(&mut duplicate).await.is_none());
     gate.add_permits(100);
     for put in puts {
         put.await.unwrap();
     }
-    assert!(matches!(again.await, Err(PutError::Exists)));
+    assert!(matches!(duplicate.await, Err(PutError::Exists)));
     assert!(faults.syncs.load(Ordering::Relaxed) - before <= 2);
 }
 
@@ -312,9 +312,9 @@ async fn a_put_whose_future_is_dropped_takes_effect() {
     let temp = Temp::new();
     let (opened, faults, _) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     let gate = Arc::new(Semaphore::new(0));
-    *faults.held.lock() = Some(Arc::clone(&gate));
+    *faults.sync_gate.lock() = Some(Arc::clone(&gate));
     let mut dropped = Box::pin(async { put(store, &entry(1, 1, b"x")).await });
     assert!(start(&mut dropped).await.is_none());
     drop(dropped);
@@ -324,14 +324,14 @@ async fn a_put_whose_future_is_dropped_takes_effect() {
 }
 
 #[tokio::test]
-async fn a_full_disk_shrinks_the_room_and_space_brings_it_back() {
+async fn full_disk_limits_the_capacity_until_space_is_freed() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     faults.full.store(true, Ordering::Relaxed);
     store.roll(Slot(1)).await.expect("the spare was there");
-    let room = room_in(store, 40 << 10..=50 << 10).await; // a file without the reserve of a quarter
+    let room = wait_for_room(store, 40 << 10..=50 << 10).await; // one file, less the reserve of a quarter
     put(store, &entry(1, 1, &vec![1; room as usize - 96])).await.unwrap();
     assert_eq!(store.room(), 0);
     put(store, &entry(1, 2, &[2; 1000])).await.expect("the reserve is there for those who need it");
@@ -340,7 +340,7 @@ async fn a_full_disk_shrinks_the_room_and_space_brings_it_back() {
     assert!(store.roll(Slot(3)).await.is_err(), "no space for a next file");
     put(store, &entry(1, 3, b"small")).await.expect("a refused roll changes nothing");
     faults.full.store(false, Ordering::Relaxed);
-    room_in(store, (64 << 10) + 1..=u64::MAX).await; // it recovers when asked
+    wait_for_room(store, (64 << 10) + 1..=u64::MAX).await; // polling `room` triggers a retry
     put(store, &entry(1, 4, &[3; 100_000])).await.unwrap();
     assert!(messages.lock().is_empty(), "nothing of it is fatal");
     opened.files.close().await;
@@ -350,7 +350,7 @@ async fn a_full_disk_shrinks_the_room_and_space_brings_it_back() {
 }
 
 #[tokio::test]
-async fn a_write_that_breaks_off_leaves_no_garbage() {
+async fn partial_write_leaves_no_garbage() {
     for after in [1, 50, 96, 150] {
         let temp = Temp::new();
         let (opened, faults, messages) = open(&temp).await;

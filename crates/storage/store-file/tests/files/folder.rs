@@ -1,4 +1,4 @@
-//! The data folder: its lock, its format, errors that say what to do.
+//! Tests the data directory's lock, format file and error messages.
 
 use klamm_model::ShardId;
 use klamm_store_file::{DataFolder, FolderError};
@@ -6,7 +6,7 @@ use klamm_store_file::{DataFolder, FolderError};
 use crate::temp::{Temp, disk};
 
 #[tokio::test]
-async fn one_process_at_a_time() {
+async fn only_one_process_can_open_a_data_directory() {
     let temp = Temp::new();
     let path = temp.path().join("deep/data");
     let folder = DataFolder::open(&disk(), &path).await.unwrap();
@@ -59,7 +59,7 @@ async fn other_formats_are_refused() {
 }
 
 #[tokio::test]
-async fn a_folder_that_can_not_be_is_said() {
+async fn reports_a_directory_that_cannot_be_created() {
     let temp = Temp::new();
     let file = temp.path().join("file");
     std::fs::write(&file, "x").unwrap();

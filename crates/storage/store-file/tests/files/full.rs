@@ -1,4 +1,4 @@
-//! A disk that is really full: a small tmpfs. Not run where mounting is not allowed.
+//! Tests a disk that is really full, using a small tmpfs. Skipped where mounting is not allowed.
 
 use std::{path::Path, process::Command, time::Duration};
 
@@ -16,13 +16,14 @@ impl Drop for Mount<'_> {
     }
 }
 
-/// Space comes back in tens of milliseconds, or after a second and more where others keep the processors busy.
-const WAITS_MAX: u32 = 160;
-/// So many entries must fit. Until they have, a lack of room is waited out for much longer.
+/// The most polls while waiting for free capacity. It usually returns in tens of milliseconds, but can take more than a second on a busy
+/// machine.
+const POLLS_MAX: u32 = 160;
+/// The number of entries that must fit. Until they are written, the test waits much longer for free capacity.
 const ENTRIES_MIN: u64 = 36;
 
 #[tokio::test]
-async fn tmpfs_full_and_freed() {
+async fn full_tmpfs_rejects_puts_until_space_is_freed() {
     let temp = Temp::new();
     let mounted = Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=5m", "tmpfs"])
@@ -38,7 +39,7 @@ async fn tmpfs_full_and_freed() {
     let open = || FileStore::open(disk(), temp.path(), SHARD, options.clone(), no_fatal());
     let opened = open().await.unwrap();
     let store = &opened.files;
-    // Entries of 100 KiB, a file for each eight, until there is no room.
+    // Put entries of 100 KiB, eight per file, until the disk is full.
     let (mut slot, mut rolled) = (0, 0);
     loop {
         if store.active_bytes() > 800 << 10 && store.roll(Slot(slot)).await.is_ok() {
@@ -47,8 +48,8 @@ async fn tmpfs_full_and_freed() {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
         let mut waits = 0;
-        // The space behind a file that was sealed comes back a moment later.
-        let waits_max = if slot < ENTRIES_MIN { 10 * WAITS_MAX } else { WAITS_MAX };
+        // The preallocated space of a sealed file becomes available after a short delay.
+        let waits_max = if slot < ENTRIES_MIN { 10 * POLLS_MAX } else { POLLS_MAX };
         while store.room() < 101 << 10 && waits < waits_max {
             tokio::time::sleep(Duration::from_millis(25)).await;
             waits += 1;
@@ -65,9 +66,9 @@ async fn tmpfs_full_and_freed() {
     slot += 1;
     let refused = put(store, &entry(1, slot, &[7; 2 << 20])).await;
     assert!(
-        matches!(&refused, Err(PutError::Refused(why)) if why.contains("cannot make the journal file longer"))
+        matches!(&refused, Err(PutError::Refused(reason)) if reason.contains("cannot make the journal file longer"))
     );
-    // Free space: the first file goes, and the room comes back by itself.
+    // Delete the first file. The store must then regain capacity by itself.
     put_head(store, rolled).await.unwrap();
     Segments::delete(&**store, SegmentId::sealed(Slot(0))).await.unwrap();
     let mut tries = 0;

@@ -1,4 +1,4 @@
-//! The file carrier on a real disk, in temporary folders.
+//! Tests of the file carrier on a real disk, in temporary directories.
 #![allow(clippy::disallowed_methods, reason = "tests look at the files behind the store's back")]
 
 mod crash;

@@ -1,4 +1,4 @@
-//! Merging and what may come between: a crash after any step, a full disk, damage, files of other releases.
+//! Tests merging under faults: a crash after any step, a full disk, damage, and files of other releases.
 
 use std::{
     collections::BTreeMap,
@@ -24,23 +24,23 @@ use tokio::sync::Semaphore;
 
 use crate::{
     faults::start,
-    temp::{SHARD, Temp, entry, key, no_fatal, put, put_head, small},
+    temp::{SHARD, Temp, entry, key, no_fatal, put, put_head, small_files},
 };
 
-/// A disk that does so many changes and then none: what a process does before it is killed.
-struct Mortal {
+/// The state of a disk that fails every change after `changes_left` of them, which simulates a killed process.
+struct CrashState {
     changes_left: AtomicU64,
     full: AtomicBool,
-    /// A file takes a permit before it gets another name.
+    /// Each rename waits for a permit.
     renames: Semaphore,
-    renames_asked: AtomicU64,
-    /// Whether the next journal file is made, and not in use yet.
+    renames_started: AtomicU64,
+    /// True while a spare journal file exists and is not in use yet.
     has_spare: AtomicBool,
     /// Files with writes that were not synced.
     unsynced: Mutex<Vec<PathBuf>>,
 }
 
-impl Mortal {
+impl CrashState {
     fn change(&self) -> io::Result<()> {
         if self.full.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::StorageFull.into());
@@ -55,11 +55,11 @@ fn is_spare(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("next-"))
 }
 
-struct MortalDisk(Arc<Mortal>);
-struct MortalFile(Arc<dyn File>, PathBuf, Arc<Mortal>);
+struct CrashingDisk(Arc<CrashState>);
+struct CrashingFile(Arc<dyn File>, PathBuf, Arc<CrashState>);
 
 #[async_trait]
-impl Disk for MortalDisk {
+impl Disk for CrashingDisk {
     async fn create_folder(&self, path: &Path) -> io::Result<()> {
         OsDisk::default().create_folder(path).await
     }
@@ -78,12 +78,12 @@ impl Disk for MortalDisk {
         if is_spare(from) {
             self.0.has_spare.store(false, Ordering::Relaxed);
         }
-        self.0.renames_asked.fetch_add(1, Ordering::Relaxed);
+        self.0.renames_started.fetch_add(1, Ordering::Relaxed);
         self.0.renames.acquire().await.expect("never closed").forget();
         OsDisk::default().rename(from, to).await
     }
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        // Removing frees space.
+        // Removing a file succeeds on a full disk.
         if !self.0.full.load(Ordering::Relaxed) {
             self.0.change()?;
         }
@@ -93,11 +93,11 @@ impl Disk for MortalDisk {
         if mode == OpenMode::Create {
             self.0.change()?;
         }
-        // The last step of its making.
+        // Opening it for appending is the last step of creating a spare file.
         if mode == OpenMode::Append && is_spare(path) {
             self.0.has_spare.store(true, Ordering::Relaxed);
         }
-        Ok(Arc::new(MortalFile(
+        Ok(Arc::new(CrashingFile(
             OsDisk::default().open(path, mode).await?,
             path.to_owned(),
             Arc::clone(&self.0),
@@ -109,7 +109,7 @@ impl Disk for MortalDisk {
 }
 
 #[async_trait]
-impl File for MortalFile {
+impl File for CrashingFile {
     fn write_at(&self, position: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         self.2.change()?;
         self.2.unsynced.lock().push(self.1.clone());
@@ -144,12 +144,12 @@ fn value(number: u8, offset: i64) -> Vec<u8> {
     format!("[{number} at {offset}]").repeat(20).into_bytes()
 }
 
-fn is_whole(batch: &BatchAt, bytes: &Bytes) -> bool {
+fn is_intact(batch: &BatchAt, bytes: &Bytes) -> bool {
     [1, 2].iter().any(|number| value(*number, batch.base_offset) == *bytes)
 }
 
-/// Three files of five slots, trimmed, each with a batch of two partitions in each slot; and an active one.
-async fn filled(temp: &Temp) -> Vec<SegmentInfo> {
+/// Writes three sealed and trimmed files of five slots each, and an active file. Each sealed slot has one batch for each of two partitions.
+async fn write_three_segments(temp: &Temp) -> Vec<SegmentInfo> {
     let opened = temp.open().await;
     let (store, mut infos) = (&opened.files, Vec::new());
     for file in 0..3 {
@@ -184,11 +184,11 @@ fn merge(infos: &[SegmentInfo]) -> Merge {
         inputs: infos.iter().map(|info| info.id).collect(),
         keep,
         rewrite: BTreeMap::new(),
-        check: is_whole,
+        check: is_intact,
     }
 }
 
-/// What is needed is there, once, and right.
+/// Checks that each retained batch is present exactly once, with the right bytes.
 async fn check(store: &FileStore) {
     let list = Segments::list(store).await.unwrap();
     for (number, from) in [(1, 3), (2, 12)] {
@@ -206,50 +206,50 @@ async fn check(store: &FileStore) {
     }
 }
 
-async fn open(temp: &Temp, changes: u64) -> (Opened, Arc<Mortal>) {
-    let mortal = Arc::new(Mortal {
+async fn open(temp: &Temp, changes: u64) -> (Opened, Arc<CrashState>) {
+    let state = Arc::new(CrashState {
         changes_left: u64::MAX.into(),
         full: false.into(),
         renames: Semaphore::new(Semaphore::MAX_PERMITS / 2),
-        renames_asked: 0.into(),
+        renames_started: 0.into(),
         has_spare: false.into(),
         unsynced: Mutex::default(),
     });
-    let disk = Arc::new(MortalDisk(Arc::clone(&mortal)));
-    let opened = FileStore::open(disk, temp.path(), SHARD, small(), Arc::new(drop)).await.unwrap();
-    let made = async {
-        while !mortal.has_spare.load(Ordering::Relaxed) {
+    let disk = Arc::new(CrashingDisk(Arc::clone(&state)));
+    let opened = FileStore::open(disk, temp.path(), SHARD, small_files(), Arc::new(drop)).await.unwrap();
+    let spare_created = async {
+        while !state.has_spare.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), made).await.expect("the next journal file is made");
-    mortal.changes_left.store(changes, Ordering::Relaxed);
-    (opened, mortal)
+    tokio::time::timeout(Duration::from_secs(30), spare_created).await.expect("the next journal file is made");
+    state.changes_left.store(changes, Ordering::Relaxed);
+    (opened, state)
 }
 
-fn names(temp: &Temp) -> Vec<String> {
-    let names = std::fs::read_dir(temp.path().join("journal")).unwrap();
-    let mut names: Vec<_> = names.map(|item| item.unwrap().file_name().into_string().unwrap()).collect();
-    names.retain(|name| !name.starts_with("next-"));
-    names.sort();
-    names
+fn journal_file_names(temp: &Temp) -> Vec<String> {
+    let journal_file_names = std::fs::read_dir(temp.path().join("journal")).unwrap();
+    let mut journal_file_names: Vec<_> = journal_file_names.map(|item| item.unwrap().file_name().into_string().unwrap()).collect();
+    journal_file_names.retain(|name| !name.starts_with("next-"));
+    journal_file_names.sort();
+    journal_file_names
 }
 
 #[tokio::test]
-async fn a_crash_after_any_step() {
+async fn merge_survives_a_crash_after_any_step() {
     let (mut merged, mut replaced) = (0, 0);
     for changes in 0.. {
         let temp = Temp::fast();
-        let infos = filled(&temp).await;
-        let (opened, mortal) = open(&temp, changes).await;
+        let infos = write_three_segments(&temp).await;
+        let (opened, state) = open(&temp, changes).await;
         let result = opened.files.merge(&merge(&infos)).await;
         for id in opened.files.replaced() {
             let _ = Segments::delete(&*opened.files, id).await;
         }
-        let done = mortal.changes_left.load(Ordering::Relaxed) > 0;
+        let done = state.changes_left.load(Ordering::Relaxed) > 0;
         opened.files.close().await;
         drop(opened);
-        let opened = FileStore::open(Arc::new(OsDisk::default()), temp.path(), SHARD, small(), no_fatal())
+        let opened = FileStore::open(Arc::new(OsDisk::default()), temp.path(), SHARD, small_files(), no_fatal())
             .await
             .unwrap();
         check(&opened.files).await;
@@ -259,10 +259,10 @@ async fn a_crash_after_any_step() {
             expected,
             "after {changes} changes: {result:?}"
         );
-        assert_eq!(names(&temp).len(), expected.0 + expected.1, "nothing else is left");
+        assert_eq!(journal_file_names(&temp).len(), expected.0 + expected.1, "nothing else is left");
         merged += opened.report.merged;
         replaced += opened.report.replaced;
-        // And it goes on from there.
+        // After the restart, a failed merge can be repeated.
         if result.is_err() {
             opened.files.merge(&merge(&infos)).await.unwrap().unwrap();
         }
@@ -276,41 +276,41 @@ async fn a_crash_after_any_step() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_answered_and_costs_nothing() {
+async fn merge_on_a_full_disk_fails_without_side_effects() {
     let temp = Temp::new();
-    let infos = filled(&temp).await;
-    let (opened, mortal) = open(&temp, u64::MAX).await;
-    let before = names(&temp);
-    mortal.full.store(true, Ordering::Relaxed);
+    let infos = write_three_segments(&temp).await;
+    let (opened, state) = open(&temp, u64::MAX).await;
+    let before = journal_file_names(&temp);
+    state.full.store(true, Ordering::Relaxed);
     let refused = opened.files.merge(&merge(&infos)).await;
     assert!(matches!(&refused, Err(SegmentError::Io(what)) if what.contains("merge.tmp")), "{refused:?}");
-    assert_eq!(names(&temp), before);
-    mortal.full.store(false, Ordering::Relaxed);
-    // It becomes full while it is written.
+    assert_eq!(journal_file_names(&temp), before);
+    state.full.store(false, Ordering::Relaxed);
+    // The disk fills up while the merged file is being written.
     let full_later = {
-        let mortal = Arc::clone(&mortal);
+        let state = Arc::clone(&state);
         async move {
-            while mortal.changes_left.load(Ordering::Relaxed) > u64::MAX - 4 {
+            while state.changes_left.load(Ordering::Relaxed) > u64::MAX - 4 {
                 tokio::task::yield_now().await;
             }
-            mortal.full.store(true, Ordering::Relaxed);
+            state.full.store(true, Ordering::Relaxed);
         }
     };
     let merge = merge(&infos);
     let (refused, ()) = tokio::join!(opened.files.merge(&merge), full_later);
     assert!(matches!(&refused, Err(SegmentError::Io(_))), "{refused:?}");
-    assert_eq!(names(&temp), before);
-    mortal.full.store(false, Ordering::Relaxed);
+    assert_eq!(journal_file_names(&temp), before);
+    state.full.store(false, Ordering::Relaxed);
     opened.files.merge(&merge).await.unwrap().unwrap();
     check(&opened.files).await;
     opened.files.close().await;
 }
 
 #[tokio::test]
-async fn a_merge_whose_future_is_dropped_leaves_nothing_wrong() {
+async fn canceled_merge_leaves_a_consistent_store() {
     for polls in 0..60 {
         let temp = Temp::fast();
-        let infos = filled(&temp).await;
+        let infos = write_three_segments(&temp).await;
         let (opened, _) = open(&temp, u64::MAX).await;
         let request = merge(&infos);
         let mut merging = Box::pin(opened.files.merge(&request));
@@ -332,23 +332,23 @@ async fn a_merge_whose_future_is_dropped_leaves_nothing_wrong() {
 }
 
 #[tokio::test]
-async fn what_is_listed_stays_though_a_merge_was_dropped_at_its_end() {
+async fn listing_waits_for_a_canceled_merge_to_commit() {
     let temp = Temp::fast();
-    let infos = filled(&temp).await;
-    let (opened, mortal) = open(&temp, u64::MAX).await;
-    let permits = mortal.renames.forget_permits(usize::MAX);
+    let infos = write_three_segments(&temp).await;
+    let (opened, state) = open(&temp, u64::MAX).await;
+    let permits = state.renames.forget_permits(usize::MAX);
     let request = merge(&infos);
     let mut merging = Box::pin(opened.files.merge(&request));
-    let renames = mortal.renames_asked.load(Ordering::Relaxed);
-    while mortal.renames_asked.load(Ordering::Relaxed) == renames {
+    let renames = state.renames_started.load(Ordering::Relaxed);
+    while state.renames_started.load(Ordering::Relaxed) == renames {
         assert!(start(&mut merging).await.is_none(), "it waits for its name");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     drop(merging);
-    // Who begins anew lists, and deletes what is replaced.
+    // A restarting owner lists the segments, and then deletes the replaced ones.
     let mut listing = Box::pin(Segments::list(&*opened.files));
     let early = tokio::time::timeout(Duration::from_millis(50), &mut listing).await.ok();
-    mortal.renames.add_permits(permits);
+    state.renames.add_permits(permits);
     let listed = match early {
         Some(listed) => listed,
         None => listing.await,
@@ -356,7 +356,7 @@ async fn what_is_listed_stays_though_a_merge_was_dropped_at_its_end() {
     .unwrap();
     let replaced = opened.files.replaced();
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert!(names(&temp).contains(&"00000000000000000000-1.seg".to_owned()), "{:?}", names(&temp));
+    assert!(journal_file_names(&temp).contains(&"00000000000000000000-1.seg".to_owned()), "{:?}", journal_file_names(&temp));
     assert_eq!(opened.files.replaced(), replaced);
     assert_eq!(Segments::list(&*opened.files).await.unwrap(), listed);
     assert!(replaced.iter().all(|id| listed.iter().all(|info| info.id != *id)), "what is listed stays");
@@ -366,30 +366,30 @@ async fn what_is_listed_stays_though_a_merge_was_dropped_at_its_end() {
 #[tokio::test]
 async fn damaged_and_foreign_segments_are_refused() {
     let temp = Temp::new();
-    let infos = filled(&temp).await;
+    let infos = write_three_segments(&temp).await;
     let opened = temp.open().await;
     let info = opened.files.merge(&merge(&infos)).await.unwrap().unwrap();
     opened.files.close().await;
     let path = temp.path().join("journal/00000000000000000000-1.seg");
-    let whole = std::fs::read(&path).unwrap();
-    assert_eq!(whole.len() as u64, info.bytes);
+    let original = std::fs::read(&path).unwrap();
+    assert_eq!(original.len() as u64, info.bytes);
     let refused = async |text: &str| {
-        let error = temp.try_open(small()).await.err().expect("it is refused").to_string();
+        let error = temp.try_open(small_files()).await.err().expect("it is refused").to_string();
         assert!(error.contains(text) && error.contains(".seg"), "{error}");
-        assert_eq!(names(&temp).len(), 5, "nothing is removed for the sake of a bad segment");
+        assert_eq!(journal_file_names(&temp).len(), 5, "nothing is removed for the sake of a bad segment");
     };
-    for cut in [0, 10, whole.len() - 1] {
-        std::fs::write(&path, &whole[..cut]).unwrap();
+    for cut in [0, 10, original.len() - 1] {
+        std::fs::write(&path, &original[..cut]).unwrap();
         refused("is damaged").await;
     }
-    let mut bytes = whole.clone();
-    let at = whole.len() - 64;
+    let mut bytes = original.clone();
+    let at = original.len() - 64;
     bytes[at + 4] = 3;
     let crc = klamm_store::entry::crc32c([&bytes[at..at + 60]]);
     bytes[at + 60..].copy_from_slice(&crc.to_be_bytes());
     std::fs::write(&path, &bytes).unwrap();
     refused("the trailer has version 3; this release reads up to 2").await;
-    std::fs::write(&path, &whole).unwrap();
+    std::fs::write(&path, &original).unwrap();
     let other = path.with_file_name("00000000000000000000-2.seg");
     std::fs::rename(&path, &other).unwrap();
     refused("the segment of another shard or of other slots").await;
@@ -398,13 +398,13 @@ async fn damaged_and_foreign_segments_are_refused() {
     std::fs::remove_file(temp.path().join("head")).unwrap();
     refused("it has slots that were never trimmed").await;
     std::fs::write(temp.path().join("head"), head).unwrap();
-    // Damage of batches and of the index is said when they are read; of the directory when segments are listed.
+    // Damage in batches or index blocks is reported when they are read. Damage in the directory is reported when segments are listed.
     let id = SegmentId { first: Slot(0), generation: 1 };
-    let mut bytes = whole.clone();
+    let mut bytes = original.clone();
     bytes[info.extents[1].index_at as usize + 9] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
     let opened = temp.open().await;
-    assert_eq!((opened.report.replaced, names(&temp).len()), (3, 2));
+    assert_eq!((opened.report.replaced, journal_file_names(&temp).len()), (3, 2));
     let read = opened.files.index(id, &info.extents[1]).await;
     assert!(matches!(&read, Err(SegmentError::Damaged { id: bad, .. }) if *bad == id), "{read:?}");
     opened.files.close().await;
@@ -417,9 +417,9 @@ async fn damaged_and_foreign_segments_are_refused() {
 }
 
 #[tokio::test]
-async fn a_generation_without_a_successor_is_not_merged() {
+async fn segment_of_the_highest_generation_is_not_merged() {
     let temp = Temp::new();
-    let infos = filled(&temp).await;
+    let infos = write_three_segments(&temp).await;
     let opened = temp.open().await;
     opened.files.merge(&merge(&infos)).await.unwrap().unwrap();
     opened.files.close().await;

@@ -1,4 +1,4 @@
-//! Space or open files run out at the worst moment: at the first write of a new file, and before a roll that waits.
+//! Tests running out of space or file descriptors at the worst moments: at the first write of a new file, and ahead of a queued roll.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -12,17 +12,17 @@ use klamm_store::{
 use tokio::sync::Semaphore;
 
 use crate::{
-    faults::{open, open_again, spare, start},
+    faults::{open, reopen, wait_for_spare, start},
     temp::{Temp, entry, get, key, keys, put},
 };
 
-/// After a roll whose first write failed: nothing more is acknowledged, and what was is there after a restart.
-async fn first_write_fails(arrange: impl FnOnce(&crate::faults::Faults)) {
+/// Makes the first write after a roll fail. Checks that the error is fatal, and that all acknowledged entries survive a restart.
+async fn check_failed_first_write(inject_fault: impl FnOnce(&crate::faults::Faults)) {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
-    arrange(&faults);
+    wait_for_spare(&faults).await;
+    inject_fault(&faults);
     store.roll(Slot(1)).await.expect("there was a spare");
     let mut acknowledged = vec![(1, 0)];
     for slot in [1, 2] {
@@ -42,9 +42,9 @@ async fn first_write_fails(arrange: impl FnOnce(&crate::faults::Faults)) {
 }
 
 #[tokio::test]
-async fn a_new_file_whose_name_is_not_known_to_be_durable_ends_everything() {
+async fn failed_rename_of_a_new_file_is_fatal() {
     for number in [23, 24, 28] {
-        first_write_fails(|faults| faults.rename_error.store(number, Ordering::Relaxed)).await;
+        check_failed_first_write(|faults| faults.rename_error.store(number, Ordering::Relaxed)).await;
     }
 }
 
@@ -54,7 +54,7 @@ async fn the_writes_around_a_roll_wait_for_space() {
         let temp = Temp::new();
         let (opened, faults, messages) = open(&temp).await;
         let store = &opened.files;
-        spare(&faults).await;
+        wait_for_spare(&faults).await;
         faults.write_full_after.store(bytes, Ordering::Relaxed);
         let (first, second) = (entry(1, 1, &[7; 500]), entry(1, 2, &[8; 500]));
         let mut first = Box::pin(put(store, &first));
@@ -72,7 +72,7 @@ async fn the_writes_around_a_roll_wait_for_space() {
     }
 }
 
-/// Linux's numbers.
+/// Linux's error numbers.
 const EIO: i32 = 5;
 const EMFILE: i32 = 24;
 
@@ -83,7 +83,7 @@ async fn a_directory_that_cannot_be_read_is_damage() {
     opened.files.roll(Slot(1)).await.unwrap();
     let info = opened.files.seal(Slot(0)..Slot(1), Vec::new()).await.unwrap();
     opened.files.close().await;
-    let (opened, faults) = open_again(&temp).await;
+    let (opened, faults) = reopen(&temp).await;
     faults.open_error.store(EMFILE, Ordering::Relaxed);
     let scarce = Segments::list(&*opened.files).await;
     assert!(matches!(&scarce, Err(SegmentError::Io(what)) if what.contains(".log")), "{scarce:?}");
@@ -120,11 +120,12 @@ async fn a_snapshot_that_cannot_be_opened_now_is_neither_damaged_nor_missing() {
     opened.files.close().await;
 }
 
-/// Slot 1 was refused, and the roll behind it too: the next entry at slot 1 lies in the file before the roll's.
-async fn nothing_is_misfiled(store: &klamm_store_file::FileStore, temp: &Temp, first: u64) {
+/// Checks that, after the put of slot `first + 1` and the roll behind it were rejected, a new entry at that slot lands in the file `first`,
+/// and the next one in a new file.
+async fn check_entries_land_in_the_right_files(store: &klamm_store_file::FileStore, temp: &Temp, first: u64) {
     let slot = first + 1;
     put(store, &entry(2, slot, b"takeover")).await.unwrap();
-    // A store that knows of no space says so at once, and looks for some.
+    // A store that has just found the disk full rejects the roll immediately, and retries the allocation in the background.
     let rolls = async {
         while let Err(error) = store.roll(Slot(slot + 1)).await {
             assert!(matches!(error, SegmentError::Full(_)), "{error:?}");
@@ -145,10 +146,10 @@ async fn a_roll_behind_a_put_that_found_no_space_is_refused_with_it() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     let (large, behind) = (entry(1, 1, &[1; 100_000]), entry(1, 2, b"behind"));
-    // Growth fails, also once the spare was given up for it; then somebody makes space.
-    faults.refusals.store(3, Ordering::Relaxed);
+    // Growing the file fails, even after the spare file was deleted for it. Later allocations succeed.
+    faults.allocation_failures.store(3, Ordering::Relaxed);
     let mut refused = Box::pin(put(store, &large));
     assert!(start(&mut refused).await.is_none());
     let mut roll = Box::pin(store.roll(Slot(2)));
@@ -159,7 +160,7 @@ async fn a_roll_behind_a_put_that_found_no_space_is_refused_with_it() {
     let roll = roll.await;
     assert!(matches!(roll, Err(SegmentError::Io(_))), "{roll:?}");
     assert!(matches!(last.await, Err(PutError::Refused(_))), "its slot would be after a hole");
-    nothing_is_misfiled(store, &temp, 0).await;
+    check_entries_land_in_the_right_files(store, &temp, 0).await;
     assert!(messages.lock().is_empty(), "nothing of it is fatal");
     opened.files.close().await;
     let opened = temp.open().await;
@@ -168,13 +169,13 @@ async fn a_roll_behind_a_put_that_found_no_space_is_refused_with_it() {
 }
 
 #[tokio::test]
-async fn a_roll_behind_a_write_that_broke_off_is_refused_with_it() {
+async fn roll_queued_behind_a_partial_write_is_refused() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     let gate = Arc::new(Semaphore::new(0));
-    *faults.allocations.lock() = Some(Arc::clone(&gate));
+    *faults.allocation_gate.lock() = Some(Arc::clone(&gate));
     store.roll(Slot(1)).await.expect("there was a spare");
     put(store, &entry(1, 1, b"x")).await.unwrap();
     faults.write_full_after.store(50, Ordering::Relaxed);
@@ -187,24 +188,24 @@ async fn a_roll_behind_a_write_that_broke_off_is_refused_with_it() {
     gate.add_permits(100);
     let roll = roll.await;
     assert!(roll.is_err(), "{roll:?}");
-    nothing_is_misfiled(store, &temp, 1).await;
+    check_entries_land_in_the_right_files(store, &temp, 1).await;
     assert!(messages.lock().is_empty(), "nothing of it is fatal");
     opened.files.close().await;
 }
 
-/// Its answer is on its way to whoever asks for the roll.
+/// The caller may request the roll before it has seen that the write failed.
 #[tokio::test]
-async fn a_roll_right_after_a_write_that_broke_off_is_refused() {
+async fn roll_right_after_a_partial_write_is_refused() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     faults.write_full_after.store(50, Ordering::Relaxed);
     let refused = put(store, &entry(1, 1, &[1; 300])).await;
     assert!(matches!(refused, Err(PutError::Refused(_))), "{refused:?}");
     let roll = store.roll(Slot(4)).await;
     assert!(matches!(roll, Err(SegmentError::Io(_))), "{roll:?}");
-    nothing_is_misfiled(store, &temp, 0).await;
+    check_entries_land_in_the_right_files(store, &temp, 0).await;
     assert!(messages.lock().is_empty(), "nothing of it is fatal");
     opened.files.close().await;
 }
@@ -214,8 +215,8 @@ async fn a_roll_right_after_a_put_that_found_no_space_is_refused_though_there_is
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
-    faults.refusals.store(3, Ordering::Relaxed);
+    wait_for_spare(&faults).await;
+    faults.allocation_failures.store(3, Ordering::Relaxed);
     let refused = put(store, &entry(1, 1, &[1; 100_000])).await;
     assert!(matches!(refused, Err(PutError::Refused(_))), "{refused:?}");
     let rolls = async {
@@ -228,23 +229,23 @@ async fn a_roll_right_after_a_put_that_found_no_space_is_refused_though_there_is
     };
     let roll = tokio::time::timeout(Duration::from_secs(20), rolls).await.expect("there is space again");
     assert!(matches!(roll, Err(SegmentError::Io(_))), "{roll:?}");
-    nothing_is_misfiled(store, &temp, 0).await;
+    check_entries_land_in_the_right_files(store, &temp, 0).await;
     assert!(messages.lock().is_empty(), "nothing of it is fatal");
     opened.files.close().await;
 }
 
 #[tokio::test]
-async fn entries_end_where_they_did_before_a_sync_that_found_no_space() {
+async fn sync_on_a_full_disk_restores_the_end_of_the_entries() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     faults.sync_full.store(true, Ordering::Relaxed);
-    let (written, told) = Written::channel(); // for that the sync is a step of its own
+    let (written, notification) = Written::channel(); // waiting for the write makes the sync a separate call
     let refused =
         Driver::put(&**store, Name::Entry(key(1, 1)), entry(1, 1, &[1; 300]).encode(), written).await;
     assert!(matches!(refused, Err(PutError::Refused(_))), "{refused:?}");
-    told.await.expect("it was written");
+    notification.await.expect("it was written");
     store.roll(Slot(1)).await.unwrap();
     store.seal(Slot(0)..Slot(1), Vec::new()).await.unwrap();
     put(store, &entry(2, 1, b"takeover")).await.unwrap();
@@ -257,13 +258,13 @@ async fn entries_end_where_they_did_before_a_sync_that_found_no_space() {
 }
 
 #[tokio::test]
-async fn entries_are_taken_back_while_the_file_grows() {
+async fn staged_entries_can_be_aborted_while_the_file_grows() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     let gate = Arc::new(Semaphore::new(0));
-    *faults.allocations.lock() = Some(Arc::clone(&gate));
+    *faults.allocation_gate.lock() = Some(Arc::clone(&gate));
     faults.write_full_after.store(50, Ordering::Relaxed);
     let (broken, large) = (entry(1, 1, &[1; 300]), entry(1, 2, &[2; 100_000]));
     let mut refused = Box::pin(put(store, &broken));
@@ -273,7 +274,7 @@ async fn entries_are_taken_back_while_the_file_grows() {
     assert!(matches!(refused.await, Err(PutError::Refused(_))));
     assert!(matches!(behind.await, Err(PutError::Refused(_))), "its slot would be after a hole");
     let mut roll = Box::pin(store.roll(Slot(1)));
-    assert!(start(&mut roll).await.is_none(), "the file is in work");
+    assert!(start(&mut roll).await.is_none(), "the file is being resized");
     gate.add_permits(100);
     roll.await.unwrap();
     put(store, &entry(1, 1, b"x")).await.unwrap();

@@ -1,4 +1,4 @@
-//! Rolling, sealing, reading back; and crashes in between.
+//! Tests rolling, sealing and reading back, and crashes between these steps.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -11,19 +11,19 @@ use klamm_store_file::FileStore;
 
 use crate::temp::{Temp, entry, get, key, keys, put, put_head};
 
-type Done = Result<(), String>;
+type OperationResult = Result<(), String>;
 type Batches = Vec<(PartitionId, BatchAt)>;
 
 fn partition(number: u8) -> PartitionId {
     PartitionId { topic: TopicId([number; 16]), index: 1 }
 }
 
-/// The bytes of a batch, unlike any other's.
+/// Returns bytes that are unique to this partition and offset.
 fn batch_bytes(number: u8, offset: i64) -> Vec<u8> {
     format!("<{number}:{offset}>").repeat(1 + offset as usize % 7).into_bytes()
 }
 
-/// Puts entries of epoch 1 at these slots, each with a batch of three partitions and something before each.
+/// Puts entries of epoch 1 at these slots. Each has one batch for each of three partitions, with a dummy header before each batch.
 async fn fill(store: &FileStore, slots: std::ops::Range<u64>) -> Batches {
     let mut batches = Vec::new();
     for slot in slots {
@@ -51,8 +51,8 @@ async fn fill(store: &FileStore, slots: std::ops::Range<u64>) -> Batches {
     batches
 }
 
-/// All batches of the partitions in a segment are what was written.
-async fn check(store: &FileStore, info: &SegmentInfo) {
+/// Checks that all batches in a segment match the bytes that were written.
+async fn check_segment(store: &FileStore, info: &SegmentInfo) {
     assert_eq!(info.extents.len(), 3);
     for extent in &info.extents {
         let number = extent.partition.topic.0[0];
@@ -92,8 +92,8 @@ async fn sealed_files_are_read_back() {
     let second = fill(store, 100..150).await;
     store.roll(Slot(150)).await.unwrap();
     assert_eq!(store.unsealed(), [Slot(0)..Slot(100), Slot(100)..Slot(150)]);
-    let wrong = store.seal(Slot(0)..Slot(150), Vec::new()).await;
-    assert!(matches!(wrong, Err(SegmentError::Io(_))), "{wrong:?}");
+    let invalid = store.seal(Slot(0)..Slot(150), Vec::new()).await;
+    assert!(matches!(invalid, Err(SegmentError::Io(_))), "{invalid:?}");
     let mut infos = vec![store.seal(Slot(0)..Slot(100), first).await.unwrap()];
     assert_eq!(store.unsealed(), [Slot(100)..Slot(150)]);
     infos.push(store.seal(Slot(100)..Slot(150), second).await.unwrap());
@@ -105,7 +105,7 @@ async fn sealed_files_are_read_back() {
         let opened = if round == 0 { &opened } else { &temp.open().await };
         assert_eq!(Segments::list(&*opened.files).await.unwrap(), infos);
         for info in &infos {
-            check(&opened.files, info).await;
+            check_segment(&opened.files, info).await;
         }
         assert_eq!(keys(&opened.files).await.len(), 160, "the journal needs all until it is trimmed");
         assert_eq!(get(&opened.files, key(1, 99)).await.unwrap().header.key, key(1, 99));
@@ -114,7 +114,7 @@ async fn sealed_files_are_read_back() {
 }
 
 #[tokio::test]
-async fn deleted_only_below_the_head() {
+async fn segments_are_deleted_only_below_the_head() {
     let temp = Temp::new();
     let opened = temp.open().await;
     let store = &opened.files;
@@ -124,7 +124,7 @@ async fn deleted_only_below_the_head() {
     fill(store, 20..30).await;
     assert!(matches!(Segments::delete(&**store, info.id).await, Err(SegmentError::Io(_))));
     put_head(store, 20).await.unwrap();
-    check(store, &info).await;
+    check_segment(store, &info).await;
     let index = store.index(info.id, &info.extents[0]).await.unwrap();
     Segments::delete(&**store, info.id).await.unwrap();
     Segments::delete(&**store, info.id).await.unwrap();
@@ -138,14 +138,14 @@ async fn deleted_only_below_the_head() {
     let opened = temp.open().await;
     assert_eq!(keys(&opened.files).await.len(), 10);
     opened.files.close().await;
-    // The marker says which slots are needed: without it, or without a file, the shard does not open.
+    // The head marker determines which slots are needed. The shard does not open if the marker or a needed file is missing.
     let marker = std::fs::read(temp.path().join("head")).unwrap();
     std::fs::remove_file(temp.path().join("head")).unwrap();
-    let error = temp.try_open(crate::temp::small()).await.err().unwrap().to_string();
+    let error = temp.try_open(crate::temp::small_files()).await.err().unwrap().to_string();
     assert!(error.contains("the slots from 0 on, which are needed, are in no file"), "{error}");
     std::fs::write(temp.path().join("head"), marker).unwrap();
     std::fs::remove_file(&temp.logs()[0]).unwrap();
-    let error = temp.try_open(crate::temp::small()).await.err().unwrap().to_string();
+    let error = temp.try_open(crate::temp::small_files()).await.err().unwrap().to_string();
     assert!(error.contains("slot 20, the head, is in no file"), "{error}");
 }
 
@@ -166,7 +166,7 @@ async fn a_crash_while_sealing_leaves_a_file_to_seal_again() {
     let sealed = std::fs::read(&path).unwrap();
     let end = (0..sealed.len()).find(|at| sealed[*at] != unsealed[*at]).unwrap();
     for cut in end..sealed.len() {
-        // The footer up to here, then what was preallocated; or the file was cut already.
+        // The footer is written up to `cut`. Either preallocated space follows, or the file was already truncated.
         let mut longer = unsealed.clone();
         longer[..cut].copy_from_slice(&sealed[..cut]);
         for bytes in [&longer[..], &sealed[..cut]] {
@@ -174,8 +174,8 @@ async fn a_crash_while_sealing_leaves_a_file_to_seal_again() {
             let opened = temp.open().await;
             assert_eq!(opened.files.unsealed(), [Slot(0)..Slot(5)], "cut at {cut}");
             assert_eq!(keys(&opened.files).await.len(), 6, "cut at {cut}");
-            let again = opened.files.seal(Slot(0)..Slot(5), batches.clone()).await.unwrap();
-            assert_eq!(again, info);
+            let resealed = opened.files.seal(Slot(0)..Slot(5), batches.clone()).await.unwrap();
+            assert_eq!(resealed, info);
             opened.files.close().await;
             assert!(std::fs::read(&path).unwrap() == sealed, "cut at {cut}");
         }
@@ -183,7 +183,7 @@ async fn a_crash_while_sealing_leaves_a_file_to_seal_again() {
 }
 
 #[tokio::test]
-async fn a_damaged_index_is_said() {
+async fn damaged_index_is_reported() {
     let temp = Temp::new();
     let opened = temp.open().await;
     let batches = fill(&opened.files, 0..5).await;
@@ -213,7 +213,7 @@ async fn a_damaged_index_is_said() {
         matches!(list, Err(SegmentError::Damaged { id: SegmentId { first: Slot(0), generation: 0 }, .. })),
         "{list:?}"
     );
-    // A trailer that broke off is written again; one that broke after the trim is damage.
+    // An invalid trailer means that the file is sealed again, unless the journal was trimmed above it: then it is damage.
     fill(&opened.files, 5..6).await;
     opened.files.close().await;
     let mut broken = sealed.clone();
@@ -223,7 +223,7 @@ async fn a_damaged_index_is_said() {
     assert_eq!(opened.files.unsealed(), [Slot(0)..Slot(5)]);
     put_head(&opened.files, 5).await.unwrap();
     opened.files.close().await;
-    let error = temp.try_open(crate::temp::small()).await.err().unwrap().to_string();
+    let error = temp.try_open(crate::temp::small_files()).await.err().unwrap().to_string();
     assert!(error.contains("its trailer is not valid, yet the journal was trimmed above it"), "{error}");
 }
 
@@ -232,12 +232,12 @@ async fn rolls_and_puts_keep_their_order_without_waiting_for_each_other() {
     let temp = Temp::new();
     let opened = temp.open().await;
     let store = &opened.files;
-    // All are polled at once, in this order; the spare is not there for each roll.
+    // All operations are first polled together, in this order, so some rolls have to wait for a spare file.
     let put_at = |slot| {
         Box::pin(async move { put(store, &entry(1, slot, &[1; 30_000])).await.map_err(|e| e.to_string()) })
     };
     let roll = |at| Box::pin(async move { store.roll(Slot(at)).await.map_err(|e| e.to_string()) });
-    let mut all: Vec<Pin<Box<dyn Future<Output = Done>>>> = Vec::new();
+    let mut all: Vec<Pin<Box<dyn Future<Output = OperationResult>>>> = Vec::new();
     for round in 0..10_u64 {
         for slot in round * 5..round * 5 + 5 {
             all.push(put_at(slot));
@@ -264,7 +264,7 @@ async fn rolls_and_puts_keep_their_order_without_waiting_for_each_other() {
 }
 
 #[tokio::test]
-async fn readers_go_on_while_files_grow_roll_and_go() {
+async fn reads_succeed_while_files_grow_roll_and_are_deleted() {
     let temp = Temp::new();
     let opened = temp.open().await;
     let store = Arc::clone(&opened.files);
@@ -311,7 +311,7 @@ async fn readers_go_on_while_files_grow_roll_and_go() {
 }
 
 #[tokio::test]
-async fn snapshots_come_back_or_are_said_to_be_damaged() {
+async fn snapshots_are_read_back_or_reported_as_damaged() {
     let temp = Temp::new();
     let opened = temp.open().await;
     let store: &dyn Snapshots = &*opened.files;

@@ -1,4 +1,4 @@
-//! How much of the disk a store takes: little at first, more under load, little again when the load is gone.
+//! Tests a store's disk usage: small at first, larger under load, and small again after the load stops.
 
 use std::{os::unix::fs::MetadataExt as _, sync::Arc, time::Duration};
 
@@ -8,15 +8,15 @@ use klamm_store_file::{FileStore, Opened, Options};
 use tokio::sync::Semaphore;
 
 use crate::{
-    faults::{open, spare, start},
+    faults::{open, wait_for_spare, start},
     temp::{SHARD, Temp, disk, entry, keys, no_fatal, put},
 };
 
 const MIB: u64 = 1 << 20;
-/// What an idle store has beside its entries.
+/// The most disk space that an idle store may use in addition to its entries.
 const IDLE_BYTES_MAX: u64 = MIB + (64 << 10);
 
-/// What the journal's files take of the disk.
+/// Returns the disk space that the journal's files occupy.
 fn allocated(temp: &Temp) -> u64 {
     let files = std::fs::read_dir(temp.path().join("journal")).unwrap();
     files.map(|file| file.unwrap().metadata().unwrap().blocks() * 512).sum()
@@ -27,13 +27,13 @@ async fn open_with(temp: &Temp, file_bytes: u64) -> Opened {
     FileStore::open(disk(), temp.path(), SHARD, options, no_fatal()).await.unwrap()
 }
 
-/// Time passes at once when there is nothing else to do.
+/// Lets the store sit idle for a minute. With Tokio's clock paused, this takes no real time.
 async fn idle() {
     tokio::time::sleep(Duration::from_secs(60)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fresh_store_takes_little() {
+async fn new_store_preallocates_little() {
     let temp = Temp::new();
     for slot in 0..3 {
         let opened = open_with(&temp, 64 * MIB).await;
@@ -44,8 +44,8 @@ async fn a_fresh_store_takes_little() {
     }
 }
 
-/// A store with files of 16 MiB that took 12 MiB a moment ago.
-async fn loaded(temp: &Temp) -> Opened {
+/// Opens a store with files of 16 MiB, and writes 12 MiB to it.
+async fn open_and_load(temp: &Temp) -> Opened {
     let opened = open_with(temp, 16 * MIB).await;
     for slot in 0..12 {
         put(&opened.files, &entry(1, slot, &vec![slot as u8; MIB as usize])).await.unwrap();
@@ -55,9 +55,9 @@ async fn loaded(temp: &Temp) -> Opened {
 }
 
 #[tokio::test(start_paused = true)]
-async fn space_comes_with_the_load_and_goes_with_it() {
+async fn preallocation_grows_and_shrinks_with_the_load() {
     let temp = Temp::fast();
-    let opened = loaded(&temp).await;
+    let opened = open_and_load(&temp).await;
     let busy = allocated(&temp);
     assert!(busy > 20 * MIB, "the next file is there before it is needed: {busy}");
     idle().await;
@@ -71,9 +71,9 @@ async fn space_comes_with_the_load_and_goes_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_killed_process_had_allocated_is_given_back() {
+async fn preallocation_of_a_killed_process_is_released() {
     let temp = Temp::fast();
-    drop(loaded(&temp).await);
+    drop(open_and_load(&temp).await);
     assert!(allocated(&temp) > 20 * MIB);
     let opened = open_with(&temp, 16 * MIB).await;
     idle().await;
@@ -83,13 +83,13 @@ async fn what_a_killed_process_had_allocated_is_given_back() {
 }
 
 #[tokio::test]
-async fn a_file_that_grows_is_not_sealed() {
+async fn roll_waits_for_a_resize() {
     let temp = Temp::new();
     let (opened, faults, _) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     let gate = Arc::new(Semaphore::new(0));
-    *faults.allocations.lock() = Some(Arc::clone(&gate));
+    *faults.allocation_gate.lock() = Some(Arc::clone(&gate));
     put(store, &entry(1, 1, &[1; 50_000])).await.unwrap();
     let mut roll = Box::pin(store.roll(Slot(2)));
     assert!(start(&mut roll).await.is_none(), "the file is being made longer");
@@ -103,11 +103,11 @@ async fn a_file_that_grows_is_not_sealed() {
 }
 
 #[tokio::test]
-async fn room_is_made_before_it_is_needed_or_known_to_be_missing() {
+async fn make_room_allocates_space_or_detects_a_full_disk() {
     let temp = Temp::new();
     let (opened, faults, messages) = open(&temp).await;
     let store = &opened.files;
-    spare(&faults).await;
+    wait_for_spare(&faults).await;
     assert!(store.make_room(1000).is_none(), "there is enough");
     store.make_room(500_000).expect("the file is shorter").await;
     assert!(store.make_room(500_000).is_none() && store.room() > 500_000);

@@ -1,4 +1,4 @@
-//! The suite that every carrier passes.
+//! Runs the common test suites for carriers against `FileStore`.
 
 use std::sync::Arc;
 
@@ -9,13 +9,13 @@ use tokio::sync::Mutex;
 
 use crate::temp::Temp;
 
-struct Files {
+struct FileHarness {
     temp: Temp,
     opened: Mutex<Option<Opened>>,
 }
 
 #[async_trait]
-impl Harness for Files {
+impl Harness for FileHarness {
     type Driver = FileStore;
     const CUTS_TORN_TAIL: bool = true;
     const FREED_SLOTS_STAY_TAKEN: bool = true;
@@ -37,7 +37,7 @@ impl Harness for Files {
         if let Some(old) = opened.take() {
             old.files.close().await;
         }
-        *opened = Some(self.temp.try_open(crate::temp::small()).await.map_err(|error| error.to_string())?);
+        *opened = Some(self.temp.try_open(crate::temp::small_files()).await.map_err(|error| error.to_string())?);
         Ok(())
     }
 
@@ -57,7 +57,7 @@ impl Harness for Files {
     }
 
     async fn forget(&self, name: Name) -> bool {
-        // Without the marker the whole journal is still in its files: nothing is lost.
+        // Losing a head marker loses nothing here, because the complete journal is still in its files.
         let Name::Entry(key) = name else { return false };
         let (path, at, size) = self.temp.find(key).expect("it is there");
         let mut bytes = std::fs::read(&path).unwrap();
@@ -69,10 +69,10 @@ impl Harness for Files {
 
 #[tokio::test]
 async fn contract() {
-    klamm_store::suite::journal::<Files>().await;
+    klamm_store::suite::journal::<FileHarness>().await;
 }
 
 #[tokio::test]
 async fn segments() {
-    klamm_store::suite::segments::<Files>().await;
+    klamm_store::suite::segments::<FileHarness>().await;
 }

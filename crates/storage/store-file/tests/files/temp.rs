@@ -1,4 +1,4 @@
-//! Temporary folders, stores in them, and what is needed to write entries by hand.
+//! Test helpers: temporary directories, stores in them, and functions that build and put entries directly.
 
 use std::{
     path::{Path, PathBuf},
@@ -16,7 +16,7 @@ use klamm_testing::TempDir;
 
 pub(crate) const SHARD: ShardId = klamm_store::suite::SHARD;
 
-/// A folder with a store in it.
+/// A temporary directory for one store.
 pub(crate) struct Temp(TempDir);
 
 impl Temp {
@@ -24,7 +24,7 @@ impl Temp {
         Self(TempDir::new())
     }
 
-    /// In memory, where syncs cost nothing: for tests that open hundreds of stores.
+    /// Creates the directory in memory, where syncs are free, for tests that open hundreds of stores.
     pub(crate) fn fast() -> Self {
         Self(TempDir::fast())
     }
@@ -33,7 +33,7 @@ impl Temp {
         self.0.path()
     }
 
-    /// The journal's files, sorted.
+    /// Returns the sorted paths of the journal's `.log` files.
     pub(crate) fn logs(&self) -> Vec<PathBuf> {
         let names = std::fs::read_dir(self.0.file("journal")).unwrap().map(|item| item.unwrap().path());
         let mut logs: Vec<_> = names.filter(|path| path.extension().is_some_and(|e| e == "log")).collect();
@@ -41,7 +41,7 @@ impl Temp {
         logs
     }
 
-    /// Where an entry is: the file, its position, its size.
+    /// Searches the files for an entry, and returns its file, position and size.
     pub(crate) fn find(&self, key: Key) -> Option<(PathBuf, usize, usize)> {
         for path in self.logs() {
             let bytes = std::fs::read(&path).unwrap();
@@ -58,7 +58,7 @@ impl Temp {
     }
 
     pub(crate) async fn open(&self) -> Opened {
-        self.try_open(small()).await.unwrap()
+        self.try_open(small_files()).await.unwrap()
     }
 
     pub(crate) async fn try_open(&self, options: Options) -> Result<Opened, OpenError> {
@@ -70,8 +70,8 @@ pub(crate) fn disk() -> Arc<dyn Disk> {
     Arc::new(OsDisk::default())
 }
 
-/// Files of 64 KiB, allocated whole: the next one is made at once.
-pub(crate) fn small() -> Options {
+/// Returns options for files of 64 KiB that are fully preallocated, so that the spare file is created immediately.
+pub(crate) fn small_files() -> Options {
     Options { file_bytes: 64 << 10, first_bytes: 64 << 10, ..Options::default() }
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn key(epoch: u32, slot: u64) -> Key {
     Key { epoch: Epoch(epoch), slot: Slot(slot) }
 }
 
-/// An entry of records; it chains to nothing.
+/// Builds a Records entry that is not linked into a hash chain.
 pub(crate) fn entry(epoch: u32, slot: u64, payload: &[u8]) -> Entry {
     let header = Header {
         kind: EntryKind::Records,
@@ -106,19 +106,19 @@ pub(crate) async fn put(store: &FileStore, entry: &Entry) -> Result<(), PutError
     store.put(Name::Entry(entry.header.key), entry.encode(), Written::ignore()).await
 }
 
-/// The entry at a key, with both checksums verified.
+/// Reads the entry at a key, and verifies both its checksums.
 pub(crate) async fn get(store: &FileStore, key: Key) -> Option<Entry> {
     Driver::get(store, Name::Entry(key)).await.unwrap().map(|value| Entry::decode(&value).unwrap())
 }
 
-/// The keys that the journal has.
+/// Returns the epoch and slot of each entry in the journal.
 pub(crate) async fn keys(store: &FileStore) -> Vec<(u32, u64)> {
     let names = Driver::list(store, Listing::EntriesBelow(Slot(u64::MAX))).await.unwrap();
     let pair = |name: &Name| if let Name::Entry(key) = name { (key.epoch.0, key.slot.0) } else { panic!() };
     names.iter().map(pair).collect()
 }
 
-/// Makes a slot the head.
+/// Puts a head marker at `slot`.
 pub(crate) async fn put_head(store: &FileStore, slot: u64) -> Result<(), PutError> {
     store.put(Name::Head(Slot(slot)), vec![Bytes::from_static(b"marker")], Written::ignore()).await
 }

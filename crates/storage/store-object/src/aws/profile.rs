@@ -1,5 +1,5 @@
-//! AWS profiles: `~/.aws/config`, and `~/.aws/credentials`, whose settings win. The format is INI with indented sub-settings.
-//! Invariant: no error quotes a line, which may hold a secret.
+//! Reads AWS profiles from `~/.aws/config` and from `~/.aws/credentials`, whose settings take precedence. The format is INI with indented
+//! sub-settings. Invariant: no error quotes a line, because it may hold a secret.
 
 use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 
@@ -24,7 +24,7 @@ impl Profile {
 #[derive(Default)]
 pub(super) struct Profiles {
     by_name: BTreeMap<String, Profile>,
-    /// The files that were looked for, for errors.
+    /// The files that were tried, for error messages.
     files: Vec<String>,
 }
 
@@ -42,8 +42,8 @@ impl Profiles {
             let shown = path.display();
             match klamm_env::read_config_file(&path) {
                 Ok(text) => {
-                    let wrong = |line| ProfileError::Syntax { path: path.clone(), line };
-                    profiles.add(&sections(&text).map_err(wrong)?, file == "config");
+                    let syntax_error = |line| ProfileError::Syntax { path: path.clone(), line };
+                    profiles.add(&parse_sections(&text).map_err(syntax_error)?, file == "config");
                     profiles.files.push(shown.to_string());
                 }
                 // A service often runs with a home directory that it may not enter.
@@ -56,14 +56,14 @@ impl Profiles {
         Ok(profiles)
     }
 
-    fn add(&mut self, sections: &BTreeMap<String, Profile>, is_config: bool) {
-        for (header, section) in sections {
+    fn add(&mut self, parse_sections: &BTreeMap<String, Profile>, is_config: bool) {
+        for (header, section) in parse_sections {
             let name = match header.strip_prefix("profile ") {
                 Some(name) if is_config => name.trim_matches('"'),
                 None if is_config && header != "default" => continue,
                 _ => header.as_str(),
             };
-            let services = section.get("services").and_then(|name| sections.get(&format!("services {name}")));
+            let services = section.get("services").and_then(|name| parse_sections.get(&format!("services {name}")));
             let profile = self.by_name.entry(name.to_owned()).or_default();
             profile.0.extend(section.0.clone());
             profile.0.extend(services.cloned().unwrap_or_default().0);
@@ -75,12 +75,12 @@ impl Profiles {
         self.by_name.get(name).ok_or_else(not_found)
     }
 
-    /// A profile's source of credentials, if it has one.
+    /// Returns a profile's source of credentials, if it has one.
     pub(super) fn source(&self, name: &str) -> Result<Option<Source>, ProfileError> {
         self.source_at(name, 0)
     }
 
-    /// `depth` counts the links of `source_profile` that led here.
+    /// Resolves a profile's source of credentials. `depth` is the number of `source_profile` links that were followed to reach it.
     fn source_at(&self, name: &str, depth: usize) -> Result<Option<Source>, ProfileError> {
         let profile = self.get(name)?;
         let get = |key: &str| profile.get(key).map(str::to_owned);
@@ -88,7 +88,7 @@ impl Profiles {
         if depth > self.by_name.len() {
             return Err(ProfileError::Cycle(name.to_owned()));
         }
-        // The keys of a source profile go before its role, so a profile can be its own source.
+        // In a source profile, static keys take precedence over the role, so a profile can be its own source.
         if let Some(arn) = get("role_arn").filter(|_| depth == 0 || get("aws_access_key_id").is_none()) {
             if get("mfa_serial").is_some() {
                 return Err(interactive("an MFA code"));
@@ -128,11 +128,11 @@ impl Profiles {
     }
 }
 
-/// A file's sections by their headers, or the number of a line that is wrong.
-fn sections(text: &str) -> Result<BTreeMap<String, Profile>, usize> {
-    let mut sections = BTreeMap::<String, Profile>::new();
+/// Parses a file into its sections, keyed by header. The error is the number of the first invalid line.
+fn parse_sections(text: &str) -> Result<BTreeMap<String, Profile>, usize> {
+    let mut parse_sections = BTreeMap::<String, Profile>::new();
     let mut header = None::<String>;
-    // The last setting, if it has no value, with its indentation: deeper lines are its sub-settings.
+    // The previous setting and its indentation, if it had no value. Lines that are indented further are its sub-settings.
     let mut parent = None::<(String, usize)>;
     for (index, raw) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         let comment = [" #", " ;", "\t#", "\t;"].into_iter().filter_map(|mark| raw.find(mark)).min();
@@ -142,11 +142,11 @@ fn sections(text: &str) -> Result<BTreeMap<String, Profile>, usize> {
         }
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let name = name.split_whitespace().collect::<Vec<_>>().join(" ");
-            sections.entry(name.clone()).or_default();
+            parse_sections.entry(name.clone()).or_default();
             (header, parent) = (Some(name), None);
             continue;
         }
-        let section = header.as_ref().and_then(|header| sections.get_mut(header)).ok_or(index + 1)?;
+        let section = header.as_ref().and_then(|header| parse_sections.get_mut(header)).ok_or(index + 1)?;
         let (key, value) = line.split_once(['=', ':']).ok_or(index + 1)?;
         let (mut key, indentation) = (key.trim().to_ascii_lowercase(), raw.len() - raw.trim_start().len());
         match &parent {
@@ -155,5 +155,5 @@ fn sections(text: &str) -> Result<BTreeMap<String, Profile>, usize> {
         }
         section.0.insert(key, value.trim().to_owned());
     }
-    Ok(sections)
+    Ok(parse_sections)
 }

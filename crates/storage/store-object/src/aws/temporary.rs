@@ -1,6 +1,6 @@
-//! The AWS credentials that the library can't fetch: from `credential_process`, from STS's AssumeRole, and from a container's
-//! endpoint without a token file. They are cached until shortly before they expire.
-//! Invariant: no error quotes a successful response or a program's output.
+//! Fetches the AWS credentials that `object_store` can't: from `credential_process`, from STS's AssumeRole, and from a container's endpoint
+//! without a token file. They are cached until shortly before they expire. Invariant: no error quotes a successful response or a program's
+//! output.
 
 use std::{
     fmt, io,
@@ -23,12 +23,12 @@ use url::{Url, form_urlencoded};
 use super::Role;
 use crate::failure::{StatusError, between};
 
-/// Credentials are refreshed so long before they expire.
+/// Credentials are refreshed this long before they expire.
 const REFRESH_BEFORE_MS: i64 = 5 * 60 * 1000;
-/// A source that keeps returning credentials near their expiry is asked at this interval.
+/// The minimum time between fetches from a source that keeps returning nearly expired credentials.
 const REFRESH_INTERVAL_MS_MIN: i64 = 10 * 1000;
 
-/// How credentials are fetched.
+/// The method by which temporary credentials are fetched.
 pub(super) enum Request {
     Process { program: String, arguments: Vec<String> },
     AssumeRole { role: Role, source: AwsCredentialProvider, endpoint: Url, region: String },
@@ -41,7 +41,7 @@ enum FetchError {
     Spawn(String, io::Error),
     #[error("credential_process {0} failed ({1}): run it by hand to see why")]
     Exit(String, ExitStatus),
-    #[error("the credentials that came have no valid {0}")]
+    #[error("the returned credentials have no valid {0}")]
     Field(&'static str),
     #[error("{0}")]
     Request(#[from] http::Error),
@@ -53,7 +53,7 @@ enum FetchError {
     Signing(#[from] Error),
 }
 
-struct Fetched {
+struct CachedCredentials {
     keys: Arc<AwsCredential>,
     refresh_at_ms: i64,
 }
@@ -63,7 +63,7 @@ pub(super) struct Temporary {
     http: HttpClient,
     clock: OsClock,
     /// Locked during a fetch, so concurrent requests share it.
-    cached: Mutex<Option<Fetched>>,
+    cached: Mutex<Option<CachedCredentials>>,
 }
 
 impl Temporary {
@@ -71,7 +71,7 @@ impl Temporary {
         Self { request, http, clock: OsClock::new(), cached: Mutex::new(None) }
     }
 
-    async fn fetch(&self) -> Result<Fetched, FetchError> {
+    async fn fetch(&self) -> Result<CachedCredentials, FetchError> {
         match &self.request {
             Request::Process { program, arguments } => {
                 let mut command = Command::new(program);
@@ -112,13 +112,13 @@ impl Temporary {
         }
     }
 
-    fn parse_json(&self, text: &[u8]) -> Result<Fetched, FetchError> {
+    fn parse_json(&self, text: &[u8]) -> Result<CachedCredentials, FetchError> {
         let json: serde_json::Value = serde_json::from_slice(text).map_err(|_| FetchError::Field("JSON"))?;
         self.parse(|name| json[name].as_str().map(str::to_owned))
     }
 
-    fn parse(&self, field: impl Fn(&str) -> Option<String>) -> Result<Fetched, FetchError> {
-        // The library panics on a value that can't be in a header.
+    fn parse(&self, field: impl Fn(&str) -> Option<String>) -> Result<CachedCredentials, FetchError> {
+        // `object_store` panics on a value that is not valid in an HTTP header.
         let optional = |name: &'static str| match field(name) {
             Some(value) if value.contains(char::is_control) => Err(FetchError::Field(name)),
             value => Ok(value.filter(|value| !value.is_empty())),
@@ -138,7 +138,7 @@ impl Temporary {
             None => i64::MAX,
         };
         let earliest_ms = expires_ms.min(self.clock.wall_ms() + REFRESH_INTERVAL_MS_MIN);
-        Ok(Fetched { keys: Arc::new(keys), refresh_at_ms: earliest_ms.max(expires_ms - REFRESH_BEFORE_MS) })
+        Ok(CachedCredentials { keys: Arc::new(keys), refresh_at_ms: earliest_ms.max(expires_ms - REFRESH_BEFORE_MS) })
     }
 }
 

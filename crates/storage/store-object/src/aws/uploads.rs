@@ -9,7 +9,7 @@ use crate::{
     failure::error_summary,
 };
 
-/// Makes a builder send the checksum and the encryption headers that are asked for.
+/// Configures `builder` to send the requested checksum and encryption headers.
 pub(crate) fn configure(
     mut builder: AmazonS3Builder,
     address: &Address,

@@ -10,7 +10,7 @@ use klamm_partition::Partitions;
 use klamm_shard::Checkpoint;
 use klamm_store::{EntryHash, EntryKind, Head, Key, SegmentId};
 use klamm_store_file::offline::{
-    Listed, RawFile, chunk_path, encode_chunk, encode_head, encode_journal, journal_path, list_chunks,
+    ListedFile, RawFile, chunk_path, encode_chunk, encode_head, encode_journal, journal_path, list_chunks,
     list_files,
 };
 
@@ -162,7 +162,7 @@ impl ShardFiles {
 }
 
 /// Whether a merged segment took the place of a file, which a crash then left behind.
-fn is_replaced(file: &Listed, all: &[Listed]) -> bool {
+fn is_replaced(file: &ListedFile, all: &[ListedFile]) -> bool {
     all.iter().filter(|other| other.id.generation > file.id.generation).any(|merged| {
         let end = merged.sealed_end().unwrap_or(merged.id.first.next());
         (merged.id.first..end).contains(&file.id.first)

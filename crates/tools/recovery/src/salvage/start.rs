@@ -10,7 +10,7 @@ use klamm_shard::Checkpoint;
 use klamm_store::{EntryKind, Head, SegmentId};
 use klamm_store_file::{
     OpenError,
-    offline::{Listed, RawFile, chunk_path, read_chunk, read_head},
+    offline::{ListedFile, RawFile, chunk_path, read_chunk, read_head},
 };
 
 use crate::RecoveryError;
@@ -83,7 +83,7 @@ impl Start {
     pub(super) async fn read(
         disk: &dyn Disk,
         folder: &Path,
-        files: &[Listed],
+        files: &[ListedFile],
     ) -> Result<Self, RecoveryError> {
         let (mut start, head_path) =
             (Self { head: None, base: None, overlay: None, found: Vec::new() }, folder.join("head"));
@@ -138,7 +138,7 @@ impl Start {
 }
 
 /// The checkpoints in the last files of a journal, by their slot.
-async fn search(disk: &dyn Disk, files: &[Listed]) -> Result<BTreeMap<Slot, Checkpoint>, RecoveryError> {
+async fn search(disk: &dyn Disk, files: &[ListedFile]) -> Result<BTreeMap<Slot, Checkpoint>, RecoveryError> {
     let mut checkpoints = BTreeMap::new();
     for (number, listed) in files.iter().enumerate().skip(files.len().saturating_sub(SEARCHED_FILES)) {
         if listed.id.generation > 0 {
@@ -157,7 +157,7 @@ async fn search(disk: &dyn Disk, files: &[Listed]) -> Result<BTreeMap<Slot, Chec
 }
 
 /// Where the sealed files end that follow each other from slot 0 on.
-fn sealed_from_zero(files: &[Listed]) -> Slot {
+fn sealed_from_zero(files: &[ListedFile]) -> Slot {
     files.iter().fold(Slot(0), |end, file| {
         file.sealed_end().filter(|_| file.id == SegmentId::sealed(end)).unwrap_or(end)
     })

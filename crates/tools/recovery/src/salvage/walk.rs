@@ -5,7 +5,7 @@ use std::{ops::Range, path::Path};
 use klamm_machine::{ReplayContext, Record as _};
 use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, Header};
-use klamm_store_file::offline::{Listed, RawEntry, RawFile};
+use klamm_store_file::offline::{ListedFile, RawEntry, RawFile};
 
 use super::{
     gaps::Coverage,
@@ -73,7 +73,7 @@ impl<M: Lenient> Walk<M> {
         following: Option<Slot>,
         commits: &mut Commits,
     ) -> Result<(), RecoveryError> {
-        let Listed { id, path, shard, .. } = &raw.listed;
+        let ListedFile { id, path, shard, .. } = &raw.listed;
         let skipped = self.skip_to(id.first);
         if let Some(slots) = &skipped {
             let (file, first, last) = (path.display(), slots.start, slots.end.0 - 1);
@@ -216,7 +216,7 @@ impl<M: Lenient> Walk<M> {
     /// Replays an entry unless the snapshot covers it. Returns its batches.
     fn entry(
         &mut self,
-        listed: &Listed,
+        listed: &ListedFile,
         entry: &RawEntry,
         at: ReplayContext,
         commits: &mut Commits,
