@@ -188,8 +188,8 @@ impl Client {
         let result = async {
             let ids: Vec<_> = uploads.buffered(CONCURRENT_PARTS_MAX).try_collect().await?;
             let complete = async || {
-                let complete = self.call_with_deadline("put", 0, store.complete_multipart(path, &id, ids.clone())).await;
-                match complete.and_then(|complete| complete.map(drop).map_err(to_failure("put together"))) {
+                let response = self.call_with_deadline("put", 0, store.complete_multipart(path, &id, ids.clone())).await;
+                match response.and_then(|response| response.map(drop).map_err(to_failure("put together"))) {
                     // The object exists, so only the response was lost. An upload can't be completed twice.
                     Err(_) if self.size(path).await.is_ok_and(|size| size == Some(bytes)) => Ok(()),
                     result => result,

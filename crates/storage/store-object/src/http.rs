@@ -88,12 +88,12 @@ fn root_certificates(file: Option<&str>) -> Result<RootCertStore, ConfigError> {
         // Reads SSL_CERT_FILE and SSL_CERT_DIR, or else the system's default locations.
         None => load_native_certs(),
     };
-    let mut root_certificates = RootCertStore::empty();
-    let (added, _) = root_certificates.add_parsable_certificates(found.certs);
+    let mut roots = RootCertStore::empty();
+    let (added, _) = roots.add_parsable_certificates(found.certs);
     match file {
         Some(file) if added == 0 => Err(ConfigError::EmptyCaBundle { file: file.to_owned() }),
         // A machine without root certificates is not an error: plain HTTP still works.
-        _ => Ok(root_certificates),
+        _ => Ok(roots),
     }
 }
 

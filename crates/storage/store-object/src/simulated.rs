@@ -128,14 +128,14 @@ impl ObjectStore for Simulated {
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
         let store = self.clone();
-        let batch = locations.ready_chunks(NAMES_PER_REQUEST_MAX).then(move |batch| {
+        let batches = locations.ready_chunks(NAMES_PER_REQUEST_MAX).then(move |batch| {
             let store = store.clone();
             async move {
                 store.simulate_request(Request::Delete, 0).await;
                 store.memory.delete_stream(stream::iter(batch).boxed())
             }
         });
-        batch.flatten().boxed()
+        batches.flatten().boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {

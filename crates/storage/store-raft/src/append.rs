@@ -25,7 +25,7 @@ use crate::{
     shard::Shard,
 };
 
-/// Puts a journal entry or head marker if its name is free, and returns once it is committed.
+/// Puts a journal entry or head marker unless its name exists, and returns once the command is committed.
 pub(crate) async fn put_if_absent(
     node: &Arc<Node>,
     shard: &Shard,
@@ -44,7 +44,7 @@ pub(crate) async fn put_if_absent(
     acknowledge(shard, &route, name, &value, outcome)
 }
 
-/// Turns the outcome of the committed command into the shard's result.
+/// Converts the outcome of the committed command into the result of the shard's put.
 fn acknowledge(
     shard: &Shard,
     route: &Route,
@@ -54,7 +54,7 @@ fn acknowledge(
 ) -> Result<(), PutError> {
     match outcome {
         Outcome::Done => {
-            // A segment that contains these bytes can refer to them, and need not replicate them again.
+            // Remember these buffers, so that a segment with the same bytes can refer to them instead of replicating them again.
             shard.origins.lock().add(&ValueName::Journal(name), value);
             // Later appends need no forwarding once the shard's owner leads the group.
             route.request_leadership();

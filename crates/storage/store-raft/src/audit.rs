@@ -1,7 +1,7 @@
-//! Audit lines for `klamm cluster init`, `join`, `remove` and `replace-disk`.
+//! Audit log lines for `klamm cluster init`, `join`, `remove` and `replace-disk`.
 //!
-//! These commands prove the cluster's secret and have no principal, so a line names the caller's address. It is written when the call
-//! arrives: a change can take effect after its caller has hung up.
+//! These commands authenticate with the cluster's secret and have no principal, so a line names the caller's address. It is written when
+//! the call arrives, because a change can take effect after its caller has disconnected.
 
 use std::sync::Weak;
 
@@ -17,7 +17,7 @@ use crate::{
     rpc::{Kind, Retire, Who},
 };
 
-/// Logs and publishes a call if it is an operator's request for a change.
+/// Logs and publishes a call if it is an operator's request to change the cluster.
 pub(crate) fn operator_call(node: &Weak<Node>, address: &str, kind: u16, body: &Bytes) {
     let input = || PayloadReader::new(body.clone());
     let is_join = |caller: Introduction| caller.disk == 0 && !caller.known.is_empty();
@@ -30,7 +30,7 @@ pub(crate) fn operator_call(node: &Weak<Node>, address: &str, kind: u16, body: &
         }
         _ => return,
     };
-    // One target has all audit lines, so that one filter keeps them.
+    // All audit lines use the same target, so that a single log filter selects them.
     tracing::info!(target: "klamm_broker::audit", change, broker, address, "cluster change requested");
     if let Some(node) = node.upgrade() {
         let (address, time_ms) = (address.to_owned(), node.env.clock.wall_ms());

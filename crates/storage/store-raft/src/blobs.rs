@@ -1,4 +1,4 @@
-//! Segments, indexes and snapshots. A value belongs to the group of the shard that its name begins with.
+//! The blob store on Raft groups, for segments, indexes and snapshots. A blob belongs to the group of the shard that its name starts with.
 
 use std::{ops::Range, sync::Arc};
 
@@ -15,29 +15,29 @@ use crate::{
     shard::{Shard, Shards},
 };
 
-/// New bytes are agreed on in pieces of about this size.
+/// Bytes that the group does not have yet are proposed in pieces of about this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// Smaller puts are never refused for lack of space: checkpoints need them.
+/// Puts below this size are never refused for lack of space, because checkpoints need them.
 const LARGE_PUT_BYTES: u64 = 256 << 10;
 
-/// The named values.
+/// The blob store that replicates each blob in its shard's Raft group.
 pub(crate) struct RaftBlobs(pub(crate) Arc<Node>, pub(crate) Arc<Shards>);
 
-/// The shard of `shard-0007/...`; 0 for other names.
+/// Returns the shard number from a name such as `shard-0007/...`, or 0 for any other name.
 fn shard_of(name: &str) -> u32 {
     let number = name.strip_prefix("shard-").and_then(|rest| rest.split('/').next()?.parse().ok());
     number.unwrap_or(0)
 }
 
-/// Where bytes of a value come from.
+/// The source of a run of bytes in a blob that is being put.
 #[derive(Debug, PartialEq)]
 enum Source {
-    /// The group has them.
+    /// The group already stores these bytes, as part of another value.
     Known(Part),
     New(Value),
 }
 
-/// Splits a value into parts that the group has, and pieces that it does not have. `find` knows the former.
+/// Splits a value into parts that the group already stores, and new pieces of at most `PIECE_BYTES`. `find` recognizes the former.
 fn split(value: &Value, find: impl Fn(&Bytes) -> Option<Part>) -> Vec<Source> {
     let mut sources = Vec::new();
     for bytes in value {
@@ -68,13 +68,14 @@ impl RaftBlobs {
         let id = shard_of(name);
         let (group, shard) = (self.0.route(id).await?, self.1.get(id));
         if !self.compose(&group, name, value, shard.as_deref()).await? {
-            // What it was to consist of is gone.
+            // A value that the blob referred to has been deleted, so send all bytes as new ones.
             self.compose(&group, name, value, None).await?;
         }
         Ok(())
     }
 
-    /// Puts a value that consists of what the group has, and of new pieces. False if something was not there any more.
+    /// Puts a blob, composed of new pieces and of bytes that the group already stores according to `shard`. Returns false if a value that
+    /// it refers to has been deleted.
     async fn compose(
         &self,
         group: &Route,
@@ -94,7 +95,7 @@ impl RaftBlobs {
             group.propose(Command::Put { name: whole, value }).await?;
             return Ok(true);
         }
-        // '$' is the character after '#'. An earlier try may have cut the value in another way.
+        // Delete the pieces of an earlier attempt, which may have split the value differently. '$' is the character after '#'.
         let range = ValueName::Blob(format!("{name}#").into())..ValueName::Blob(format!("{name}$").into());
         let names: Vec<_> = group.list(range).await?.into_iter().map(|(name, _)| name).collect();
         if !names.is_empty() {
@@ -120,8 +121,8 @@ impl RaftBlobs {
         Ok(composed != Outcome::Missing)
     }
 
-    /// Refuses a large put for which the disks may lack space. A replica's log can't skip an entry, so a put that filled the disk
-    /// would block the deletions behind it. The guard is held during the put.
+    /// Refuses a large put for which the disks may lack space. A replica's log can't skip an entry, so a put that filled the disk would
+    /// block the deletions after it. The caller holds the returned guard during the put.
     async fn reserve_space(&self, shard: u32, bytes: u64) -> Result<Option<MutexGuard<'_, ()>>, Failure> {
         if bytes < LARGE_PUT_BYTES || self.0.pressure_of(shard).is_none() {
             return Ok(None);
@@ -182,7 +183,7 @@ impl Blobs for RaftBlobs {
         self.0.has_replica(shard_of(name))
     }
 
-    /// A name never stands for other bytes, so what this replica has needs no leader.
+    /// Reads from the local replica without contacting the leader. That is safe because a blob's name is never reused for other bytes.
     async fn read_local(&self, name: &str, ranges: &[Range<u64>]) -> Option<Vec<Value>> {
         let group = self.0.local_group(shard_of(name)).await.ok()??;
         let stored = group.find(&ValueName::Blob(name.into()))?;

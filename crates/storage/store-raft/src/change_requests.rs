@@ -1,12 +1,12 @@
-//! Passes operators' requests for changes of the cluster to the broker's audit trail.
+//! Passes operators' requests to change the cluster to the broker's audit trail.
 
 use klamm_model::BrokerId;
 use parking_lot::Mutex;
 
-/// The most requests that wait for a subscriber. Further ones are only in the log.
+/// The most requests that are buffered until there is a subscriber. Further ones are only logged.
 const BACKLOG_MAX: usize = 64;
 
-/// An operator's request for a change of the cluster.
+/// An operator's request to change the cluster.
 #[derive(Debug)]
 pub struct ChangeRequest {
     /// `init`, `join`, `remove` or `replace-disk`.

@@ -1,8 +1,9 @@
-//! Which disks are the cluster, and how brokers with empty disks become one. Pure, but for the file with a disk's identity.
+//! The set of disks that form the cluster, and the rules by which brokers with empty disks found one. Pure, except for the file with a
+//! disk's identity.
 //!
-//! A disk has a random number. A cluster begins with the disks of the brokers that found each other, once there are as many as it is
-//! to begin with. One of them founds it, after all others have promised to join no other one. Later, the metadata's group says
-//! which disks there are.
+//! Each disk is identified by a random number. A cluster starts with the disks of the brokers that have discovered each other, once the
+//! expected number is reached. One of them founds it, after all others have promised to join no other cluster. From then on, the membership
+//! of the metadata group defines the set of disks.
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
@@ -19,32 +20,33 @@ use crate::{
 pub(crate) const FILE: &str = "identity";
 const VERSION: u8 = 2;
 
-/// The disks of a cluster.
+/// A cluster's id and its disks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cluster {
     pub(crate) id: [u8; 16],
-    /// Those with which it began. A recovered cluster has the disks of its predecessors here, marked as leaving (`docs/adr/0027`).
+    /// The disks that the cluster started with. In a recovered cluster, these are its predecessors' disks, marked as leaving
+    /// (`docs/adr/0027`).
     pub(crate) founders: Nodes,
-    /// Those that it has.
+    /// The cluster's current disks.
     pub(crate) nodes: Nodes,
-    /// The entry of the metadata's group that says so; 0 for the founders.
+    /// The log index of the metadata group's membership entry that set `nodes`, or 0 if they are the founders.
     pub(crate) version: u64,
 }
 
-/// How far a broker has joined its cluster.
+/// A broker's progress in joining its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum JoinState {
-    /// It looks for the others.
+    /// The broker has no cluster yet, and is searching for other brokers.
     Looking,
-    /// It was in the cluster before, and asks the others whether its disk is as they know it.
+    /// The broker was a member before it restarted, and waits for its peers to confirm that its disk is not a stale copy.
     Returning(Arc<Cluster>),
     Member(Arc<Cluster>),
-    /// It can't be in the cluster. The text says what to do.
+    /// The broker can't be a member of the cluster. The message says what to do.
     Refused(String),
 }
 
 impl JoinState {
-    /// The cluster, if this broker knows it.
+    /// Returns the cluster, if this broker knows it.
     pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {
         match self {
             Self::Returning(cluster) | Self::Member(cluster) => Some(Arc::clone(cluster)),
@@ -53,24 +55,24 @@ impl JoinState {
     }
 }
 
-/// What a broker's disk says of itself.
+/// The contents of a disk's identity file: its random number and its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) disk: u64,
     pub(crate) cluster: Option<Cluster>,
-    /// How far the logs of other disks were durable, as they told. An old copy of a disk has less.
+    /// For each other disk, the durable end of its shared log that it last reported. A stale copy of that disk would report a lower slot.
     pub(crate) seen: BTreeMap<u64, u64>,
 }
 
-/// A broker, as it introduces itself to another one.
+/// The description of itself that a broker sends to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Introduction {
-    /// 0: somebody who only asks.
+    /// The sender's disk, or `NO_DISK` if the sender is a seed or only requests the status.
     pub(crate) disk: u64,
     pub(crate) info: NodeInfo,
-    /// All slots of its log below are durable.
+    /// The durable end of the sender's shared log: all slots below it are durable.
     pub(crate) durable: u64,
-    /// Where it knows of brokers.
+    /// The broker addresses that the sender knows.
     pub(crate) known: Vec<String>,
 }
 
@@ -79,30 +81,30 @@ pub(crate) struct Introduction {
 pub(crate) struct PeerStatus {
     pub(crate) by: Introduction,
     pub(crate) cluster: Option<Cluster>,
-    /// Why the asking broker can't take part; empty if it can.
+    /// The reason why the calling broker can't join the cluster, or empty if it can.
     pub(crate) refusal: String,
 }
 
-/// The disk of those who have none: seeds and operators.
+/// The disk number that seeds and operators use, because they have no disk.
 pub(crate) const NO_DISK: u64 = 0;
 
-/// What a broker without a cluster does next.
+/// The next action of a broker that has no cluster.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Ask again: somebody is missing, or somebody else founds the cluster.
+    /// Retry later, because a broker is missing or another broker will found the cluster.
     Wait,
-    /// It belongs to this one.
+    /// Join this cluster, which already lists this broker's disk.
     Join(Cluster),
-    /// There is one, and it does not know this disk.
+    /// Request admission to this cluster, which does not list this broker's disk.
     Apply(Cluster),
-    /// It founds one with these disks, if they promise to join no other.
+    /// Found a cluster with these disks, if their brokers promise to join no other.
     Found(Nodes),
-    /// It can't go on like this.
+    /// Stop trying, for the given reason.
     Refused(String),
 }
 
 impl Cluster {
-    /// Whether a disk belongs to a cluster that this one was recovered from.
+    /// Returns whether a disk belongs to a cluster that this one was recovered from.
     pub(crate) fn supersedes(&self, disk: u64) -> bool {
         self.founders.get(&disk).is_some_and(|info| info.is_leaving)
     }
@@ -130,7 +132,7 @@ fn decode_option(input: &mut PayloadReader) -> Result<Option<Cluster>, Corrupt> 
 }
 
 impl Identity {
-    /// Reads a disk's identity. A disk without one gets a number.
+    /// Reads a disk's identity file. If there is none, creates one with a new random disk number.
     pub(crate) async fn open(env: &Env, folder: &Path) -> io::Result<Self> {
         env.disk.create_folder(folder).await?;
         let path = folder.join(FILE);
@@ -151,7 +153,7 @@ impl Identity {
         env.disk.replace(&folder.join(FILE), &self.encode()).await
     }
 
-    /// Reads a disk's identity, and creates none.
+    /// Reads a disk's identity file, and fails if there is none.
     pub(crate) async fn read(env: &Env, folder: &Path) -> io::Result<Self> {
         Self::decode(env.disk.read(&folder.join(FILE)).await?.into()).map_err(io::Error::other)
     }
@@ -198,7 +200,7 @@ impl Introduction {
         Ok(Self { disk, info, durable, known })
     }
 
-    /// Who goes first founds the cluster.
+    /// Returns the key that orders the candidates for founding. The broker with the lowest key founds the cluster.
     fn rank(&self) -> (bool, BrokerId, u64) {
         (self.info.broker == NO_BROKER_ID, self.info.broker, self.disk)
     }
@@ -216,19 +218,19 @@ impl PeerStatus {
     }
 }
 
-/// What brokers said that are in a cluster, or in none. Addresses go from one cluster to another with the machines.
+/// Drops the statuses of brokers that belong to another cluster. A known address may have moved to another cluster with its machine.
 pub(crate) fn of_cluster(cluster: &Cluster, reported: Vec<PeerStatus>) -> Vec<PeerStatus> {
     let is_of = |reported: &PeerStatus| reported.cluster.as_ref().is_none_or(|other| other.id == cluster.id);
     reported.into_iter().filter(is_of).collect()
 }
 
-/// The newest cluster that somebody told of.
+/// Returns the cluster with the highest version that any peer reported.
 pub(crate) fn newest(reported: &[PeerStatus]) -> Option<&Cluster> {
     reported.iter().filter_map(|reported| reported.cluster.as_ref()).max_by_key(|cluster| cluster.version)
 }
 
-/// Decides what a broker without a cluster does, from what the others answered. A cluster begins with at least `expects` brokers;
-/// 0 if this one may not begin any.
+/// Decides the next action of a broker without a cluster, from the statuses of its peers. A cluster starts with at least `expected_brokers`
+/// brokers; 0 means that this broker must not found one.
 pub(crate) fn next(own: &Introduction, expects: usize, others: &[PeerStatus]) -> Step {
     if let Some(cluster) = newest(others) {
         let is_known = cluster.nodes.contains_key(&own.disk);
@@ -255,7 +257,7 @@ pub(crate) fn next(own: &Introduction, expects: usize, others: &[PeerStatus]) ->
     Step::Found(nodes)
 }
 
-/// The id that a broker gets: the one that it wants, or the lowest that nobody has.
+/// Returns the id for a joining broker: `wanted` if it requests one, and otherwise the lowest unused id.
 pub(crate) fn free_broker_id(nodes: &Nodes, wanted: BrokerId) -> BrokerId {
     let is_taken = |number| nodes.values().any(|info| info.broker == number);
     let lowest = (1..).find(|number| !is_taken(*number)).expect("clusters are small");

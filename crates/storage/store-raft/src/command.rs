@@ -1,4 +1,4 @@
-//! What a group agrees on, and its bytes.
+//! The commands that a group's Raft log replicates, and their encoding.
 
 use std::{fmt, sync::Arc};
 
@@ -16,7 +16,7 @@ pub(crate) enum ValueName {
     Blob(Arc<str>),
 }
 
-/// Bytes of a value that is there.
+/// A byte range of an existing value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Part {
     pub(crate) of: ValueName,
@@ -27,21 +27,22 @@ pub(crate) struct Part {
 /// A change to a group's values.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Command {
-    /// Puts a value if its name is free.
+    /// Puts a value unless its name exists.
     Put { name: ValueName, value: Value },
-    /// Puts a value that consists of parts of others, if its name is free. So bytes that all replicas have are not sent again.
+    /// Puts a value that is concatenated from parts of existing values, unless its name exists. This avoids resending bytes that all
+    /// replicas already have.
     Compose { name: ValueName, parts: Vec<Part> },
     /// Removes values.
     Delete { names: Vec<ValueName> },
 }
 
-/// What came of a command.
+/// The result of applying a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Done,
-    /// The name is taken.
+    /// A value with this name already exists.
     Exists,
-    /// One of the values that it is composed of is not there.
+    /// A value that the new one was to be composed from does not exist.
     Missing,
 }
 
@@ -85,7 +86,7 @@ impl ValueName {
 }
 
 impl Command {
-    /// All but the value of a put, whose bytes follow.
+    /// Encodes the command, except for the value of a put, whose bytes must follow.
     pub(crate) fn head(&self) -> Bytes {
         let mut out = PayloadWriter::default();
         match self {
@@ -112,7 +113,7 @@ impl Command {
         out.finish().concat().into()
     }
 
-    /// The value of a put.
+    /// Returns the value of a put, or an empty slice for other commands.
     pub(crate) fn value(&self) -> &[Bytes] {
         match self {
             Self::Put { value, .. } => value,

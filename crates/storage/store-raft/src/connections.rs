@@ -1,4 +1,4 @@
-//! Sends calls to the other brokers, which are addressed by their disks. The node and all of its groups share these connections.
+//! Sends calls to the other brokers, which are addressed by their disk numbers. The node and all of its groups share these connections.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,17 +15,18 @@ use crate::{
     rpc::{GroupHeader, Kind, at, member},
 };
 
-/// The connections to the other brokers, and the addresses and free space that those have reported.
+/// The connections to the other brokers, with the addresses and the free disk space that those brokers have reported.
 pub(crate) struct Connections {
     pub(crate) clock: Arc<dyn Clock>,
     /// Carries votes, heartbeats and other small calls, so that they do not wait behind entries.
     pub(crate) control: Peers,
     /// Carries entries and values.
     pub(crate) bulk: Peers,
-    /// The address of each disk, as its broker has reported it. The cluster learns of a new address only once it has a leader.
+    /// The address of each disk, as reported directly by its broker. The cluster's membership records a new address only once there is a
+    /// leader.
     pub(crate) reported_addresses: Mutex<BTreeMap<u64, String>>,
     pub(crate) pressure_reports: PressureReports,
-    /// The node's state, which has the addresses that the cluster knows.
+    /// The node's join state, which contains the addresses in the cluster's membership.
     join_state: watch::Sender<JoinState>,
 }
 
@@ -42,7 +43,7 @@ impl Connections {
         }
     }
 
-    /// Sends a call about the cluster to the broker at an address.
+    /// Sends a cluster-level call to the broker at `address`.
     pub(crate) async fn call_at<C: Call<Service = Kind>>(
         &self,
         call: C,
@@ -53,7 +54,7 @@ impl Connections {
         self.control.request(call, &at(address), request, within).await
     }
 
-    /// Sends a call about the cluster to the broker that has a disk.
+    /// Sends a cluster-level call to the broker that owns `disk`.
     pub(crate) async fn call<C: Call<Service = Kind>>(
         &self,
         _call: C,
@@ -94,7 +95,8 @@ impl Connections {
         response.inspect_err(|error| self.call_failed(disk, &address, error))
     }
 
-    /// The address of the broker that has a disk. The caller's `info` is used if neither that broker nor the cluster has given one.
+    /// Returns the address of the broker that owns `disk`. The caller's `info` is used if neither that broker nor the cluster has supplied
+    /// one.
     pub(crate) fn address(&self, disk: u64, info: Option<&NodeInfo>) -> Result<String, PeerError> {
         if let Some(address) = self.reported_addresses.lock().get(&disk) {
             return Ok(address.clone());
@@ -104,7 +106,7 @@ impl Connections {
         known.map(|info| info.address.clone()).ok_or(PeerError::NotSent(Unreachable::UnknownDisk(disk)))
     }
 
-    /// Forgets a reported address at which a disk was not reached, so that the next call uses the address that the cluster knows.
+    /// Drops a reported address at which a disk was unreachable, so that the next call uses the address in the cluster's membership.
     pub(crate) fn call_failed(&self, disk: u64, address: &str, error: &PeerError) {
         let mut reported = self.reported_addresses.lock();
         if matches!(error, PeerError::NotSent(_)) && reported.get(&disk).is_some_and(|known| known == address)

@@ -1,4 +1,4 @@
-//! The journal of a shard in its group.
+//! The journal driver that stores a shard's journal in the shard's Raft group.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,10 +15,10 @@ use crate::{
     shard::Shard,
 };
 
-/// Gets that are under way together ask the leader once.
+/// The number of entries that are fetched concurrently. Concurrent gets share one ReadIndex request to the leader.
 const GETS_AHEAD: usize = 32;
 
-/// A client of a shard's journal.
+/// The journal driver of one shard.
 pub(crate) struct RaftDriver(pub(crate) Arc<Node>, pub(crate) Arc<Shard>);
 
 impl RaftDriver {
@@ -28,10 +28,10 @@ impl RaftDriver {
         let is_followed = shard.id == ShardId::CLUSTER.0 && matches!(name, Name::Entry(_));
         let name = ValueName::Journal(name);
         match &group {
-            // All brokers follow the metadata, and can't afford two round trips for each entry. An entry that was trimmed meanwhile
-            // misleads no scan: each begins and ends with a listing, which asks the leader.
+            // All brokers follow the metadata, and can't afford two round trips for each entry. Returning an entry that was trimmed
+            // meanwhile misleads no scan: each scan starts and ends with a listing, which queries the leader.
             Route::Local(group) if is_followed => group.ensure_linearizable_or_found(&name).await?,
-            // Another broker may have removed what this replica has yet.
+            // Another broker may have deleted a value that this replica still has.
             _ => group.ensure_linearizable().await?,
         }
         let Some(value) = group.read(node, &name, 0..u64::MAX).await? else { return Ok(None) };
@@ -51,7 +51,8 @@ impl Driver for RaftDriver {
         Ok(self.try_get(name).await?)
     }
 
-    /// Comes after a [`Self::get`], so this replica has what there was then. What it has needs no leader.
+    /// Reads an entry from the local replica, without contacting the leader, if the replica has it. This is only called after a
+    /// [`Self::get`], so the replica is at least as current as that call.
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
         let Self(node, shard) = self;
         if let Route::Local(group) = node.route(shard.id).await? {

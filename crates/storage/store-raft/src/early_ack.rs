@@ -15,12 +15,13 @@ use crate::{command::ValueName, group::Group, group_log::journal_put, router::Ro
 pub(crate) struct EarlyAck<'a> {
     group: &'a Group,
     header: Header,
-    /// Fires when the log has written an entry under this key, which may be another writer's.
+    /// Fires when the log has written an entry under this key. That entry may be another writer's.
     logged: oneshot::Receiver<()>,
 }
 
 impl<'a> EarlyAck<'a> {
-    /// Call it before the put is proposed. None unless this is a journal entry, and this broker leads its group.
+    /// Registers a put for an early acknowledgement, and must be called before the put is proposed. Returns None unless the value is a
+    /// journal entry and this broker leads its group.
     pub(crate) fn register(route: &'a Route, name: Name, value: &Value) -> Option<Self> {
         let Route::Local(group) = route else { return None };
         let header =
@@ -50,19 +51,19 @@ impl<'a> EarlyAck<'a> {
         }
     }
 
-    /// Whether the entry gets its slot, and so do all that its owner had in flight before it. The keys after a takeover's are free, so a
-    /// replaced owner's later puts succeed, but nobody reads them.
+    /// Returns whether this entry will get its slot, as will all entries that its owner had in flight before it. A successful put is not
+    /// enough: the keys after a takeover's key are free, so a replaced owner's later puts succeed but are never read.
     fn extends_journal(&self) -> bool {
         let (machine, Header { key, durable, .. }) = (&self.group.machine, self.header);
-        // The log is read before the state: an entry that is applied meanwhile is seen twice, and never missed.
+        // Read the log before the state, so that an entry that is applied in between is seen twice rather than missed.
         let unapplied = machine.applied.lock().last.map_or(0, |last| last.index() + 1);
         let Some(earlier) = self.puts_before(unapplied) else { return false };
         let applied = machine.applied.lock();
         let applied_bytes = |key| {
             applied.state.values.get(&ValueName::Journal(Name::Entry(key))).map(|stored| stored.bytes())
         };
-        // Only the owner and takeovers write under an epoch, and a takeover has no payload. The state knows sizes alone, so an empty entry
-        // of the owner counts as one.
+        // Only the owner and takeovers write under an epoch, and a takeover has no payload. The state stores only sizes, so an empty entry
+        // of the owner is treated as a takeover.
         let is_owners = |slot| {
             let key = Key { slot: Slot(slot), ..key };
             let bytes = applied_bytes(key).or_else(|| earlier.get(&key).copied());
@@ -71,8 +72,8 @@ impl<'a> EarlyAck<'a> {
         applied_bytes(key).is_none() && (durable.0..key.slot.0).all(is_owners)
     }
 
-    /// The size of the first put under each key, from the log's index `from` up to this put. None if this put is not the first under its
-    /// key there, or if an entry before it is not in memory.
+    /// Returns the size of the first put under each key, from the log index `from` up to this put. Returns None if this put is not the
+    /// first under its key in that range, or if an entry before it is not in memory.
     fn puts_before(&self, from: u64) -> Option<BTreeMap<Key, u64>> {
         let index = self.group.machine.log.index.lock();
         let mut earlier = BTreeMap::new();

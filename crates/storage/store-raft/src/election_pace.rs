@@ -6,13 +6,14 @@ use openraft::type_config::{TypeConfigExt as _, alias::InstantOf};
 
 use crate::types::Types;
 
-/// A longer sync does not slow elections down further: the disk may merely have been full.
+/// The longest sync time that is used for pacing. A longer sync may only mean that the disk was full, so it does not delay elections
+/// further.
 const SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// Paces elections by the speed of the disk.
 ///
-/// An election takes three syncs, one after the other. Where they outlast the election timeout, each election would be overtaken by the
-/// next. So a replica that has saved a vote keeps out of pre-votes for a multiple of the time that this took.
+/// An election takes three consecutive syncs. If they take longer than the election timeout, each election would be preempted by the next.
+/// So a replica that has saved a vote neither grants nor requests pre-votes for a multiple of the time that the save took.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionPace {
     grants_from: Option<InstantOf<Types>>,
@@ -20,7 +21,8 @@ pub(crate) struct ElectionPace {
 }
 
 impl ElectionPace {
-    /// A vote is durable whose write `began` then. `random` spreads the candidates after a split vote.
+    /// Computes the delays after a vote has become durable, from the time when its write `started`. `random` staggers the candidates after
+    /// a split vote.
     pub(crate) fn after_vote(began: InstantOf<Types>, random: u8) -> Self {
         let now = Types::now();
         let sync = (now - began).min(SYNC_MAX);
@@ -31,12 +33,12 @@ impl ElectionPace {
         }
     }
 
-    /// Whether this replica may grant a pre-vote now.
+    /// Returns whether this replica may grant a pre-vote now.
     pub(crate) fn may_grant(&self) -> bool {
         self.grants_from.is_none_or(|from| Types::now() >= from)
     }
 
-    /// Whether it may ask for one.
+    /// Returns whether this replica may request pre-votes now.
     pub(crate) fn may_stand(&self) -> bool {
         self.stands_from.is_none_or(|from| Types::now() >= from)
     }

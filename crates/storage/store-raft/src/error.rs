@@ -1,4 +1,4 @@
-//! Why a call between replicas failed. A caller on another broker gets the text only, so the texts are part of the protocol.
+//! Errors of calls between replicas. A caller on another broker gets only the message, so the messages are part of the protocol.
 
 use std::{error::Error, io};
 
@@ -21,12 +21,12 @@ pub(crate) enum ReplicaError {
     Stopped,
     #[error("it has no leader")]
     NoLeader,
-    /// A replica that was deleted may not vote until a leader has sent it what it had.
+    /// This replica was deleted and recreated, and may not vote until a leader has sent it the entries that it had before.
     #[error("this broker had a replica, gave it up, and has not caught up since")]
     BlankReplica,
     #[error("the value is not there any more")]
     ValueGone,
-    /// The same for one of several values.
+    /// One value of a batch no longer exists.
     #[error("a value is not there any more")]
     BatchValueGone,
     #[error(transparent)]
@@ -43,12 +43,12 @@ pub(crate) enum ReplicaError {
     /// The task that served the call panicked or was cancelled.
     #[error(transparent)]
     Task(#[from] JoinError),
-    /// An operation of the store that the call needs has failed.
+    /// A storage operation that the call depends on has failed.
     #[error("{}", .0.text)]
     Store(Failure),
 }
 
-/// Why a follower did not install a snapshot. The leader tries again.
+/// Why a follower did not install a snapshot. The leader retries.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
     #[error("a snapshot of replicas: {0}")]
@@ -86,7 +86,7 @@ pub(crate) enum MembershipError {
          start it, so that they can be copied. To give up their records instead: klamm cluster replace-disk {0} --no-wait"
     )]
     OnlyReplica(BrokerId),
-    /// The leader of the metadata's group refused, with this text.
+    /// The leader of the metadata group refused the change with this message.
     #[error("{0}")]
     Refused(String),
 }
@@ -97,7 +97,7 @@ impl ReplicaError {
     }
 }
 
-/// The failure of any operation after the replicas were closed.
+/// Returns the error that every operation gets after the replicas have been closed.
 pub(crate) fn closed() -> Failure {
     Failure { text: "the replicas are closed".to_owned(), refused: true }
 }

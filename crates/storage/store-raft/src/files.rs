@@ -1,4 +1,4 @@
-//! Large values that stay for long: a file for each, written once.
+//! Value files: write-once files that hold large, long-lived values outside the shared log.
 
 use std::{
     collections::BTreeSet,
@@ -11,13 +11,13 @@ use std::{
 use bytes::Bytes;
 use klamm_env::{Env, File, OpenMode, busy};
 
-/// The folder of these files.
+/// The directory of value files. Each file is identified by a random number.
 pub(crate) struct Files {
     env: Env,
     folder: PathBuf,
 }
 
-/// A value that is being written.
+/// A value file that is being written.
 pub(crate) struct ValueWriter<'a> {
     files: &'a Files,
     file: Arc<dyn File>,
@@ -36,7 +36,7 @@ impl ValueWriter<'_> {
         written
     }
 
-    /// Makes the value durable, and gives its number.
+    /// Syncs the file, and returns its number.
     pub(crate) async fn finish(self) -> io::Result<u64> {
         self.file.sync_data().await.map(|()| self.number)
     }
@@ -53,26 +53,27 @@ fn number(name: &str) -> Option<u64> {
 impl Files {
     pub(crate) async fn open(env: &Env, folder: &Path) -> io::Result<Arc<Self>> {
         env.disk.create_folder(folder).await?;
-        // Earlier releases leave these after a crash. Other names may be a later release's.
+        // Earlier releases leave `.tmp` files after a crash. Files with other unknown names are kept, because they may belong to a later
+        // release.
         for file in env.disk.list(folder).await?.into_iter().filter(|file| file.ends_with(".tmp")) {
             env.disk.remove(&folder.join(file)).await?;
         }
         Ok(Arc::new(Self { env: env.clone(), folder: folder.to_owned() }))
     }
 
-    /// The folder as it is, for reading.
+    /// Opens the directory for reading, without creating it or cleaning it up.
     pub(crate) fn unchanged(env: &Env, folder: &Path) -> Self {
         Self { env: env.clone(), folder: folder.to_owned() }
     }
 
-    /// Writes a value, and gives its number. Durable when it returns.
+    /// Writes and syncs a new value file, and returns its number.
     pub(crate) async fn put(&self, value: &[u8]) -> io::Result<u64> {
         let mut writer = self.create().await?;
         writer.write(value).await?;
         writer.finish().await
     }
 
-    /// Begins a value. Nothing refers to an unfinished one, so [`Self::keep_only`] deletes it.
+    /// Creates a new value file. Nothing refers to an unfinished one, so [`Self::keep_only`] deletes it.
     pub(crate) async fn create(&self) -> io::Result<ValueWriter<'_>> {
         let number = self.env.entropy.u64();
         let file = self.env.disk.open(&self.folder.join(name(number)), OpenMode::Create).await?;
@@ -84,7 +85,7 @@ impl Files {
         file.read_at(range.start, (range.end - range.start) as usize).await
     }
 
-    /// Ranges of a file, each of them whole. Neighbours share one read.
+    /// Reads ranges of a value file, and fails if any is incomplete. Adjacent ranges share one read.
     pub(crate) async fn read_ranges(&self, number: u64, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         let file = self.env.disk.open(&self.folder.join(name(number)), OpenMode::Read).await?;
         let runs: Vec<&[Range<u64>]> = ranges.chunk_by(|one, next| one.end == next.start).collect();
@@ -102,7 +103,7 @@ impl Files {
         Ok(all)
     }
 
-    /// Deletes all other files.
+    /// Deletes all value files whose numbers are not in `used`.
     pub(crate) async fn keep_only(&self, used: &BTreeSet<u64>) -> io::Result<()> {
         let names = self.env.disk.list(&self.folder).await?;
         for number in names.iter().filter_map(|file| number(file)).filter(|number| !used.contains(number)) {

@@ -1,5 +1,5 @@
-//! AppendEntries on a follower. Requests enter Raft's queue in the order of their connection, and none waits for the sync of the one
-//! before it. This is step 6 of the [append path](crate::append).
+//! AppendEntries on a follower. Requests enter Raft's queue in the order in which their connection delivered them, and none waits for the
+//! previous one's sync. This is step 6 of the [append path](crate::append).
 
 use std::{
     future::{Future, ready},
@@ -20,13 +20,13 @@ use tokio::{runtime::Handle, task::coop::unconstrained};
 use crate::{error::ReplicaError, group::Group, rpc::AppendEntries, types::Types};
 
 impl Group {
-    /// Puts a request into Raft's queue before it returns, unless that is full.
+    /// Puts a request into Raft's queue before returning, unless the queue is full. Returns the future of the response.
     pub(crate) fn submit(self: Arc<Self>, request: AppendEntriesRequest<Types>) -> Response {
         let mut response: Response = Box::pin(async move {
             let response = self.append(request).await.map_err(Refusal::from)?;
             Ok(AppendEntries::encode_response(&response))
         });
-        // The first poll enqueues. The task's cooperative budget must not put it off.
+        // The first poll enqueues the request. Tokio's cooperative budget must not defer it.
         let first_poll = unconstrained(&mut response).now_or_never();
         match first_poll {
             Some(result) => Box::pin(ready(result)),
@@ -48,15 +48,15 @@ impl Group {
         Ok(response)
     }
 
-    /// Requests may complete out of order, so the time only moves forward.
+    /// Records the time of the last contact with the leader. Requests may complete out of order, so the time only moves forward.
     fn record_leader_contact(&self, received_at: InstantOf<Types>) {
         let mut heard = self.leader_heard.lock();
         *heard = Some(heard.map_or(received_at, |heard| heard.max(received_at)));
     }
 }
 
-/// A call of Raft that gets a task of its own if it is dropped. One that is dropped while it waits for a Raft that stops leaves
-/// `openraft` in a state in which the next such call panics.
+/// A Raft call that is spawned as its own task if it is dropped, so that it still completes. If a call is dropped while it waits for a
+/// stopping Raft instance, the next such call panics in `openraft`.
 struct FinishOnDrop(Option<Response>);
 
 impl Future for FinishOnDrop {

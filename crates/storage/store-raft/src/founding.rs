@@ -1,4 +1,4 @@
-//! How a group begins. Invariant: entry 0 of a group's log names its founders, and is the same on every disk.
+//! Bootstraps new groups. Invariant: entry 0 of a group's log names its founders (its first members), and is the same on every disk.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,20 +22,20 @@ use crate::{
     wire::bytes,
 };
 
-/// How long a broker waits for another one to begin a group.
+/// How long a broker waits for another broker to bootstrap a group.
 const TURN: Duration = Duration::from_secs(1);
-/// The metadata's group has the first members of each other group under this prefix.
+/// The name prefix under which the metadata group stores the founders of each other group.
 pub(crate) const FOUNDERS: &str = "founders/";
 
-/// Whether a value has the form of a list of founders. It has no checksum.
+/// Returns whether a value decodes as a list of founders. Such a value has no checksum to verify.
 pub(crate) fn are_founders(value: &Bytes) -> bool {
     let mut input = PayloadReader::new(value.clone());
     decode_nodes(&mut input).is_ok_and(|nodes| !nodes.is_empty()) && input.finish().is_ok()
 }
 
 impl Group {
-    /// Begins a group that nobody used yet. If several brokers do that, they do the same. Whoever needs the group first leads it first;
-    /// one that is merely asked for its vote does not begin it, too.
+    /// Bootstraps a group that has not been used yet. If several brokers do so, they write the same entry. The broker that needs the group
+    /// first becomes its first leader; a broker that only gets a vote request does not bootstrap it.
     pub(crate) async fn bootstrap(
         self: &Arc<Self>,
         node: &Arc<Node>,
@@ -50,34 +50,36 @@ impl Group {
             }
             let own = *self.raft.node_id();
             let founders = if self.id == ShardId::CLUSTER.0 {
-                // All brokers need it at the same moment. They go one after the other, so that there is one candidate.
+                // All brokers need the metadata group at the same moment. They bootstrap it in turn, so that there is only one candidate.
                 let turn = cluster.founders.keys().take_while(|disk| **disk != own).count() as u32;
                 self.await_log(TURN * turn).await;
                 cluster.founders.clone()
             } else {
                 node.founders(cluster, self.id).await?
             };
-            // Raft refuses once it has voted, or heard of a leader.
+            // `initialize` fails once this replica has voted or heard from a leader.
             if !founders.contains_key(&own)
                 || self.raft.initialize(founders.clone()).await.is_ok()
                 || self.await_log(TURN).await
             {
                 return Ok(());
             }
-            // A caller that gives up must not leave the replica stopped.
+            // Spawn the restart, so that a cancelled caller can't leave the replica stopped.
             let restarted = tokio::spawn(Arc::clone(self).restart_with(Arc::clone(node), founders)).await;
             restarted.map_err(|panic| indeterminate(panic.to_string()))?
         };
         self.bootstrapped.get_or_try_init(|| bootstrap).await.copied()
     }
 
-    /// Whether the log gets an entry within this time.
+    /// Waits up to `time_limit` for the log to get an entry, and returns whether it did.
     async fn await_log(&self, within: Duration) -> bool {
         self.raft.wait(Some(within)).log_index_at_least(Some(0), "another broker begins it").await.is_ok()
     }
 
-    /// The candidate that this replica voted for has sent no entry, and may be lost. A replica without members never stands for
-    /// election. So it gets entry 0 while Raft is stopped, keeps its vote, and starts again at its next use.
+    /// Stops Raft and writes entry 0 directly to the log. The replica keeps its vote, and restarts at its next use.
+    ///
+    /// This is needed if the candidate that this replica voted for has sent no entry and may be lost, because a replica without a
+    /// membership never stands for election.
     async fn restart_with(self: Arc<Self>, node: Arc<Node>, founders: Nodes) -> Result<(), Failure> {
         self.stop().await;
         let mut log = self.machine.log.clone();
@@ -95,7 +97,7 @@ impl Group {
 }
 
 impl Node {
-    /// The shards whose groups have founders, as far as this broker's replica of the metadata knows.
+    /// Returns the shards whose groups have founders, according to this broker's replica of the metadata.
     pub(crate) fn founded(&self) -> Vec<ShardId> {
         let Some(zero) = self.running(ShardId::CLUSTER.0) else { return Vec::new() };
         // ':' is the character after '9'.
@@ -107,13 +109,13 @@ impl Node {
         shards.collect()
     }
 
-    /// The disks with which a group begins: what somebody wrote first into the metadata's group.
+    /// Returns the founders of a group. It proposes a placement to the metadata group, where the first proposal by any broker wins.
     pub(crate) async fn founders(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<Nodes, Failure> {
         let zero = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
         let name = ValueName::Blob(format!("{FOUNDERS}{id}").into());
         let mut placed = place(&cluster.nodes, id);
         if ShardId(id).is_single() {
-            // The known cluster may be old, and a single replica can't move on from a disk that is leaving.
+            // The cached cluster may be stale, and a single replica can't move away from a disk that is leaving.
             zero.ensure_linearizable().await?;
             let applied = self.running(ShardId::CLUSTER.0).and_then(|group| group.applied_membership());
             let now = applied.map(|(_, nodes)| nodes).unwrap_or_default();
@@ -121,7 +123,7 @@ impl Node {
         }
         let nodes = cluster.nodes.iter().filter(|(disk, _)| placed.contains(disk));
         let value = vec![bytes(|out| encode_nodes(out, &nodes.map(|(d, s)| (*d, s.clone())).collect()))];
-        // A single replica has no place while its home has no disk that stays.
+        // A single replica can't be placed while its home broker has only disks that are leaving.
         if !placed.is_empty() {
             zero.propose(Command::Put { name: name.clone(), value }).await?;
         }

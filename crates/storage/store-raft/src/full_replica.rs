@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::{command::ValueName, group::Group, network::PausedReplicas, node::Node, router::RemoteGroup};
 
-/// How long one step for a paused replica may take.
+/// The timeout of one leadership transfer or cleanup for a paused replica.
 const STEP_MAX: Duration = Duration::from_secs(3);
 
 impl PausedReplicas for Node {
@@ -23,7 +23,8 @@ impl PausedReplicas for Node {
 }
 
 impl Node {
-    /// Whether the replica of a group on this disk, which may be another broker's, should get no entries. All brokers need the metadata.
+    /// Returns whether a group's replica on `disk`, which may be another broker's, should get no entries. The metadata group is never
+    /// paused, because all brokers need it.
     pub(crate) fn is_paused(&self, id: u32, disk: u64) -> bool {
         let is_full = |disk: u64| self.pressure_of_disk(disk).is_some_and(|pressure| pressure.is_full);
         if id == ShardId::CLUSTER.0 || !is_full(disk) {
@@ -31,7 +32,7 @@ impl Node {
         }
         let Some(group) = self.running(id) else { return false };
         let members = group.members();
-        // A joint membership has two quorums.
+        // Never pause during a joint membership, which has two quorums.
         let [voters] = &members.get_joint_config()[..] else { return false };
         let lagging: Vec<_> =
             group.voters().into_iter().flatten().filter(|(_, replica)| !replica.is_in_sync).collect();
@@ -43,19 +44,19 @@ impl Node {
         self.started().into_iter().filter(|group| self.is_paused(group.id, self.disk))
     }
 
-    /// Has others lead the groups whose replicas on this disk are paused: a leader writes each entry.
+    /// Transfers the leadership of groups whose replicas on this disk are paused, because a leader must write every entry.
     pub(crate) async fn hand_over_paused_replicas(self: Arc<Self>) {
         let led: Vec<_> = self.paused_replicas().filter(|group| group.is_leader()).collect();
-        // The caller repeats it while the disk is full.
+        // A timeout is harmless: the caller retries while the disk is full.
         let _ = timeout(STEP_MAX, join_all(led.iter().map(|group| group.transfer_leadership()))).await;
     }
 
-    /// Frees what the groups of this disk's paused replicas have deleted.
+    /// Drops the blobs that their groups have deleted from this disk's paused replicas.
     pub(crate) async fn free_paused_replicas(self: &Arc<Self>) {
         let Some(cluster) = self.known_cluster() else { return };
         for group in self.paused_replicas().filter(|group| !group.is_leader()).collect::<Vec<_>>() {
             let others = RemoteGroup::new(self, group.id, Arc::clone(&cluster)).without(self.disk);
-            // The next pass repeats a step that fails.
+            // If this fails, the next garbage collection pass retries it.
             let _ = timeout(STEP_MAX, group.drop_deleted_blobs(&others)).await;
         }
     }
@@ -66,13 +67,13 @@ impl Group {
         let (applied_before, staged_before) = (self.last_applied(), self.staged.names());
         let all_blobs = ValueName::Blob("".into())..ValueName::Blob(char::MAX.to_string().into());
         let live: BTreeSet<_> = others.list(all_blobs).await?.into_iter().map(|(name, _)| name).collect();
-        // A name with '#' is a piece of a blob that is being composed.
+        // A name with '#' is a piece of a blob that is being composed, and must not be dropped.
         let is_deleted = |name: &ValueName| matches!(name, ValueName::Blob(text) if !text.contains('#') && !live.contains(name));
         self.staged.discard(staged_before.iter().filter(|name| is_deleted(name)));
         let dropped = {
             let mut applied = self.machine.applied.lock();
             if applied.last.map_or(0, |last| last.index()) != applied_before {
-                // The replica may have blobs that are newer than the list.
+                // The replica applied entries meanwhile, so it may have blobs that are newer than the listing.
                 return Ok(());
             }
             let deleted: Vec<_> =
@@ -86,7 +87,7 @@ impl Group {
                 blobs = dropped,
                 "a replica on a full disk drops what its group has deleted"
             );
-            // The last snapshot still needs their files.
+            // The last snapshot still refers to the dropped blobs' files, so take a new one.
             self.trigger_snapshot().await;
         }
         Ok(())

@@ -1,7 +1,9 @@
-//! Frees space of the log that all groups share, and erases the bytes of deleted values in it.
+//! Garbage collection: frees space in the log that all groups share, and erases the bytes of deleted values from it.
 //!
-//! A pass reads counts of live bytes, and visits no value. Snapshots and sweeps cost more when more is kept, so they become rarer in
-//! proportion: see [`stride`]. An idle broker makes no pass until its log grows.
+//! When an old file is retired from the log, either its live values are copied and it is deleted, or it stays on disk as a *kept file*.
+//!
+//! A pass reads only counts of live bytes, and visits no value. Snapshots and sweeps cost more when more data is stored, so they become
+//! proportionally rarer: see [`stride`]. An idle broker makes no pass until its log grows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,46 +17,46 @@ use tokio::time::{sleep, timeout};
 
 use crate::{Replicas, group::Group, log::LogError, node::Node};
 
-/// How often the shared log is looked after.
+/// The interval between garbage collection passes.
 const GC_INTERVAL: Duration = Duration::from_secs(2);
-/// The same while the disk is full. Freeing a file takes several passes.
+/// The interval between passes while the disk is full. Freeing a file takes several passes.
 const FULL_DISK_INTERVAL: Duration = Duration::from_millis(500);
-/// An idle broker looks this often: a follower may apply entries without a write.
+/// The longest time between passes on an idle broker. A follower may apply entries without writing to its log.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// For each so many files that values use, the shared log grows by one more file between two snapshots.
+/// For every this many files that values use, the shared log may grow by one more file between two snapshots.
 const FILES_PER_STRIDE: usize = 16_384;
-/// The shared log keeps so many complete files. Older ones go, after what is needed of them was moved.
+/// The number of complete files that the shared log retains. Older ones are retired, after their live values have been relocated.
 const FILES_MAX: usize = 4;
-/// At least so many kept files are emptied together. Their values are copied before any of them is deleted.
+/// One sweep may empty at least this many kept files together. Their values are copied before any of the files is deleted.
 const EMPTIED_FILES_MIN: usize = 8;
-/// The first erasure comes so soon, or a broker that restarts within each interval would never erase.
+/// The longest delay before the first erasure. Without it, a broker that restarts within every interval would never erase.
 const FIRST_ERASURE_MAX: Duration = Duration::from_secs(3600);
 
 impl Replicas {
-    /// Removes the bytes of deleted values from this disk at this interval; never if it is zero. Live values move to files of their
-    /// own for that, each of them once.
+    /// Sets the interval at which the bytes of deleted values are erased from this disk. Zero disables erasure. To allow it, each live
+    /// value is moved once to a value file.
     pub fn erase_every(&self, interval: Duration) {
         self.node.storage.leaving.lock().erase_interval = interval;
     }
 }
 
-/// The last erasure.
+/// The state of the most recent erasure.
 struct Erasure {
-    /// By the monotonic clock.
+    /// The start time of the erasure, by the monotonic clock.
     began: Duration,
-    /// All files below this slot go.
+    /// The erasure removes all log files and kept files below this slot.
     below: Slot,
-    /// Kept files are emptied one at a time: the first one from this slot on, and not before this time.
+    /// The slot from which to search for the next kept file to empty, and the earliest time to do so. Kept files are emptied one at a time.
     next_file: (Slot, Duration),
-    /// The groups and their last applied entries at that time; None before the first erasure.
+    /// Each group's id and last applied index at the start of the erasure, or None before the first erasure.
     applied: Option<Vec<(u32, u64)>>,
 }
 
-/// What decides which files are garbage. A sweep is due when it has changed.
+/// A summary of the state that determines which files are garbage. A sweep is due when it has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Roots {
     log_start: Slot,
-    /// Of each group: its id, the slot of its snapshot, and the bytes that it copied for another replica's snapshot.
+    /// For each group: its id, the slot of its snapshot, and the bytes that it has staged for an incoming snapshot.
     groups: Vec<(u32, Option<Slot>, u64)>,
     /// The live bytes in kept files.
     kept_bytes: u64,
@@ -71,7 +73,7 @@ impl Roots {
         roots
     }
 
-    /// Whether they differ in more than `slack_bytes` of kept files.
+    /// Returns whether two summaries differ, ignoring a difference of up to `slack_bytes` in the live bytes of kept files.
     fn differs(&self, other: &Self, slack_bytes: u64) -> bool {
         self.log_start != other.log_start
             || self.groups != other.groups
@@ -79,13 +81,13 @@ impl Roots {
     }
 }
 
-/// How many files leave the shared log together, and how many kept files are emptied together, if values use so many files. Each time
-/// takes a snapshot of the groups, whose size grows with that number.
+/// Returns how many files are retired from the shared log together, and how many kept files are emptied together, when values use
+/// `used_files` files. Each such batch takes a snapshot of the groups, whose size grows with that number.
 fn stride(used_files: usize) -> usize {
     1 + used_files / FILES_PER_STRIDE
 }
 
-/// How many of the complete files leave the shared log; None while they are fewer than `stride`.
+/// Returns how many of the `complete` files to retire from the shared log, or None while they would be fewer than `stride`.
 fn leaving_files(complete: usize, stride: usize) -> Option<usize> {
     complete.checked_sub(FILES_MAX).filter(|leaving| *leaving >= stride)
 }
@@ -97,7 +99,7 @@ fn used_files(group: &Group) -> usize {
 }
 
 impl Node {
-    /// Looks after the shared log for as long as the node lives.
+    /// Runs garbage collection of the shared log for as long as the node lives.
     pub(crate) async fn run_gc(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
         let mut erasure = Erasure {
@@ -120,7 +122,7 @@ impl Node {
             self.purge_logs().await;
             match collected {
                 Ok(true) if is_quiet && !self.is_disk_full() => {
-                    // Either end of the wait leads to the next pass.
+                    // Both a new write and the timeout lead to the next pass.
                     let _ = timeout(next_erasure.min(IDLE_MAX), self.storage.log.wait_durable(durable)).await;
                 }
                 Ok(_) => {}
@@ -133,13 +135,13 @@ impl Node {
         self.storage.log.pressure().is_some_and(|pressure| pressure.is_full)
     }
 
-    /// The most bytes that one round of snapshots may copy out of files that leave.
+    /// Returns the most bytes that one round of snapshots may copy out of files that are being retired.
     fn copy_bytes_max(&self) -> u64 {
         self.storage.log.pressure().map_or(u64::MAX, |pressure| pressure.rewrite_bytes_max())
     }
 
-    /// Ends the active file if much of it is garbage: on a full disk it would not fill up. `rolled_at` counts the entries that were
-    /// applied at the last roll, because the snapshots that a roll causes are no reason for another.
+    /// Rolls the active file if much of it is garbage, because on a full disk it would never fill up. `rolled_at` is the total of applied
+    /// entries at the last roll, so that the snapshots caused by one roll don't trigger another.
     async fn roll_if_wasteful(&self, rolled_at: &mut u64) {
         let ((slots, bytes), groups) = (self.storage.log.active_file(), self.started());
         let garbage = bytes.saturating_sub(groups.iter().map(|group| group.bytes_in(&slots)).sum());
@@ -149,12 +151,12 @@ impl Node {
             && std::mem::replace(rolled_at, applied) != applied
         {
             self.storage.log.roll();
-            // The snapshot's record begins the next file.
+            // The roll takes effect with the next write, which is this snapshot's record.
             group.trigger_snapshot().await;
         }
     }
 
-    /// Purges the Raft entries in the files that leave the shared log. The next pass deletes the files.
+    /// Purges the Raft entries in the files that are being retired from the shared log. The next pass deletes those files.
     async fn purge_logs(&self) {
         let horizon = self.storage.leaving.lock().horizon;
         for group in self.started() {
@@ -163,7 +165,8 @@ impl Node {
         }
     }
 
-    /// Ends the active file if an erasure is due. An idle broker writes nothing. Returns how long none is due if nothing is written.
+    /// Starts an erasure if one is due, by rolling the active file. An idle broker writes nothing. Returns the time until the next erasure
+    /// is due, assuming that nothing is written.
     fn erase_if_due(&self, last: &mut Erasure) -> Duration {
         let (now, interval) = (self.env.clock.monotonic(), self.storage.leaving.lock().erase_interval);
         let wait = if last.applied.is_some() { interval } else { interval.min(FIRST_ERASURE_MAX) };
@@ -175,7 +178,7 @@ impl Node {
         }
         let applied: Option<Vec<_>> =
             Some(self.started().iter().map(|group| (group.id, group.last_applied())).collect());
-        // A roll fails on a full disk.
+        // The last erasure may be stuck, because a roll fails on a full disk.
         let log = &self.storage.log;
         let is_stuck =
             log.start() < last.below && log.files().iter().all(|(slots, _)| slots.end < last.below);
@@ -186,8 +189,8 @@ impl Node {
         Duration::MAX
     }
 
-    /// The kept file to empty now, within the rate for copies. Which of them have deleted records is not known after a restart. Files
-    /// take turns, so that an unreadable one does not block the others.
+    /// Returns the kept file to empty now, within the copy rate limit. All are emptied, because after a restart it is not known which ones
+    /// contain deleted records. Files take turns, so that an unreadable one does not block the others.
     fn next_to_erase(&self, erasure: &mut Erasure) -> Option<Slot> {
         let (now, (from, not_before)) = (self.env.clock.monotonic(), erasure.next_file);
         if now < not_before || !self.storage.log.has_kept_below(erasure.below) {
@@ -200,8 +203,8 @@ impl Node {
         Some(file)
     }
 
-    /// Frees the oldest files of the shared log, and files that nobody refers to. `swept` is what the last sweep saw, unless it left
-    /// work. Returns whether nothing is left to do.
+    /// Frees the oldest files of the shared log, and unreferenced files. `swept` is the state at the last sweep, or None if that sweep left
+    /// work to do. Returns true if nothing is left to do.
     async fn collect_garbage(
         &self,
         erasure: &mut Erasure,
@@ -210,7 +213,7 @@ impl Node {
         let (log, groups) = (&self.storage.log, self.started());
         let files = log.files();
         let mut horizon = erasure.below;
-        // A full disk keeps no entries for followers that lag, and waits for no more files to gather.
+        // On a full disk, retain no entries for lagging followers, and don't wait for more files to accumulate.
         let (is_full, mut copy_bytes) = (self.is_disk_full(), self.copy_bytes_max());
         let stride = if is_full { 1 } else { stride(groups.iter().map(|group| used_files(group)).sum()) };
         let leaving = if is_full { Some(files.len()) } else { leaving_files(files.len(), stride) };
@@ -244,7 +247,7 @@ impl Node {
             self.indexes.lock().iter().map(|(id, index)| (*id, Arc::clone(index))).collect();
         for (id, index) in indexes.into_iter().filter(|(id, _)| groups.iter().all(|group| group.id != *id)) {
             if !index.lock().is_forgotten {
-                return Ok(false); // what this group needs is not known
+                return Ok(false); // this group has not started, so the slots that it needs are unknown
             }
             let log = self.group_log(id, Arc::clone(&index));
             if index.lock().needs().is_some_and(|slot| slot < horizon) {
@@ -252,7 +255,7 @@ impl Node {
             }
             needed = index.lock().needs().into_iter().fold(needed, Slot::min);
         }
-        // Without the record of a purge, a start would find a gap before a group's first entry.
+        // Trim only once all purge records are durable. Otherwise, a restart would find a gap before a group's first entry.
         let durable = log.durable();
         if groups.iter().all(|group| group.machine.log.index.lock().purge_slot < Some(durable)) {
             log.trim(needed).await?;
@@ -276,8 +279,8 @@ impl Node {
         Ok(swept.is_some() && log.start() >= horizon && !log.has_kept_below(erasure.below))
     }
 
-    /// Deletes files that nobody refers to, and has kept files emptied: `erased`, and those that are mostly garbage. Returns false if
-    /// it asked for snapshots.
+    /// Deletes unreferenced files, and schedules kept files to be emptied: `erased`, and those that are mostly garbage. Returns false if it
+    /// triggered snapshots.
     async fn sweep(
         &self,
         groups: &[Arc<Group>],
@@ -301,7 +304,7 @@ impl Node {
         for file in log.kept() {
             match kept.get(&file) {
                 None => log.delete(file).await?,
-                // A new snapshot does not need it any more.
+                // A sparse file: the next snapshot moves its values out.
                 Some(bytes) if *bytes < live_max => drop(sparse.insert((*bytes, file))),
                 Some(_) => {}
             }
@@ -315,7 +318,7 @@ impl Node {
         }
         leaving.extend(erased);
         self.storage.leaving.lock().files = leaving.clone();
-        // Fewer wait for the next snapshot.
+        // Fewer than `stride` files don't justify a snapshot, so they wait for the next one.
         if erased.is_none() && leaving.len() < stride {
             return Ok(true);
         }
@@ -336,7 +339,7 @@ impl Node {
 mod tests {
     use super::*;
 
-    /// Each snapshot lists all files in use. Per file that is written, that must not grow with their number.
+    /// Each snapshot lists all files in use. The cost of that, per file written, must not grow with the number of files in use.
     #[test]
     fn snapshots_are_rare_in_proportion_to_their_size() {
         for used in [0, 1000, 100_000, 10_000_000] {

@@ -1,5 +1,5 @@
-//! One group on this broker: a replica of a shard's values. Whoever wants to change or read them comes here; the group finds its
-//! leader.
+//! This broker's replica of one group, which holds a shard's values. All reads and writes go through it, and it forwards them to the
+//! group's leader when necessary.
 
 use std::{
     ops::Range,
@@ -46,37 +46,37 @@ type Raft = openraft::Raft<Types, Machine>;
 
 /// The delay before a request is retried while the group has no reachable leader.
 const LEADER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
-/// The time between two checks of whether a transfer of leadership has finished.
+/// The interval between checks of whether a leadership transfer has finished.
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long one call to a leader may take.
+/// The timeout of one call to a leader.
 const CALL_MAX: Duration = Duration::from_secs(3);
-/// Between two requests for leadership.
+/// The shortest time between two requests for leadership.
 const LEADERSHIP_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A replica.
+/// This broker's replica of a Raft group.
 pub(crate) struct Group {
     pub(crate) id: u32,
     connections: Weak<Connections>,
     pub(crate) raft: Raft,
     pub(crate) machine: Machine,
-    /// One change of the members is under way at a time.
+    /// Serializes membership changes.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    /// The version of the cluster for which its leader last found it in its place; None if it was not.
+    /// The cluster version at which this replica, as leader, last found the group's replicas correctly placed. None if they were not.
     pub(crate) settled_for: Mutex<Option<u64>>,
-    /// How many checks in a row found this replica removed from its group.
+    /// The number of consecutive checks that found this replica removed from its group.
     removed_checks: AtomicU32,
-    /// When the last AppendEntries came whose sender this replica accepted as its leader.
+    /// The arrival time of the last AppendEntries whose sender this replica accepted as its leader.
     pub(crate) leader_heard: Mutex<Option<InstantOf<Types>>>,
-    /// Up to which entry the last pass of garbage collection asked for a purge, if the snapshot covered that entry.
+    /// The index up to which the last garbage collection pass requested a purge, if the snapshot covered that entry.
     purge_requested: Mutex<Option<u64>>,
     /// When this broker last requested leadership.
     leadership_requested: Mutex<Option<Duration>>,
     pub(crate) bootstrapped: OnceCell<()>,
-    /// What it copied for a snapshot of another replica.
+    /// The values copied so far for a snapshot that is being received from the leader.
     pub(crate) staged: StagedSnapshot,
-    /// One value is healed at a time.
+    /// Serializes the repair of damaged values.
     pub(crate) healing: tokio::sync::Mutex<()>,
-    /// How many readers asked to catch up, and for how many of them this replica did.
+    /// The number of readers that have requested a read barrier. `caught_up` is the number of them that a completed barrier has covered.
     readers: AtomicU64,
     caught_up: tokio::sync::Mutex<u64>,
 }
@@ -98,10 +98,10 @@ impl Group {
             election_timeout_max: ELECTION_MS.end,
             max_payload_entries: 256,
             snapshot_policy: SnapshotPolicy::Never,
-            // Entries stay as long as their file of the shared log does: see `Group::purge_below`.
+            // Entries are retained as long as their file of the shared log: see `Group::purge_below`.
             max_in_snapshot_log_to_keep: u64::MAX,
             enable_pre_vote: Some(true),
-            // The followers may have entries of its term that its own disk has lost.
+            // A restarted leader must not resume its term: the followers may have entries of that term that its own disk has lost.
             enable_leader_restore: Some(planted(Bug::LeadAgain)),
             ..Config::default()
         };
@@ -132,17 +132,17 @@ impl Group {
         self.connections.upgrade().ok_or_else(closed)
     }
 
-    /// Addresses a call to this group's replica on another disk.
+    /// Returns the header that addresses a call to this group's replica on another disk.
     pub(crate) fn header_for(&self, disk: u64) -> GroupHeader {
         GroupHeader { group: self.id, disk }
     }
 
-    /// The effective membership, which may not be committed yet.
+    /// Returns the effective membership, which may not be committed yet.
     pub(crate) fn members(&self) -> Membership {
         self.raft.metrics().borrow_watched().membership_config.membership().clone()
     }
 
-    /// The applied membership, and the index of its entry.
+    /// Returns the applied membership, with the index of its log entry.
     pub(crate) fn applied_membership(&self) -> Option<(u64, Nodes)> {
         let applied = self.machine.applied.lock();
         let index = applied.membership.log_id().as_ref()?.index();
@@ -150,18 +150,18 @@ impl Group {
         Some((index, nodes.map(|(disk, info)| (*disk, info.clone())).collect()))
     }
 
-    /// Whether this replica is one of the group.
+    /// Returns whether this replica is a voter or learner of the group.
     pub(crate) fn is_member(&self) -> bool {
         let metrics = self.raft.metrics();
         metrics.borrow_watched().membership_config.membership().get_node(self.raft.node_id()).is_some()
     }
 
-    /// The last entry that was agreed on, as far as this replica knows.
+    /// Returns the index of the last entry that this replica has applied.
     pub(crate) fn last_applied(&self) -> u64 {
         self.machine.applied.lock().last.map_or(0, |last| last.index())
     }
 
-    /// Whether this replica votes, and so could lead.
+    /// Returns whether this replica is a voter, and so could become the leader.
     fn is_voter(&self) -> bool {
         let metrics = self.raft.metrics();
         let members = metrics.borrow_watched().membership_config.membership().clone();
@@ -172,7 +172,7 @@ impl Group {
         self.raft.is_leader()
     }
 
-    /// Why Raft has ended by itself, after a storage error or a panic. The replica does nothing from then on.
+    /// Returns the error with which Raft stopped by itself, after a storage error or a panic. The replica does nothing from then on.
     pub(crate) fn fatal_error(&self) -> Option<String> {
         let mut metrics = self.raft.metrics();
         let state = metrics.borrow_and_update().running_state.clone();
@@ -184,7 +184,7 @@ impl Group {
         }
     }
 
-    /// Counts the checks in a row that found this replica removed from its group.
+    /// Records the result of a check, and returns the number of consecutive checks that found this replica removed from its group.
     pub(crate) fn count_removed(&self, is_removed: bool) -> u32 {
         if !is_removed {
             self.removed_checks.store(0, Ordering::Relaxed);
@@ -200,7 +200,8 @@ impl Group {
         self.machine.log.forget().await
     }
 
-    /// Waits until this replica has all that was agreed on before the call. Those who wait together ask the leader once.
+    /// Waits until this replica has applied everything that was committed before the call. Concurrent callers share one request to the
+    /// leader.
     pub(crate) async fn ensure_linearizable(&self) -> Result<(), Failure> {
         let reader = self.readers.fetch_add(1, Ordering::SeqCst) + 1;
         let mut caught_up = self.caught_up.lock().await;
@@ -212,7 +213,7 @@ impl Group {
         Ok(())
     }
 
-    /// As [`Self::ensure_linearizable`], but it returns as soon as this replica has the value.
+    /// Like [`Self::ensure_linearizable`], but returns as soon as this replica has the value `name`.
     pub(crate) async fn ensure_linearizable_or_found(&self, name: &ValueName) -> Result<(), Failure> {
         let wait = self.raft.wait(None);
         tokio::select! { biased;
@@ -226,7 +227,7 @@ impl Group {
         self.wait_for_applied(index).await
     }
 
-    /// Up to which entry the group has agreed, as a leader with a quorum confirms it.
+    /// Returns the group's commit index, as confirmed by a leader with a quorum (ReadIndex).
     pub(crate) async fn commit_index(&self) -> Result<u64, Failure> {
         let connections = self.connections()?;
         let forward =
@@ -234,13 +235,14 @@ impl Group {
         self.with_leader(|| self.read_index(), forward).await
     }
 
-    /// Waits until this replica has applied the log up to this entry, for [`DEADLINE`] at most.
+    /// Waits until this replica has applied the log up to `index`, for at most [`DEADLINE`].
     pub(crate) async fn wait_for_applied(&self, index: u64) -> Result<(), Failure> {
         let applied = self.raft.wait(Some(DEADLINE)).applied_index_at_least(Some(index), "a read").await;
         applied.map(drop).map_err(|error| indeterminate(error.to_string()))
     }
 
-    /// Runs a request on the leader: `local` tries this replica, and `forward` the leader that it names. Retries until [`DEADLINE`].
+    /// Runs a request on the leader: `local` tries this replica, and `forward` calls the leader that this replica redirects to. Retries
+    /// until [`DEADLINE`].
     pub(crate) async fn with_leader<T, L, F>(
         &self,
         local: impl Fn() -> L,
@@ -280,7 +282,7 @@ impl Group {
         read.map(|(id, _)| Routed::Done(id.index())).map_err(ReplicaError::raft)
     }
 
-    /// Asks the leader to transfer leadership to this broker: it writes more than others.
+    /// Requests a transfer of leadership to this broker, because it makes most of the group's writes.
     pub(crate) fn request_leadership(self: &Arc<Self>) {
         let Ok(connections) = self.connections() else { return };
         let now = connections.clock.monotonic();
@@ -298,7 +300,7 @@ impl Group {
         }
         let group = Arc::clone(self);
         tokio::spawn(async move {
-            // A leader that transfers to itself takes no writes until the next election.
+            // A leader that transfers leadership to itself accepts no writes until the next election.
             let own = *group.raft.node_id();
             if let Some(leader) = group.raft.current_leader().await.filter(|leader| *leader != own) {
                 let to = group.header_for(leader);
@@ -307,18 +309,18 @@ impl Group {
         });
     }
 
-    /// A value that this replica has.
+    /// Returns the location of a value, if this replica has it.
     pub(crate) fn find(&self, name: &ValueName) -> Option<Stored> {
         self.machine.applied.lock().state.values.get(name).cloned()
     }
 
-    /// Names of values that this replica has, with their sizes.
+    /// Returns the names and sizes of this replica's values in `range`.
     pub(crate) fn list(&self, range: Range<ValueName>) -> Vec<(ValueName, u64)> {
         let applied = self.machine.applied.lock();
         applied.state.values.range(range).map(|(name, stored)| (name.clone(), stored.bytes())).collect()
     }
 
-    /// These bytes of a value; None if this replica does not have it.
+    /// Reads a byte range of a value. Returns None if this replica does not have the value.
     pub(crate) async fn read(&self, name: &ValueName, range: Range<u64>) -> Result<Option<Value>, Failure> {
         let mut last = None;
         loop {
@@ -327,26 +329,27 @@ impl Group {
             };
             match self.machine.disk.read(&stored).await {
                 Ok(value) => return Ok(Some(value)),
-                // It got another place meanwhile.
+                // The value may have been relocated during the read, so look it up again.
                 Err(_) if last.as_ref() != Some(&stored) => last = Some(stored),
                 Err(error) => return Err(indeterminate(format!("a replica of shard {}: {error}", self.id))),
             }
         }
     }
 
-    /// The first slot of the shared log that is needed.
+    /// Returns the first slot of the shared log that this replica still needs.
     pub(crate) fn needs(&self) -> Option<Slot> {
         let state = self.machine.applied.lock().state.needs();
         self.machine.log.index.lock().needs().into_iter().chain(state).chain(self.staged.needs()).min()
     }
 
-    /// Whether the shared log can begin at `horizon` only after a new snapshot.
+    /// Returns whether this replica must take a new snapshot before the shared log can be trimmed to `horizon`.
     pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
         let state = self.machine.applied.lock().state.needs();
         state.is_some_and(|slot| slot < horizon) || self.machine.log.index.lock().needs_snapshot(horizon)
     }
 
-    /// Purges the entries below a slot of the shared log, as far as the snapshot covers them. Later ones stay for followers that lag.
+    /// Purges the entries that are stored below the slot `horizon` of the shared log, as far as the snapshot covers them. Later ones are
+    /// retained for lagging followers.
     pub(crate) async fn purge_below(&self, horizon: Slot) {
         let (last, covered) = {
             let index = self.machine.log.index.lock();
@@ -360,13 +363,13 @@ impl Group {
             self.trigger_snapshot().await;
         }
         if let Some(last) = last {
-            // It fails only if Raft has ended, which `fatal_error` reports.
+            // This fails only if Raft has stopped, which `fatal_error` reports.
             let _ = self.raft.trigger().purge_log(last).await;
         }
     }
 
-    /// Looks at what its values use of the disk, and those in its snapshot and in one that arrives; says of each whether these are the
-    /// values that are there now.
+    /// Calls `visit` with the disk usage of the staged values, the current values, and the values in the saved snapshot. The flag is true
+    /// only for the current values.
     pub(crate) fn visit(&self, mut visit: impl FnMut(&Usage, bool)) {
         self.staged.with_usage(|usage| visit(usage, false));
         let saved = self.machine.log.index.lock().saved.clone();
@@ -376,12 +379,12 @@ impl Group {
         }
     }
 
-    /// How many bytes of its values are in a part of the shared log.
+    /// Returns how many bytes of this replica's values are in the given slots of the shared log.
     pub(crate) fn bytes_in(&self, slots: &Range<Slot>) -> u64 {
         self.machine.applied.lock().state.values.usage().log.within(slots.clone())
     }
 
-    /// Makes a snapshot, which moves values away from the oldest files of the shared log.
+    /// Triggers a snapshot, which also moves values out of the oldest files of the shared log.
     pub(crate) async fn trigger_snapshot(&self) {
         let _ = self.raft.trigger().snapshot().await;
     }
@@ -401,7 +404,7 @@ impl Group {
         }
     }
 
-    /// In a task of its own: if the shutdown were dropped, each later call of `openraft` would panic.
+    /// Shuts Raft down. That runs in its own task, because if the shutdown were cancelled, every later call to `openraft` would panic.
     pub(crate) async fn stop(&self) {
         let raft = self.raft.clone();
         let _ = tokio::spawn(async move { raft.shutdown().await }).await;

@@ -1,7 +1,6 @@
-//! The Raft log of one group: an index of what the group has in the shared log.
+//! The Raft log of one group, implemented as an index of the group's records in the shared log.
 //!
-//! Each record in the shared log says which group it is of. After a start, the records are replayed in order, and give the
-//! same index.
+//! Each record in the shared log starts with its group's id. At startup, the records are replayed in order to rebuild the index.
 
 mod append;
 pub(crate) mod forced;
@@ -44,100 +43,105 @@ const ENTRIES: u8 = 2;
 const TRUNCATED: u8 = 3;
 const PURGED: u8 = 4;
 const SNAPSHOT: u8 = 5;
-/// Bytes of values that the state refers to.
+/// A record with the bytes of values that the state refers to.
 const VALUES: u8 = 6;
-/// The replica is gone, but for its vote: it may come back.
+/// A record that marks the replica as deleted. It retains the vote, because the replica may be recreated.
 const FORGOTTEN: u8 = 7;
-/// Part of a snapshot that is too large for one record.
+/// A record with one part of a snapshot that is too large for a single record.
 const SNAPSHOT_PART: u8 = 8;
-/// Its last part, with all else that [`SNAPSHOT`] has.
+/// A record with the last part of such a snapshot, and all other fields of a [`SNAPSHOT`] record.
 const SNAPSHOT_END: u8 = 9;
 
-/// Entries stay in memory up to so many bytes in each group: replicas that keep up read none from the disk.
+/// The most bytes of recent entries that each group caches in memory, so that replicas that keep up need no disk reads.
 const RECENT_BYTES: usize = 16 << 20;
-/// A group keeps at least so many, however small its share of the broker's memory is.
+/// The smallest limit of a group's entry cache, however small its share of the broker's memory is.
 const RECENT_BYTES_MIN: usize = 2 << 20;
-/// One message to a replica has about so many bytes at most.
+/// The approximate size limit of one message to a replica.
 pub(crate) const MESSAGE_BYTES: usize = 4 << 20;
-/// A record with several entries, or with part of a snapshot, has about so many bytes at most.
+/// The approximate size limit of a record with several entries, or with part of a snapshot.
 const RECORD_BYTES: usize = 8 << 20;
 
-/// An entry, and where the shared log has it.
+/// A Raft entry's id and its position in the shared log.
 #[derive(Debug, Clone)]
 struct Located {
     log_id: LogId,
     slot: Slot,
-    /// Where it begins and ends in the payload there.
+    /// The start of the entry's bytes in the payload at `slot`.
     start: usize,
     end: usize,
-    /// Itself, while it is recent.
+    /// The entry itself, while it is cached.
     entry: Option<Entry>,
 }
 
-/// A snapshot: what the state was after an entry.
+/// A snapshot that is stored in the shared log: the group's state after a given entry.
 #[derive(Debug, Clone)]
 pub(crate) struct Saved {
     pub(crate) meta: SnapshotMeta,
     pub(crate) state: Arc<State>,
-    /// Where the shared log has it.
+    /// The slot of the snapshot's first record in the shared log.
     pub(crate) slot: Slot,
 }
 
-/// What the shared log has of a group.
+/// The in-memory index of one group's vote, entries and snapshot in the shared log.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     vote: Option<Vote>,
     purged: Option<LogId>,
-    /// The slot of the last record of a purge that this process appended.
+    /// The slot of the last purge record that this process appended.
     pub(crate) purge_slot: Option<Slot>,
     entries: BTreeMap<u64, Located>,
-    /// Of the entries in memory: their bytes, and an index below which there is none.
+    /// The total size of the cached entries. No entry below the index `recent_from` is cached.
     recent_bytes: usize,
     recent_from: u64,
-    /// Counts `recent_bytes` in the broker's memory.
+    /// Charges `recent_bytes` to the broker's memory pool.
     pub(crate) memory: Option<MemoryLease>,
     pub(crate) saved: Option<Saved>,
-    /// Of a snapshot that is being read: where it begins, and what it has so far.
+    /// During the replay of a multipart snapshot: the slot of its first record, and the state read so far.
     parts: Option<(Slot, State)>,
-    /// The first slot of the group, until there is a snapshot.
+    /// The slot of the group's first record, which is needed until there is a snapshot.
     first: Option<Slot>,
-    /// Only the vote is left.
+    /// Whether the replica has been deleted, so that only its vote remains.
     pub(crate) is_forgotten: bool,
-    /// It was forgotten, and has got nothing since. Such a replica can't judge a candidate: it would vote for one that lacks entries.
+    /// Whether the replica was deleted and has received no entries or snapshot since. It must not vote, because it could elect a candidate
+    /// that lacks entries.
     pub(crate) is_blank: bool,
-    /// Where its log ended when it was forgotten. It gets that back piece by piece, and meanwhile votes for no shorter log, not even its own.
+    /// The id of the replica's last entry when it was deleted. While it catches up again, it votes for no candidate with a shorter log, not
+    /// even for itself.
     pub(crate) forgotten_end: Option<LogId>,
-    /// Whether a read failed because a newer release wrote the entry. `openraft` keeps only the text of a storage error.
+    /// Whether a read failed because a newer release wrote the entry. The flag is needed because `openraft` keeps only the text of a
+    /// storage error.
     pub(crate) has_newer_entry: bool,
-    /// What follows from the time that the last vote took to save.
+    /// The election delays that result from how long the last vote took to save.
     pub(crate) pace: ElectionPace,
     /// A lower limit than [`MESSAGE_BYTES`], while a replica's disk is short of space.
     pub(crate) message_bytes_max: Option<usize>,
     /// Notified after entries were appended.
     pub(crate) appended: Arc<tokio::sync::Notify>,
-    /// Signalled when the next put under their key is written. Each belongs to a put in flight, which removes it when it ends.
+    /// The tokens of `acks=1` puts in flight, each signaled when the next put under its key is written. A put removes its token when it
+    /// completes.
     pub(crate) awaited: BTreeMap<Key, Written>,
 }
 
-/// The group's Raft log.
+/// One group's Raft log storage, on top of the shared log.
 #[derive(Clone)]
 pub(crate) struct GroupLog {
     pub(crate) group: u32,
-    /// This replica's disk.
+    /// The number of this replica's disk, which is its Raft node id.
     pub(crate) disk: u64,
     pub(crate) log: Arc<SharedLog>,
     pub(crate) index: Arc<Mutex<Index>>,
-    /// The parts of two snapshots do not mix. True once the replica is forgotten: a snapshot that was still being built is dropped.
+    /// Serializes snapshot saves, so that their parts don't interleave. It becomes true when the replica is deleted, and a snapshot that
+    /// was still being built is then dropped.
     pub(crate) saving: Arc<tokio::sync::Mutex<bool>>,
 }
 
-/// The group of a record in the shared log, and the rest of it.
+/// Splits a record of the shared log into its group's id and a reader of the remaining bytes.
 pub(crate) fn group_of(record: Bytes) -> Result<(u32, PayloadReader), Corrupt> {
     let mut input = PayloadReader::new(record);
     Ok((input.u32()?, input))
 }
 
-/// The key and the value, if this is the put of a journal entry.
+/// Returns the key and the value if this Raft entry puts a journal entry.
 pub(crate) fn journal_put(entry: &Entry) -> Option<(Key, &Value)> {
     match &entry.payload {
         EntryPayload::Normal(Command::Put { name: ValueName::Journal(Name::Entry(key)), value }) => {
@@ -148,7 +152,7 @@ pub(crate) fn journal_put(entry: &Entry) -> Option<(Key, &Value)> {
 }
 
 impl Index {
-    /// Takes in a record of the shared log.
+    /// Applies a record of the shared log to the index.
     pub(crate) fn replay(&mut self, slot: Slot, mut record: PayloadReader) -> Result<(), Corrupt> {
         let input = &mut record;
         let whole = input.remaining() + 4;
@@ -172,7 +176,7 @@ impl Index {
                 let purged = wire::read_log_id(input)?;
                 self.purge(purged);
                 let meta = wire::read_snapshot_meta(input)?;
-                // Parts may be left over from one that was broken off.
+                // Ignore parts that are left over from an interrupted snapshot.
                 let parts = self.parts.take().filter(|_| kind == SNAPSHOT_END);
                 let (slot, mut state) = parts.unwrap_or((slot, State::default()));
                 state.read_part(input)?;
@@ -189,7 +193,7 @@ impl Index {
             VALUES => {}
             FORGOTTEN => {
                 *self = self.forgotten(wire::read_vote(input)?, slot);
-                // Release d0f5763 neither writes nor reads it.
+                // Release d0f5763 neither writes nor reads this field.
                 if input.remaining() > 0 {
                     self.forgotten_end = wire::read_log_id(input)?;
                 }
@@ -199,28 +203,28 @@ impl Index {
         Ok(())
     }
 
-    /// Whether the replica has never had an entry or a snapshot. It may have voted.
+    /// Returns whether the replica has never had an entry or a snapshot. It may have voted.
     pub(crate) fn lacks_founders(&self) -> bool {
         self.entries.is_empty() && self.purged.is_none() && self.saved.is_none() && !self.is_blank
     }
 
-    /// The index of the last entry that is not purged.
+    /// Returns the index of the last entry that is not purged.
     pub(crate) fn last_index(&self) -> Option<u64> {
         self.entries.last_key_value().map(|(index, _)| *index)
     }
 
-    /// The size of the entries after an index; None if some of them are purged, so that a follower needs a snapshot.
+    /// Returns the total size of the entries after `index`, or None if some of them are purged, so that a follower needs a snapshot.
     pub(crate) fn bytes_after(&self, index: u64) -> Option<usize> {
         let sizes = self.entries.range(index + 1..).map(|(_, located)| located.end - located.start);
         self.purged.is_none_or(|purged| purged.index() <= index).then(|| sizes.sum())
     }
 
-    /// The entries from an index on; None for each that is not in memory.
+    /// Iterates over the entries from the index `from` on, and yields None for each one that is not cached.
     pub(crate) fn recent_entries(&self, from: u64) -> impl Iterator<Item = Option<&Entry>> {
         self.entries.range(from..).map(|(_, located)| located.entry.as_ref())
     }
 
-    /// The last entry that the replica has, or had when it was forgotten.
+    /// Returns the id of the last entry that the replica has, or had when it was deleted.
     fn furthest(&self) -> Option<LogId> {
         let last = self.entries.last_key_value().map(|(_, located)| located.log_id);
         let saved = self.saved.as_ref().and_then(|saved| saved.meta.last_log_id);
@@ -233,8 +237,8 @@ impl Index {
         Self { vote, first, is_forgotten: true, is_blank: true, forgotten_end, ..Self::default() }
     }
 
-    /// Takes in a snapshot that is durable. The one that reaches furthest counts, and of equal ones the last: one that was being made
-    /// when a newer one came from another replica may be written after that, and the entries between them are gone.
+    /// Records a snapshot that has become durable. The snapshot with the highest log id wins, and among equal ones the last. A local
+    /// snapshot may be written after a newer one from the leader, and the entries between the two are gone.
     fn take(&mut self, new: Saved) {
         self.is_blank &= new.meta.last_log_id.is_none();
         let order = |saved: &Saved| (saved.meta.last_log_id, saved.slot);
@@ -260,7 +264,7 @@ impl Index {
         self.evict();
     }
 
-    /// Drops the oldest entries from memory until the rest fit into this group's share.
+    /// Evicts the oldest cached entries until the rest fit into this group's share of memory.
     pub(crate) fn evict(&mut self) {
         let share = self.memory.as_ref().map_or(RECENT_BYTES, MemoryLease::share);
         while self.recent_bytes > share.clamp(RECENT_BYTES_MIN, RECENT_BYTES) {
@@ -275,24 +279,24 @@ impl Index {
         }
     }
 
-    /// Counts anew after entries went.
+    /// Recomputes `recent_bytes` after entries were removed.
     fn recount(&mut self) {
         let recent = self.entries.values().filter(|located| located.entry.is_some());
         self.recent_bytes = recent.map(|located| located.end - located.start).sum();
     }
 
-    /// Where the value of a put is, which is the end of its entry.
+    /// Returns the location of a put's value, which is the last `bytes` bytes of the entry at `index`.
     pub(crate) fn value_of(&self, index: u64, bytes: usize) -> Place {
         let located = self.entries.get(&index).expect("an entry is applied before it is purged");
         Place::Log { slot: located.slot, at: (located.end - bytes) as u64 }
     }
 
-    /// The first slot of the shared log that the group needs, apart from its state.
+    /// Returns the first slot of the shared log that the group's entries and snapshot need. The current state is not considered.
     pub(crate) fn needs(&self) -> Option<Slot> {
         self.entries.values().map(|located| located.slot).chain(self.snapshot_needs()).min()
     }
 
-    /// The same, apart from the entries too.
+    /// Returns the first slot of the shared log that the snapshot needs, or the group's first slot if there is no snapshot.
     fn snapshot_needs(&self) -> Option<Slot> {
         match &self.saved {
             Some(saved) => Some(saved.state.needs().map_or(saved.slot, |slot| slot.min(saved.slot))),
@@ -300,18 +304,18 @@ impl Index {
         }
     }
 
-    /// The index of the last entry below a slot of the shared log. Later entries have later slots.
+    /// Returns the index of the last entry that is stored below the slot `horizon`. Later entries have later slots.
     pub(crate) fn last_below(&self, horizon: Slot) -> Option<u64> {
         self.entries.iter().take_while(|(_, located)| located.slot < horizon).map(|(index, _)| *index).last()
     }
 
-    /// Whether the snapshot needs a slot below `horizon`, or does not cover the entries there.
+    /// Returns whether the snapshot needs a slot below `horizon`, or does not cover the entries stored there.
     pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
         self.snapshot_needs().is_some_and(|slot| slot < horizon)
             || self.last_below(horizon) > self.snapshot_index()
     }
 
-    /// The index of the last entry that the snapshot covers.
+    /// Returns the index of the last entry that the snapshot covers.
     pub(crate) fn snapshot_index(&self) -> Option<u64> {
         self.saved.as_ref().and_then(|saved| saved.meta.last_log_id).map(|last| last.index())
     }
@@ -329,7 +333,7 @@ fn ignore() -> Done {
 }
 
 impl GroupLog {
-    /// Appends bytes that the state will refer to, and gives where each of them is.
+    /// Appends values that the state will refer to, and returns the location of each.
     pub(crate) async fn put_values(&self, values: Vec<Value>) -> io::Result<Vec<Place>> {
         let mut out = record(self.group, VALUES);
         let mut starts = Vec::with_capacity(values.len());
@@ -341,18 +345,19 @@ impl GroupLog {
         Ok(starts.into_iter().map(|at| Place::Log { slot, at }).collect())
     }
 
-    /// Forgets all but the vote: nobody may vote twice.
+    /// Deletes the replica's log and snapshot. The vote is retained, so that the replica can't vote twice in one term.
     pub(crate) async fn forget(&self) -> io::Result<()> {
         *self.saving.lock().await = true;
         self.forget_if(|_| true, |index, vote, slot| *index = index.forgotten(vote, slot)).await.map(drop)
     }
 
-    /// Writes the vote of a forgotten group again, so that the old record can go. Leaves a group alone that has come back.
+    /// Writes the tombstone of a deleted replica again, so that the old record can be trimmed. Does nothing if the replica has been
+    /// recreated.
     pub(crate) async fn forget_again(&self) -> io::Result<()> {
         self.forget_if(|index| index.is_forgotten, |index, _, slot| index.first = Some(slot)).await.map(drop)
     }
 
-    /// Writes the record of a forgotten replica if that `is_due`, and says whether it was. `update` gets the vote and the record's slot.
+    /// Writes a tombstone if `is_due` returns true, and returns whether it did. `update` gets the vote and the record's slot.
     async fn forget_if(
         &self,
         is_due: impl FnOnce(&Index) -> bool,
@@ -375,13 +380,13 @@ impl GroupLog {
         durable.await.map_err(io::Error::other)?.map(|()| true)
     }
 
-    /// Saves a snapshot. All of the group before it can go, apart from what it refers to.
+    /// Saves a snapshot. The group's earlier records can then be trimmed, except those that the snapshot refers to.
     pub(crate) async fn save(&self, meta: SnapshotMeta, state: Arc<State>) -> io::Result<()> {
         let is_forgotten = self.saving.lock().await;
         if *is_forgotten {
             return Ok(());
         }
-        // An empty snapshot would replace the record that keeps a blank replica from voting. That record is written again instead.
+        // An empty snapshot would replace the tombstone that keeps a blank replica from voting. Write the tombstone again instead.
         if meta.last_log_id.is_none()
             && self
                 .forget_if(
@@ -404,7 +409,7 @@ impl GroupLog {
         let (sender, durable) = tokio::sync::oneshot::channel();
         let permit = self.log.reserve().await?;
         let slot = {
-            // No vote comes between what is read here and its place in the log.
+            // Hold the lock until the record has its slot, so that no newer vote can be logged before it.
             let index = self.index.lock();
             let mut out = record(self.group, if begins.is_some() { SNAPSHOT_END } else { SNAPSHOT });
             out.u8(index.vote.is_some().into());
@@ -462,7 +467,7 @@ impl GroupLog {
     }
 }
 
-/// A map panics on a range that ends before it begins.
+/// Returns whether a range is empty. `BTreeMap::range` panics if a range ends before it starts.
 fn is_empty(range: (Bound<u64>, Bound<u64>)) -> bool {
     match range {
         (Bound::Included(start), Bound::Excluded(end)) => start >= end,
@@ -480,7 +485,7 @@ impl RaftLogReader<Types> for GroupLog {
         self.located(range, usize::MAX).await
     }
 
-    /// Reads a few entries at a time. After a start, hundreds of megabytes may wait to be applied.
+    /// Reads a few entries at a time. After a restart, hundreds of megabytes may be waiting to be applied.
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -551,7 +556,7 @@ impl RaftLogStorage<Types> for GroupLog {
         out.u64(next);
         let permit = self.log.reserve().await?;
         let mut index = self.index.lock();
-        // What is appended afterwards is written afterwards.
+        // There is no need to wait for the sync, because later records are written after this one.
         permit.append(out.finish(), ignore());
         index.entries.split_off(&next);
         index.recount();

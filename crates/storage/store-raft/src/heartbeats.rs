@@ -1,10 +1,10 @@
 //! One timer for the heartbeats of all groups of a broker (`docs/adr/0028`).
 //!
-//! `openraft` ticks each replica every 30 ms. A replica that is in contact with its leader, or as the leader with a quorum, needs no
-//! ticks, so they are switched off. The shared timer then triggers the leaders' heartbeats together, and they share their writes.
+//! `openraft` ticks each replica every 30 ms. A follower that is in contact with its leader, or a leader in contact with a quorum, needs no
+//! ticks, so they are switched off. The shared timer then triggers all leaders' heartbeats together, so that they share network writes.
 //!
-//! Invariant: leases are renewed before they expire, and a replica ticks again before it could stand for election. So neither the
-//! protection against disruptive votes nor the time of a failover changes.
+//! Invariant: leases are renewed before they expire, and a replica's ticks resume before it could stand for election. So neither the
+//! protection against disruptive votes nor the failover time changes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,9 +15,9 @@ use tokio::time::sleep;
 use crate::{group::Group, node::Node, timing::ELECTION_MS};
 
 const PERIOD_MS: u64 = phase::PERIOD.as_millis() as u64;
-/// After a longer time without contact, a replica ticks.
+/// A replica's ticks resume after it has been out of contact for this long.
 const SILENCE_MAX_MS: u64 = 600;
-/// The longest round trip between brokers.
+/// The longest supported round trip between brokers.
 const ROUND_TRIP_MAX_MS: u64 = 300;
 /// A replica whose ticks are switched on gets the first one within this time.
 const FIRST_TICK_MS: u64 = 60;
@@ -32,9 +32,9 @@ impl Node {
             sleep(phase::until_next(&*self.env.clock)).await;
             for group in self.started() {
                 group.raft.runtime_config().tick(!group.is_in_contact());
-                // Also out of contact: the lease is about to expire then, and the first tick comes later.
+                // Send a heartbeat even when out of contact: the lease is about to expire then, and the first tick would come later.
                 if group.is_leader() {
-                    // It fails only if Raft has ended, which `fatal_error` reports.
+                    // This fails only if Raft has stopped, which `fatal_error` reports.
                     let _ = group.raft.trigger().heartbeat().await;
                 }
             }
@@ -43,7 +43,7 @@ impl Node {
 }
 
 impl Group {
-    /// Whether this replica has lately heard from its leader or, as the leader, from a quorum.
+    /// Returns whether this replica has recently heard from its leader or, as the leader, from a quorum.
     pub(crate) fn is_in_contact(&self) -> bool {
         let silence = if self.is_leader() {
             let metrics = self.raft.metrics();
@@ -56,7 +56,7 @@ impl Group {
         silence.is_some_and(|silence| silence <= Duration::from_millis(SILENCE_MAX_MS))
     }
 
-    /// Switches the ticks on: the leader changes, and no lease delays the next election.
+    /// Switches the ticks back on when the leader is changing, because no lease delays the next election then.
     pub(crate) fn resume_ticks(&self) {
         *self.leader_heard.lock() = None;
         self.raft.runtime_config().tick(true);

@@ -108,7 +108,7 @@ impl ObjectStore for SlowStore {
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         let number = 1 + self.gets.fetch_add(1, Ordering::Relaxed);
         self.in_flight_max.fetch_max(1 + self.in_flight.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
-        let _under_way = InFlightGuard(&self.in_flight);
+        let _in_flight = InFlightGuard(&self.in_flight);
         let slow_one_in = self.slow_one_in.load(Ordering::Relaxed);
         let slow = slow_one_in > 0 && number.is_multiple_of(slow_one_in);
         tokio::time::sleep(if slow { 10 * ROUND_TRIP } else { ROUND_TRIP }).await;
@@ -125,10 +125,10 @@ impl ObjectStore for SlowStore {
         }
         let mut result = self.store.get_opts(location, options).await?;
         let GetResultPayload::Stream(body) = result.payload else { panic!("a store in memory streams") };
-        let (kept, kept_max) = (Arc::clone(&self.retained_bytes), Arc::clone(&self.retained_bytes_max));
+        let (retained, retained_max) = (Arc::clone(&self.retained_bytes), Arc::clone(&self.retained_bytes_max));
         let body = body.map_ok(move |body| {
-            kept_max.fetch_max(body.len() + kept.fetch_add(body.len(), Ordering::Relaxed), Ordering::Relaxed);
-            Bytes::from_owner(TrackedBody { body, retained_bytes: Arc::clone(&kept) })
+            retained_max.fetch_max(body.len() + retained.fetch_add(body.len(), Ordering::Relaxed), Ordering::Relaxed);
+            Bytes::from_owner(TrackedBody { body, retained_bytes: Arc::clone(&retained) })
         });
         result.payload = GetResultPayload::Stream(body.boxed());
         Ok(result)
@@ -270,7 +270,7 @@ async fn large_entries_are_fetched_one_at_a_time() {
 async fn prefetched_bytes_are_bounded() {
     const MIB: usize = 1 << 20;
     // The small entries come first, so that sixteen gets are in flight when the large ones start. The last case alternates the sizes.
-    for (sizes, kept_max) in [
+    for (sizes, retained_max) in [
         ([[100; 20], [5 * MIB; 20]].concat(), 6 * MIB),
         ([[100; 20], [4 * MIB - 200; 20]].concat(), 64 * MIB),
         ([[100; 19].as_slice(), &[20 * MIB]].concat().repeat(3), 21 * MIB),
@@ -284,11 +284,11 @@ async fn prefetched_bytes_are_bounded() {
         let scan = store.retained_bytes_max.swap(0, Ordering::Relaxed);
         assert_eq!(tail.next.slot.0, 1 + sizes.len() as u64);
         assert!(store.take_get_stats().1 > 8, "many at a time");
-        assert!(scan <= kept_max, "a scan of {} entries kept {scan} bytes at once", sizes.len());
+        assert!(scan <= retained_max, "a scan of {} entries kept {scan} bytes at once", sizes.len());
         // The read's own result holds up to 4 MiB, plus the entry that crosses that limit.
         load(&journal, tail.next.slot, 4 * MIB).await;
         let read = store.retained_bytes_max.swap(0, Ordering::Relaxed);
-        assert!(read <= kept_max + 4 * MIB, "a load of {} entries kept {read} bytes at once", sizes.len());
+        assert!(read <= retained_max + 4 * MIB, "a load of {} entries kept {read} bytes at once", sizes.len());
         assert_eq!(store.retained_bytes.load(Ordering::Relaxed), 0);
     }
 }

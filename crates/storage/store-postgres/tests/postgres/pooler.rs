@@ -75,10 +75,10 @@ async fn a_server_that_stops_syncing_behind_the_pooler_gets_no_entries() {
     server.sql("SELECT pg_reload_conf()").unwrap();
     // Each server process reloads the configuration on its own, so keep writing until one has.
     let mut slots = 1..10_000;
-    let assert_refused = loop {
+    let error = loop {
         if let Err(error) = put(slots.next().expect("entries are still taken")).await {
             break format!("{error:?}");
         }
     };
-    assert!(assert_refused.contains("fsync is off"), "{assert_refused}");
+    assert!(error.contains("fsync is off"), "{error}");
 }

@@ -86,7 +86,7 @@ fn split_by_size(entries: impl IntoIterator<Item = Entry>) -> Vec<Vec<Entry>> {
     batches
 }
 
-/// The callback that tells Raft that this replica has its entries, so that they count towards a quorum.
+/// Returns the callback that notifies Raft that this replica's entries are durable, so that they count toward a quorum.
 fn notify_raft(on_flushed: IOFlushed<Types>) -> Done {
     if planted(Bug::CountUnsynced) {
         on_flushed.io_completed(Ok(()));
@@ -104,7 +104,7 @@ impl Index {
         entries.iter().filter_map(journal_put).filter_map(|(key, _)| self.awaited.remove(&key)).collect()
     }
 
-    /// Records where the shared log has these entries, and caches them.
+    /// Records the positions of these entries in the shared log, and caches them.
     fn insert_appended(&mut self, slot: Slot, entries: Vec<Entry>, positions: Vec<Range<usize>>) {
         self.first.get_or_insert(slot);
         for (entry, Range { start, end }) in entries.into_iter().zip(positions) {

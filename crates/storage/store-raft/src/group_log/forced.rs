@@ -1,4 +1,5 @@
-//! A group's log outside of Raft: all of its entries applied, and the records that give the group to one new disk.
+//! Offline recovery of a group's log, without Raft: applies all of its entries, and builds the records that make one new disk its only
+//! member.
 
 use std::{collections::BTreeSet, io};
 
@@ -18,16 +19,16 @@ use crate::{
     wire,
 };
 
-/// The files of the log that all groups share.
+/// Offline read access to the files of the log that all groups share.
 #[async_trait]
 pub trait LogFiles: Send + Sync + 'static {
-    /// Bytes of the payload of an entry.
+    /// Reads `bytes` bytes from the offset `at` in the payload of the entry at `slot`.
     async fn payload(&self, slot: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
-    /// Bytes of the file that begins with a slot.
+    /// Reads `bytes` bytes from the offset `at` in the log file whose first slot is `first`.
     async fn file(&self, first: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
 }
 
-/// A group after the last entry that this disk has.
+/// A group's state and membership after applying all entries on this disk.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     pub(crate) state: State,
@@ -43,7 +44,7 @@ fn nodes_of(membership: &Membership) -> Nodes {
 }
 
 impl Index {
-    /// Applies all entries. The disk does not say which were committed, and any of them may have been.
+    /// Applies all entries. The disk does not record which ones were committed, and any of them may have been.
     pub(crate) async fn apply_all(&self, log: &dyn LogFiles) -> io::Result<Replayed> {
         let (mut replayed, mut last) = (Replayed::default(), None::<LogId>);
         if let Some(saved) = &self.saved {
@@ -75,7 +76,7 @@ impl Index {
     }
 }
 
-/// A record for `slot` of the shared log with the bytes of a value, and the value's place in it.
+/// Builds a record with a value's bytes for `slot` of the shared log. Returns the record and the value's location in it.
 pub(crate) fn value_record(group: u32, slot: Slot, value: &Value) -> (Value, Stored) {
     let mut out = record(group, VALUES);
     let piece = Piece { place: Place::Log { slot, at: out.len() as u64 }, bytes: value_bytes(value) as u64 };
@@ -83,7 +84,8 @@ pub(crate) fn value_record(group: u32, slot: Slot, value: &Value) -> (Value, Sto
     (out.finish(), Stored::new([piece]))
 }
 
-/// The records of a snapshot at `term` and `index` whose only member is `disk`. It purges the log, so no old membership is applied again.
+/// Builds the records of a snapshot at `term` and `index` whose only member is `disk`. The snapshot purges the log, so no old membership is
+/// applied again.
 pub(crate) fn snapshot_records(
     group: u32,
     state: &State,
