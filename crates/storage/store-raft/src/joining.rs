@@ -1,7 +1,7 @@
-//! How a broker comes into its cluster, and how the others know its disk again.
+//! How a broker joins or founds its cluster, and how its peers validate its disk when it returns.
 //!
-//! Brokers tell each other where there are more of them, so one address is enough to begin with. Safety does not depend on whom a
-//! broker finds: who agrees is written in the groups.
+//! Brokers gossip the addresses that they know, so one address is enough to start with. Safety does not depend on which peers a broker
+//! finds, because each group's voters are recorded in its own log.
 
 use std::{
     collections::BTreeSet,
@@ -25,25 +25,25 @@ use crate::{
     rpc::{Holds, Promise, Who},
 };
 
-/// A broker that answers at all answers within this time who it is.
+/// The timeout of discovery calls. A broker that responds at all does so within this time.
 const WHO_MAX: Duration = Duration::from_secs(1);
-/// The delay before a broker looks for the others again.
+/// The delay before a broker retries the discovery of its peers.
 const DISCOVERY_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 /// The delay after the cluster has refused this broker, or its identity could not be saved.
 const REFUSAL_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
-/// How long a broker keeps its promise to join one cluster and no other. Whoever founds it takes at most half of that.
+/// How long a broker keeps its promise to join one cluster and no other. The founder uses at most half of that time.
 const PROMISED: Duration = Duration::from_secs(10);
-/// The longest time between two greetings of a member.
+/// The longest time between two announcements of a member to its peers.
 const GREET: Duration = Duration::from_secs(5);
-/// What it sees then is saved each so many times.
+/// The peers' durable slots are saved to the identity file once per this many announcements.
 const SAVED_EACH: u32 = 6;
-/// Addresses that a broker remembers.
+/// The most broker addresses that a broker or seed remembers.
 pub(crate) const KNOWN_MAX: usize = 1000;
 const SUPERSEDED: &str = "the cluster was recovered without this disk (`klamm cluster recover`); move the data folder away, because it \
                           may have records that the cluster lost, and start the broker with an empty one";
 
 impl Node {
-    /// Finds the cluster or founds it, and greets the others from then on.
+    /// Joins or founds the cluster, and from then on periodically announces this broker to its peers.
     pub(crate) async fn join(self: Arc<Self>) {
         let (mut refused, mut seen, mut greeted) = (String::new(), self.seen.lock().clone(), 0);
         loop {
@@ -54,7 +54,7 @@ impl Node {
                 JoinState::Member(cluster) => {
                     greeted += 1;
                     let now = self.seen.lock().clone();
-                    // What it has seen of others has to outlive a start of all.
+                    // Save the peers' durable slots, so that they survive a restart of all brokers.
                     if greeted % SAVED_EACH == 0 && now != seen && self.save(Some(&cluster)).await.is_ok() {
                         seen = now;
                     }
@@ -66,12 +66,12 @@ impl Node {
         }
     }
 
-    /// Asks all brokers that it knows of who they are.
+    /// Returns the status of each broker that responds at a known address.
     async fn ask_all(&self) -> Vec<PeerStatus> {
         self.survey().await.0
     }
 
-    /// What other brokers answer. If a seed has answered too, also the known addresses at which nobody has.
+    /// Returns the statuses of the brokers that respond. If a seed responded too, also returns the known addresses that did not respond.
     async fn survey(&self) -> (Vec<PeerStatus>, Option<Vec<String>>) {
         let own = self.introduction();
         let others = own.known.iter().filter(|address| **address != own.info.address);
@@ -89,12 +89,12 @@ impl Node {
         (reported, has_seed.then(|| self.known.lock().difference(&answered).cloned().collect()))
     }
 
-    /// The status of the broker at an address, if one responds. This broker does not introduce itself.
+    /// Returns the status of the broker at `address`, if one responds. This broker does not introduce itself.
     async fn status_at(&self, address: &str) -> Option<PeerStatus> {
         self.connections.call_at(Who, address, &Introduction::default(), WHO_MAX).await.ok()
     }
 
-    /// Remembers where it may find others.
+    /// Adds the addresses in a peer's introduction to the known addresses.
     fn learn_addresses(&self, other: &Introduction) {
         let mut known = self.known.lock();
         for address in other.known.iter().chain([&other.info.address]).filter(|address| !address.is_empty()) {
@@ -104,10 +104,10 @@ impl Node {
         }
     }
 
-    /// Answers a broker that introduces itself.
+    /// Handles a peer's introduction, and returns this broker's status.
     pub(crate) async fn introduced(&self, other: Introduction) -> PeerStatus {
         if self.known_cluster().is_some_and(|cluster| cluster.supersedes(other.disk)) {
-            // Without a cluster in it: the caller ignores answers of other clusters, and must not learn of this one's disks.
+            // Omit the cluster: the caller ignores responses from other clusters, and must not learn of this one's disks.
             return PeerStatus { by: self.introduction(), cluster: None, refusal: SUPERSEDED.to_owned() };
         }
         self.learn_addresses(&other);
@@ -119,7 +119,8 @@ impl Node {
         PeerStatus { by: self.introduction(), cluster, refusal }
     }
 
-    /// Why a disk can't take part; nothing if it can.
+    /// Checks that a peer's disk is neither a stale copy nor a clone of a running disk. Returns the reason for refusing it, or an empty
+    /// string.
     async fn validate_disk(&self, other: &Introduction) -> String {
         {
             let mut seen = self.seen.lock();
@@ -136,7 +137,7 @@ impl Node {
         let cluster = self.known_cluster();
         let info = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&other.disk));
         let Some(info) = info.filter(|info| info.address != other.info.address) else { return String::new() };
-        // It has moved, or this is a copy of a disk that is in use.
+        // The address differs: either the broker has moved, or this is a copy of a disk that is still in use.
         let reported = self.status_at(&info.address).await;
         match reported {
             Some(reported) if reported.by.disk == other.disk && reported.by.info.address == info.address => {
@@ -149,10 +150,12 @@ impl Node {
         }
     }
 
-    /// Looks for a cluster once. Gives the pause until the next time.
+    /// Makes one attempt to join or found a cluster, and returns the delay before the next. `last_refusal` prevents logging the same
+    /// warning twice.
     async fn discover(self: &Arc<Self>, refused: &mut String) -> Duration {
         let ((reported, silent), own) = (self.survey().await, self.introduction());
-        // Seeds know of every broker that may have begun a cluster, so no number of brokers is needed once all of those have answered.
+        // Seeds know every broker that may have founded a cluster, so no minimum number of brokers is needed once all of those have
+        // responded.
         let expects = match &silent {
             Some(silent) if silent.is_empty() => 1,
             _ => self.expects.load(Ordering::Relaxed),
@@ -183,7 +186,7 @@ impl Node {
         }
     }
 
-    /// Founds a cluster if all others promise to join no other one.
+    /// Founds a cluster if all other founders promise to join no other one. Returns the delay before the next step.
     async fn found(&self, nodes: Nodes) -> Duration {
         let clock = &self.env.clock;
         let until = clock.monotonic() + PROMISED / 2;
@@ -192,7 +195,7 @@ impl Node {
             others.map(|(_, info)| self.connections.call_at(Promise, &info.address, &self.disk, WHO_MAX));
         let is_agreed = self.promise(self.disk).is_ok() && join_all(asked).await.iter().all(Result::is_ok);
         if !is_agreed || clock.monotonic() > until {
-            // What it promised to another founder, it keeps.
+            // Withdraw only the promise that this broker made to itself. A promise to another founder still holds.
             self.promised.lock().take_if(|(founder, _)| *founder == self.disk);
             return DISCOVERY_BACKOFF.initial() + Duration::from_millis(self.env.entropy.u64() % 500);
         }
@@ -200,7 +203,7 @@ impl Node {
         let cluster = Cluster { id, founders: nodes.clone(), nodes, version: 0 };
         tracing::info!(brokers = cluster.nodes.len(), "the cluster begins");
         if self.save(Some(&Arc::new(cluster.clone()))).await.is_err() || clock.monotonic() > until {
-            // The others may have promised to join another one by now.
+            // The other brokers may have promised to join another cluster by now.
             let _ = self.save(None).await;
             return REFUSAL_BACKOFF.initial();
         }
@@ -208,7 +211,7 @@ impl Node {
         Duration::ZERO
     }
 
-    /// Promises to join the cluster that a broker founds, and no other.
+    /// Promises to join the cluster that the disk `founder` is founding, and no other.
     pub(crate) fn promise(&self, founder: u64) -> Result<(), MembershipError> {
         let (now, mut promised) = (self.env.clock.monotonic(), self.promised.lock());
         if *self.join_state.borrow() != JoinState::Looking {
@@ -221,7 +224,7 @@ impl Node {
         Ok(())
     }
 
-    /// Belongs to a cluster from now on.
+    /// Saves `cluster` in the disk's identity, and makes this broker a member. Returns the delay before the next step.
     async fn enter(&self, cluster: Cluster) -> Duration {
         let cluster = Arc::new(cluster);
         if let Err(error) = self.save(Some(&cluster)).await {
@@ -232,14 +235,15 @@ impl Node {
         Duration::ZERO
     }
 
-    /// Writes what this disk has to know when it starts again.
+    /// Writes the disk's identity file, which this broker needs after a restart.
     pub(crate) async fn save(&self, cluster: Option<&Arc<Cluster>>) -> std::io::Result<()> {
         let cluster = cluster.map(|cluster| (**cluster).clone());
         let identity = Identity { disk: self.disk, cluster, seen: self.seen.lock().clone() };
         identity.save(&self.env, &self.folder).await
     }
 
-    /// A broker that was in the cluster before takes part again when, with it, most brokers have seen that its disk is as it was.
+    /// Makes one attempt to rejoin the cluster after a restart. It succeeds once a majority of the brokers, counting this one, has accepted
+    /// that this disk is not a stale copy.
     async fn rejoin(&self, cluster: &Arc<Cluster>) -> Duration {
         self.known.lock().extend(cluster.nodes.values().map(|info| info.address.clone()));
         let reported = of_cluster(cluster, self.ask_all().await);
@@ -271,12 +275,13 @@ impl Node {
         })
     }
 
-    /// Greets the others from time to time, so that they would know an old copy of this disk.
+    /// Reports this disk's durable slot to the peers, so that they can later detect a stale copy of it. Returns the delay before the next
+    /// announcement.
     async fn greet(&self, cluster: &Arc<Cluster>) -> Duration {
         let reported = of_cluster(cluster, self.ask_all().await);
         let newer = newest(&reported).filter(|newer| newer.version > cluster.version);
         if let Some(why) = self.refusal(newer.unwrap_or(cluster), &reported) {
-            // Others get its shards while it can still tell them.
+            // Adopt the newer cluster, so that this broker can hand its shards over while it can still reach its peers.
             if let Some(newer) = newer {
                 self.join_state.send_replace(JoinState::Member(Arc::new(newer.clone())));
             }
@@ -285,12 +290,13 @@ impl Node {
         phase::until_last_within(&*self.env.clock, GREET).unwrap_or(GREET)
     }
 
-    /// Lets a disk go: others get its replicas. One that has left stays away. If it `is_lost`, shards with no other replica are given up.
+    /// Marks a disk as leaving, so that its replicas move to other disks. A disk that has left can't return. If it `is_lost`, shards that
+    /// have no other replica are given up.
     pub(crate) async fn retire(self: &Arc<Self>, disk: u64, is_lost: bool) -> Result<(), ReplicaError> {
         let cluster = self.cluster().await?;
         let Some(info) = cluster.nodes.get(&disk) else { return Ok(()) };
         let (broker, singles) = (info.broker, Box::pin(self.singles_on(&cluster, disk)).await?);
-        // A disk may be lost while it is leaving.
+        // A disk may be declared lost while it is already leaving.
         if info.is_leaving && (!is_lost || singles.is_empty()) {
             return Ok(());
         }
@@ -316,7 +322,8 @@ impl Node {
         remote.set_node(disk, info).await?.map_err(ReplicaError::Membership)
     }
 
-    /// Whether a disk is in one of this broker's groups, the metadata's apart.
+    /// Returns whether `disk` is a member of any of this broker's groups other than the metadata group. Also returns true while a group has
+    /// not started.
     pub(crate) fn holds(&self, disk: u64) -> bool {
         let groups = self.started();
         let [known, _] = self.settled(0);
@@ -324,7 +331,7 @@ impl Node {
             || groups.iter().any(|group| group.id != 0 && group.members().get_node(&disk).is_some())
     }
 
-    /// Whether no group needs a disk any more, as all brokers that stay say.
+    /// Returns whether all remaining brokers confirm that none of their groups uses `disk` any more.
     pub(crate) async fn is_free(&self, cluster: &Cluster, disk: u64) -> bool {
         let stay = cluster.nodes.iter().filter(|(other, info)| !info.is_leaving && **other != self.disk);
         let asked = stay.map(|(other, info)| async move {

@@ -1,41 +1,41 @@
-//! The Raft carrier: journals, segments and snapshots on the disks of several brokers, without any other system.
+//! The Raft backend: journals, segments and snapshots on the disks of several brokers, without any other system.
 //!
-//! Each shard is a *group*: a replicated map of named values, on which [`openraft`] has the brokers agree. A command puts a
-//! value if its name is free, composes one of others, or removes some. That is what [`klamm_store::Driver`] and
-//! [`klamm_store::Blobs`] need, so a shard in a group follows the same rules as one in an object store.
+//! Each shard is a *group*: a map from names to values, replicated with [`openraft`]. A command puts a value unless its name exists,
+//! composes a value from existing ones, or deletes values. That is all that [`klamm_store::Driver`] and [`klamm_store::Blobs`] need, so a
+//! shard in a group follows the same rules as one in an object store.
 //!
 //! ```text
 //! append            the steps from a journal entry to its acknowledgement: start here. proposal: gets a command to the leader
-//! driver, blobs     what a shard asks for; origins: bytes that the group has already
+//! driver, blobs     the storage interfaces that a shard uses; origins: recognizes bytes that the group already has
 //! early_ack         `acks=1`: signals a journal entry when the leader has written it
-//! router, replicas  routes to a group, also for a broker without a replica of it; what others may know of the copies
+//! router, replicas  routes calls to a group, even without a local replica; reports which replicas are in sync
 //! readiness         whether this broker's replicas have caught up
 //! group             one replica: finds the leader, proposes, reads
 //! snapshot_install  InstallSnapshot on a follower: copies the values that it lacks
-//! pipeline          AppendEntries on the leader, several in flight; follower: taken in order
+//! pipeline          AppendEntries on the leader, several in flight; follower: processes them in order
 //! heartbeats        one timer for all groups, in place of their ticks
-//! machine, state    what commands do, and where this disk has the bytes
+//! machine, state    applies commands, and tracks where this disk stores the bytes
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
-//! piece_table       the pieces of a large value on the disk, read on demand
-//! reader            the bytes of a value, from wherever its pieces are
+//! piece_table       the on-disk list of a large value's pieces, read on demand
+//! reader            reads the bytes of a value from its pieces
 //! repair, scrub     verifies values, and replaces damaged ones from other replicas; verification: before a disk is retired
 //! pressure          which disks are short of space; full_replica: pauses a replica on such a disk
-//! relocation        other places for values in files that leave
+//! relocation        moves values out of files that are being retired
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
-//! files, gc         large values that stay for long; garbage collection of the shared log
-//! cluster, joining  how brokers find each other and become a cluster
-//! seed              a process that only tells brokers of each other
+//! files, gc         files for large, long-lived values; garbage collection of the shared log
+//! cluster, joining  how brokers discover each other and form a cluster
+//! seed              a process that only exchanges the brokers' addresses
 //! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
 //! single            groups with one replica, which never leave their disk
 //! node              this broker's replicas, and the state that they share
-//! operator          changes a cluster from outside
+//! operator          the client that changes a cluster from outside
 //! rpc               the calls between brokers; connections sends them, and server handles them
-//! error             why such a call fails
-//! survivor          one disk read offline, and made a cluster of its own
+//! error             the errors of these calls
+//! survivor          reads one disk offline, and turns it into a cluster of its own
 //! ```
 //!
-//! Contract: a command is durable on a majority of a group's disks when it is answered. Votes are durable before they are given.
-//! Any broker can change and read any group. The one that writes to a journal becomes its group's leader soon.
+//! Contract: a command is durable on a majority of a group's disks when its response is sent. A vote is durable before it is granted. Any
+//! broker can read and write any group. The broker that writes to a journal soon becomes the leader of its group.
 
 mod append;
 mod audit;
@@ -133,45 +133,45 @@ pub use verification_progress::Verification;
 const REPLACE: &str =
     "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/operate/recovery.md";
 
-/// The shard number of the log that all groups share: no shard of a cluster has it.
+/// The shard id of the log that all groups share. No shard of a cluster has this id.
 pub const LOG_SHARD: ShardId = ShardId(u32::MAX);
 
 /// How long [`Backend::check`] waits for the other brokers.
 const CHECK_MAX: Duration = Duration::from_secs(5);
 
-/// How this broker takes part.
+/// The configuration of this broker's replicas and of its cluster membership.
 pub struct Settings {
-    /// Where the other brokers reach this one (`host:port`).
+    /// The address at which the other brokers reach this one (`host:port`).
     pub address: String,
-    /// Where some of them are. They know of the others.
+    /// The addresses of some other brokers, through which the rest are discovered.
     pub seeds: Vec<String>,
-    /// With how many brokers the cluster begins. 0: this one begins none, and joins one that there is.
+    /// The number of brokers that a new cluster starts with. With 0, this broker founds no cluster and only joins an existing one.
     pub expects: usize,
-    /// This broker's id; None for the one that it had, or a new one.
+    /// This broker's id. With None, it keeps its previous id or is assigned a new one.
     pub number: Option<BrokerId>,
-    /// Where it stands (`broker.rack`).
+    /// This broker's rack (`broker.rack`).
     pub rack: String,
-    /// What only the brokers of the cluster know: any text.
+    /// The shared secret with which the cluster's brokers authenticate each other. It may be any text.
     pub secret: String,
-    /// The size at which a file of the shared log is complete.
+    /// The size at which the shared log rolls to a new file.
     pub file_bytes: u64,
-    /// How many bytes a second this broker copies at most for replicas that it gets.
+    /// The most bytes per second that this broker copies to build new replicas.
     pub copy_rate: u64,
-    /// Whether the blob of this name matches the checksums in it, and its index if that is given.
+    /// Checks the blob of the given name against its own checksums, and against its index if that is given.
     pub verify: fn(&str, &Bytes, Option<&Bytes>) -> bool,
-    /// The name of a blob's index, if it can have one.
+    /// Returns the name of a blob's index, if the blob can have one.
     pub index_name: fn(&str) -> Option<String>,
-    /// Told of bytes that were copied to this disk besides the log, so that its free space is measured in time.
+    /// Called with the number of bytes that were copied to this disk outside the log, so that its free space is measured again in time.
     pub on_copied: Box<dyn Fn(u64) + Send + Sync>,
-    /// The pause between two scrubs; zero for none.
+    /// The interval between two scrubs. Zero disables scrubbing.
     pub scrub_interval: Duration,
-    /// How many bytes a second a scrub reads.
+    /// The most bytes per second that a scrub reads.
     pub scrub_rate: u64,
-    /// The memory that all groups share for their newest entries.
+    /// The memory pool that all groups share to cache their newest entries.
     pub entries_memory: Arc<MemoryPool>,
-    /// How many large values are in memory at a time while they are copied or verified.
+    /// The most large values that are held in memory at a time for copying or verification.
     pub copies_max: usize,
-    /// Told when this broker can't be in the cluster any more, and why.
+    /// Called with the reason when this broker can no longer be a member of the cluster.
     pub ended: Box<dyn Fn(String) + Send + Sync>,
 }
 
@@ -184,11 +184,11 @@ pub struct Replicas {
     port: SharedPort,
 }
 
-/// Opens the replicas in a folder that nobody else uses. `log` is a journal in it, for [`LOG_SHARD`]; the other brokers call on
-/// `listener`.
+/// Opens the replicas in a directory that no other process uses. `log` is the store for [`LOG_SHARD`] in that directory. The other brokers
+/// connect to `listener`.
 ///
 /// # Errors
-/// If the folder can't be read.
+/// If the directory can't be read.
 #[klamm_env::boxed]
 pub async fn open(
     env: Env,
@@ -213,7 +213,7 @@ pub async fn open(
         let remedy = if error.is_damage(&store) { REPLACE } else { "" };
         ConnectError::Refused(format!("{}: {error}{remedy}", what()))
     })?;
-    // The folder is created before the first record of a group.
+    // The `values` directory is created before any group's first record, so it must exist if there are records.
     if !found.is_empty()
         && !env.disk.list(folder).await.map_err(refused(what()))?.iter().any(|name| name == "values")
     {
@@ -247,35 +247,36 @@ pub async fn open(
 }
 
 impl Replicas {
-    /// This broker's id, once it is in the cluster.
+    /// Returns this broker's id, once it is in the cluster.
     pub fn number(&self) -> Option<BrokerId> {
         let cluster = self.node.known_cluster()?;
         cluster.nodes.get(&self.node.disk).map(|info| info.broker)
     }
 
-    /// How many brokers of the cluster have a lower id than this one.
+    /// Returns the number of brokers in the cluster that have a lower id than this one.
     pub fn rank(&self) -> usize {
         let (Some(cluster), Some(own)) = (self.node.known_cluster(), self.number()) else { return 0 };
         cluster.nodes.values().filter(|info| info.broker < own).count()
     }
 
-    /// Calls `subscriber` with each request of an operator for a change, beginning with those that have already arrived.
-    /// The subscriber must not block.
+    /// Calls `subscriber` with each operator's request to change the cluster, starting with those that have already arrived. The subscriber
+    /// must not block.
     pub fn on_change_request(&self, subscriber: Box<dyn Fn(ChangeRequest) + Send>) {
         self.node.change_requests.subscribe(subscriber);
     }
 
-    /// Changes [`Settings::copy_rate`] for the replicas that this broker gets.
+    /// Changes [`Settings::copy_rate`], the rate limit for building new replicas on this broker.
     pub fn set_copy_rate(&self, rate: u64) {
         self.node.throttle.set_rate(rate);
     }
 
-    /// A network like `net`, in which listening on `address` shares the replicas' port: the listener gets the calls for a broker's id.
+    /// Wraps `net` so that listening on `address` shares the replicas' port. That listener gets the calls that are addressed to a broker
+    /// id.
     pub fn share_port(&self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
         self.port.clone().bound_at(address, net)
     }
 
-    /// The brokers that should have a shard's replicas, by id; none while the cluster is unknown.
+    /// Returns the ids of the brokers that should have a shard's replicas, in order. The list is empty while the cluster is unknown.
     pub fn placement(&self, shard: ShardId) -> Vec<BrokerId> {
         let Some(cluster) = self.node.known_cluster() else { return Vec::new() };
         let disks = placement::place(&cluster.nodes, shard.0);
@@ -284,7 +285,7 @@ impl Replicas {
         brokers
     }
 
-    /// Whether the cluster is known, and has no disk of this broker.
+    /// Returns whether the cluster is known and has no disk of `broker`.
     pub fn lacks(&self, broker: BrokerId) -> bool {
         self.node
             .known_cluster()

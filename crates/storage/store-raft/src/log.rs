@@ -1,7 +1,9 @@
-//! The log that all groups of a broker share: one journal on one disk, so that a sync serves all of them.
+//! The log that all groups of a broker share. It is one journal on one disk, so that one sync serves all groups.
 //!
-//! Invariant: what is appended gets its slot at once, and is written in the order of the slots. A slot below the one that
-//! [`SharedLog::trim`] was given is not read any more.
+//! A *kept file* is a complete log file that stays on disk after the log has been trimmed past it, because values still point into it.
+//!
+//! Invariant: an appended record gets its slot immediately, and records are written in slot order. A slot below the one that was passed to
+//! [`SharedLog::trim`] is never read again.
 
 mod append;
 mod writer;
@@ -24,11 +26,11 @@ pub(crate) use self::append::AppendPermit;
 use self::writer::Job;
 use crate::pieces::{Piece, Place};
 
-/// What waits to be written; a group that has more to write waits.
+/// The capacity of the writer's queue. A group that appends while it is full has to wait.
 const WAITING_MAX: usize = 1024;
 const READ_BYTES: usize = 16 << 20;
 
-/// Why the shared log could not be opened, or its space not be freed.
+/// Why the shared log could not be opened, or its space could not be freed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
     #[error(transparent)]
@@ -47,7 +49,7 @@ pub(crate) enum LogError {
 }
 
 impl LogError {
-    /// Whether `store` has damaged data, as opposed to data of a newer release or a failed call.
+    /// Returns whether the error means that `store` has damaged data, rather than data of a newer release or a failed call.
     pub(crate) fn is_damage(&self, store: &ShardStore) -> bool {
         match self {
             Self::Read(error) | Self::Acquire(AcquireError::Read(error)) => error.is_damage(&*store.journal),
@@ -57,24 +59,24 @@ impl LogError {
     }
 }
 
-/// Told when an entry is durable, or why it never will be.
+/// A callback that is called when an entry is durable, or with the error if it never will be.
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Where the next entry goes.
+/// The position of the next entry, and the index of the log's files and entries.
 struct End {
     next: Key,
     hash: EntryHash,
-    /// Bytes since the last roll.
+    /// The payload bytes appended since the last roll.
     file_bytes: u64,
-    /// The first entries of the files, and the hashes of these entries.
+    /// The first slot of each file, with the key and hash of the entry there once it is known.
     files: BTreeMap<Slot, Option<(Key, EntryHash)>>,
-    /// The entries with a payload: the epoch of each, and how many bytes it has.
+    /// The epoch and payload size of each entry that has a payload.
     entries: BTreeMap<Slot, (Epoch, u32)>,
-    /// Sealed files, which stay until [`SharedLog::delete`].
+    /// The slot ranges of the kept files, by first slot. They are sealed, and stay until [`SharedLog::delete`].
     kept: BTreeMap<Slot, Range<Slot>>,
 }
 
-/// The log of all groups.
+/// The on-disk log that holds the Raft records of all groups on this broker.
 pub(crate) struct SharedLog {
     store: ShardStore,
     shard: ShardId,
@@ -83,13 +85,13 @@ pub(crate) struct SharedLog {
     file_bytes: u64,
     end: Mutex<End>,
     jobs: mpsc::Sender<Job>,
-    /// All slots below are durable.
+    /// The durable end of the log: all slots below it are synced.
     durable: watch::Receiver<Slot>,
     task: JoinHandle<()>,
 }
 
 impl SharedLog {
-    /// Opens the log that `store` has, and gives all of its entries to `replay`, in order. Nobody else may use the store.
+    /// Opens the log in `store`, and passes all of its entries to `replay` in order. Nothing else may use the store.
     pub(crate) async fn open(
         store: ShardStore,
         claim: Claim,
@@ -101,7 +103,7 @@ impl SharedLog {
         let sealed = store.segments.list().await?;
         let kept: BTreeMap<_, _> = sealed.into_iter().map(|info| (info.id.first, info.slots)).collect();
         let mut files = BTreeMap::from([(start, None)]);
-        // A file may have been sealed just before the log was to begin after it.
+        // Include kept files: one may have been sealed just before a trim that did not complete.
         for slots in store.segments.unsealed().iter().chain(kept.range(start..).map(|(_, slots)| slots)) {
             files.insert(slots.start, None);
             files.insert(slots.end, None);
@@ -148,24 +150,24 @@ impl SharedLog {
         })
     }
 
-    /// The size at which a file is complete.
+    /// Returns the size at which the log rolls to a new file.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.file_bytes
     }
 
-    /// Some while this disk is short of space.
+    /// Returns this disk's space pressure, or None if it has enough free space.
     pub(crate) fn pressure(&self) -> Option<SpacePressure> {
         self.store.segments.pressure()
     }
 
-    /// The slots of the file that is written to, and how many bytes they have.
+    /// Returns the slot range and the size of the file that is being written.
     pub(crate) fn active_file(&self) -> (Range<Slot>, u64) {
         let end = self.end.lock();
         let start = end.files.last_key_value().map_or(Slot(0), |(slot, _)| *slot);
         (start..end.next.slot, self.store.segments.active_bytes())
     }
 
-    /// All slots below are durable.
+    /// Returns the durable end of the log: all slots below it are synced.
     pub(crate) fn durable(&self) -> Slot {
         *self.durable.borrow()
     }
@@ -177,30 +179,30 @@ impl SharedLog {
         written.map_err(|_| closed())
     }
 
-    /// Makes the next entry begin a new file, and returns its slot.
+    /// Makes the next entry start a new file, and returns that entry's slot.
     pub(crate) fn roll(&self) -> Slot {
         let mut end = self.end.lock();
         end.file_bytes = self.file_bytes;
         end.next.slot
     }
 
-    /// The first slot of the log.
+    /// Returns the first slot of the log.
     pub(crate) fn start(&self) -> Slot {
         self.end.lock().files.first_key_value().map_or(Slot(0), |(slot, _)| *slot)
     }
 
-    /// Whether a slot can't be read because a newer release wrote it.
+    /// Returns whether a slot can't be read because a newer release wrote it.
     pub(crate) fn is_newer(&self, slot: Slot) -> bool {
         self.store.journal.is_newer(slot)
     }
 
-    /// The payload of an entry.
+    /// Reads the payload of the entry at `slot`.
     pub(crate) async fn read(&self, slot: Slot) -> io::Result<Bytes> {
         let read = self.read_from(slot, 1).await?.next();
         Ok(read.expect("one was read").1)
     }
 
-    /// The payloads of this entry and of those after it, until there are so many bytes.
+    /// Reads the payloads of the entry at `slot` and of the following ones, until they total `bytes_max` bytes.
     pub(crate) async fn read_from(
         &self,
         slot: Slot,
@@ -217,8 +219,7 @@ impl SharedLog {
         Ok(payloads.take_while(move |(slot, _)| *slot < end))
     }
 
-    /// The bytes of pieces in the log or in kept files, with one call of the store, which reads neighbours together. No checksum is
-    /// verified.
+    /// Reads pieces from the log or from kept files, with one call to the store, which coalesces adjacent reads. No checksum is verified.
     pub(crate) async fn read_pieces(&self, pieces: &[Piece]) -> io::Result<Vec<Bytes>> {
         let (mut batches, mut newest) = (Vec::with_capacity(pieces.len()), None::<Slot>);
         for piece in pieces {
@@ -232,7 +233,7 @@ impl SharedLog {
             };
             batches.push(batch(0, place, u32::try_from(piece.bytes).map_err(io::Error::other)?));
         }
-        // An entry may be applied before this disk has it.
+        // An entry may be applied before it is durable on this disk.
         if let Some(slot) = newest {
             self.wait_durable(slot).await?;
         }
@@ -245,7 +246,7 @@ impl SharedLog {
         key.ok_or_else(|| io::Error::other(format!("slot {slot} of the replicas' log is not there")))
     }
 
-    /// Lets a complete file stay when the log begins after it. Gives the position of each payload there.
+    /// Seals a complete file as a kept file, which survives a trim. Returns the position of each entry's payload in that file.
     pub(crate) async fn keep(&self, slots: Range<Slot>) -> Result<BTreeMap<Slot, u64>, LogError> {
         let partition = PartitionId { topic: TopicId([0; 16]), index: 0 };
         let entries: Vec<_> = {
@@ -277,27 +278,27 @@ impl SharedLog {
         Ok(positions)
     }
 
-    /// The first slots of files that stay, below the beginning of the log.
+    /// Returns the first slots of the kept files that lie before the start of the log.
     pub(crate) fn kept(&self) -> Vec<Slot> {
         let end = self.end.lock();
         let start = end.files.first_key_value().map_or(Slot(0), |(slot, _)| *slot);
         end.kept.iter().filter(|(_, slots)| slots.end <= start).map(|(file, _)| *file).collect()
     }
 
-    /// Whether one of them begins below a slot.
+    /// Returns whether a kept file before the start of the log starts below `slot`.
     pub(crate) fn has_kept_below(&self, slot: Slot) -> bool {
         let (start, end) = (self.start(), self.end.lock());
         end.kept.values().next().is_some_and(|slots| slots.start < slot && slots.end <= start)
     }
 
-    /// Deletes a file that stayed.
+    /// Deletes a kept file.
     pub(crate) async fn delete(&self, file: Slot) -> Result<(), LogError> {
         self.store.segments.delete(SegmentId::sealed(file)).await?;
         self.end.lock().kept.remove(&file);
         Ok(())
     }
 
-    /// The complete files that the log begins with, oldest first, and how many bytes each has.
+    /// Returns the slot range and payload size of each complete file in the log, oldest first.
     pub(crate) fn files(&self) -> Vec<(Range<Slot>, u64)> {
         let (unsealed, end) = (self.store.segments.unsealed(), self.end.lock());
         let start = end.files.first_key_value().map_or(Slot(0), |(slot, _)| *slot);
@@ -310,7 +311,7 @@ impl SharedLog {
         files.into_iter().map(|slots| (slots.clone(), bytes(&slots))).collect()
     }
 
-    /// Lets the log begin with the last file below which nothing is needed. Files before it go, but for those that stay.
+    /// Trims the log to the last file boundary at or below the slot `needed`. Earlier files are deleted, unless they are kept files.
     pub(crate) async fn trim(&self, needed: Slot) -> Result<(), LogError> {
         let mut below: Vec<_> = self.files().into_iter().map(|(slots, _)| slots).collect();
         below.retain(|slots| slots.end <= needed);
@@ -334,7 +335,7 @@ impl SharedLog {
     }
 }
 
-/// Bytes of the log, as the store's segments know them.
+/// Describes a byte range of the log as a batch, which is the unit that the segment store reads and indexes.
 fn batch(offset: Offset, place: klamm_store::Place, bytes: u32) -> BatchAt {
     BatchAt { base_offset: offset, last_offset: offset, time: BatchTime::Unknown, place, bytes }
 }
@@ -349,7 +350,7 @@ fn closed() -> io::Error {
     io::Error::other("the log is closed")
 }
 
-/// What [`SharedLog::open`] needs to take the log over from the process before this one.
+/// Builds the claim with which [`SharedLog::open`] takes the log over from the previous process.
 pub(crate) fn claim(shard: ShardId, writer: BrokerId, nonce: [u8; 16], time_ms: i64) -> Claim {
     Claim { shard, writer, nonce: Nonce(nonce), time_ms, epoch_above: Epoch(0), only_at: None }
 }

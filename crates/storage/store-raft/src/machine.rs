@@ -1,4 +1,5 @@
-//! What a group's entries do: each is a command for the [`State`]. Snapshots, too: they are lists of values, not their bytes.
+//! A group's Raft state machine, which applies each entry as a command to the [`State`]. Its snapshots list the values and their locations,
+//! not their bytes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,7 @@ use crate::{
     types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 
-/// What came of all entries up to one.
+/// The result of applying all entries up to `last`.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     pub(crate) last: Option<LogId>,
@@ -36,30 +37,33 @@ pub(crate) struct Applied {
     pub(crate) state: State,
 }
 
-/// Where the bytes of values are.
+/// The local storage for the bytes of values, shared by all groups: the shared log, value files and piece tables.
 #[derive(Clone)]
 pub(crate) struct Disk {
     pub(crate) log: Arc<SharedLog>,
     pub(crate) files: Arc<Files>,
     pub(crate) tables: Arc<PieceTables>,
-    /// What is to go.
+    /// The files that garbage collection wants values moved out of.
     pub(crate) leaving: Arc<Mutex<Leaving>>,
-    /// Whoever puts a state together reads: it refers to places that nobody else may need any more. Whoever deletes files writes.
+    /// Held for reading while a state is assembled, because it may refer to locations that nothing else needs any more. Held for writing
+    /// while files are deleted.
     pub(crate) deleting: Arc<RwLock<()>>,
 }
 
-/// Files of the shared log that are to go, or to stay when the log begins after them. Values in them get other places.
+/// Garbage collection's plan for retiring old files of the shared log, which are either deleted or become kept files. Snapshots follow it
+/// to relocate values.
 #[derive(Debug, Default)]
 pub(crate) struct Leaving {
-    /// The log is to begin here.
+    /// The slot at which the log will start after the next trim.
     pub(crate) horizon: Slot,
-    /// Of files below the horizon that stay: their first slots, and the position of each payload.
+    /// For each entry in a kept file below the horizon, by slot: the file's first slot, and the position of the entry's payload in the
+    /// file.
     pub(crate) positions: BTreeMap<Slot, (Slot, u64)>,
-    /// Files that stayed and are to go now.
+    /// The kept files that are to be emptied and deleted, by first slot.
     pub(crate) files: BTreeSet<Slot>,
-    /// How often all files go, and the bytes of deleted values with them; zero for never.
+    /// The interval at which all log files are retired, which erases the bytes of deleted values. Zero disables erasure.
     pub(crate) erase_interval: Duration,
-    /// What the data folder may contain, and so how values may leave.
+    /// The format level of the data directory, which determines whether relocation may use piece tables.
     pub(crate) format_level: FormatLevel,
 }
 
@@ -72,7 +76,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Begins with the newest snapshot. What came after it is applied again.
+    /// Creates the state machine from the newest snapshot. Raft then applies the later entries again.
     pub(crate) fn new(log: GroupLog, disk: Disk) -> Self {
         let saved = log.index.lock().saved.clone();
         let applied = saved.map_or_else(Applied::default, |saved| Applied {
@@ -98,7 +102,8 @@ impl Machine {
         }
     }
 
-    /// The position of a put's value in the shared log, where it stays. Other entries get a position that is never read.
+    /// Returns the location of a put's value in the shared log, where the value stays. Other entries get a dummy location that is never
+    /// read.
     fn place_of_value(&self, entry: &Entry) -> Place {
         match &entry.payload {
             EntryPayload::Normal(Command::Put { value, .. }) => {
@@ -160,7 +165,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
             let (last_log_id, last_membership) = (applied.last, applied.membership.clone());
             (SnapshotMeta { last_log_id, last_membership }, applied.state.clone())
         };
-        // What can't move stays where it is, and so does its file.
+        // Values that can't be moved stay where they are, and so do their files.
         if let Err(error) = self.move_values(&mut state).await {
             tracing::warn!(shard = self.log.group, %error, "can't move values of a replica; trying again");
         }

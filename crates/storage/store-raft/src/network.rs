@@ -1,4 +1,4 @@
-//! Carries the messages of Raft to the other replicas.
+//! The network layer for `openraft`, which sends Raft's messages to the other replicas.
 
 use std::{
     future::Future,
@@ -37,9 +37,9 @@ use crate::{
     types::{LogId, Snapshot, Types, Vote},
 };
 
-/// How long a new commit index waits for entries that carry it along. No response to a producer waits for it.
+/// How long a new commit index waits for entries to piggyback on. This delays no response to a producer.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
-/// How long a replica may take to copy all values.
+/// The timeout of InstallSnapshot, during which the follower copies all values.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(3600);
 
 /// The replicas that must get no entries, because their disks are full.
@@ -47,7 +47,7 @@ pub(crate) trait PausedReplicas: Send + Sync {
     fn contains(&self, group: u32, disk: u64) -> bool;
 }
 
-/// Makes [`RaftClient`]s.
+/// The factory of one group's [`RaftClient`]s.
 pub(crate) struct Network {
     pub(crate) group: u32,
     pub(crate) connections: Weak<Connections>,
@@ -62,7 +62,8 @@ pub(crate) struct RaftClient {
     connections: Weak<Connections>,
     paused: Weak<dyn PausedReplicas>,
     index: Arc<Mutex<Index>>,
-    /// Heartbeats use the control connection. All of a replication stream uses the bulk connection, which keeps its order.
+    /// Whether this client sends heartbeats, which use the control connection. A replication stream uses only the bulk connection, which
+    /// preserves its order.
     is_for_heartbeats: bool,
 }
 
@@ -86,7 +87,7 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 impl RaftClient {
-    /// Raft backs off from a replica that is unreachable.
+    /// Reports a paused replica as unreachable, so that Raft backs off from it.
     fn check_not_paused(&self) -> Result<(), RPCError<Types>> {
         if self.paused.upgrade().is_some_and(|paused| paused.contains(self.to.group, self.to.disk)) {
             return Err(Unreachable::from_string("the replica's disk is full").into());
@@ -94,7 +95,7 @@ impl RaftClient {
         Ok(())
     }
 
-    /// A replica that was deleted does not stand for election until its log is as long as it was.
+    /// Fails a vote request from a replica that was deleted, until its log is as long as it was before.
     fn check_caught_up(&self, request: &VoteRequest<Types>) -> Result<(), RPCError<Types>> {
         if request.last_log_id < self.index.lock().forgotten_end {
             return Err(NetworkError::from_string(ReplicaError::BlankReplica).into());
@@ -119,7 +120,7 @@ fn ended() -> RPCError<Types> {
 
 fn rpc_error(error: PeerError) -> RPCError<Types> {
     match error {
-        // It is not there: Raft waits a little before it tries again.
+        // The broker is unreachable, so Raft backs off before it retries.
         PeerError::NotSent(_) => Unreachable::from_string(error).into(),
         _ => NetworkError::from_string(error).into(),
     }
@@ -131,7 +132,7 @@ struct AppendCall {
     connections: Weak<Connections>,
     disk: u64,
     address: String,
-    /// Whether no other request may be in flight with it.
+    /// Whether this must be the only request in flight.
     is_alone: bool,
 }
 
@@ -159,7 +160,7 @@ impl Transport for RaftClient {
     ) -> Result<Box<dyn Call>, RPCError<Types>> {
         let (connections, disk) = (self.connections.upgrade().ok_or_else(ended)?, self.to.disk);
 
-        // While a disk is short of space, later requests are smaller and go one at a time, and a full disk gets no entries.
+        // While a disk is short of space, later requests are smaller and are sent one at a time, and a full disk gets no entries.
         let bytes_max = connections.pressure_reports.message_bytes_max(connections.clock.monotonic());
         if !request.entries.is_empty() {
             self.index.lock().message_bytes_max = bytes_max;
@@ -215,7 +216,7 @@ impl RaftNetworkV2<Types> for RaftClient {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        // All brokers follow the metadata on their own replicas.
+        // Don't delay the metadata's commit index, because every broker reads the metadata from its own replica.
         let commit_delay = if self.to.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_DELAY };
         let client: &'s RaftClient = self;
         Box::pin(std::future::ready(Ok(replicate(client, input, commit_delay))))

@@ -31,10 +31,10 @@ use crate::{
     verification_progress::Verifications,
 };
 
-/// How long a stop waits for other brokers to lead.
+/// How long a shutdown waits for leadership to transfer to other brokers.
 const TRANSFER_MAX: Duration = Duration::from_secs(1);
 
-/// This broker's part.
+/// This broker as a node of the Raft cluster: its replicas, storage, connections and membership state.
 pub(crate) struct Node {
     pub(crate) env: Env,
     pub(crate) folder: PathBuf,
@@ -43,28 +43,28 @@ pub(crate) struct Node {
     pub(crate) settings: Settings,
     pub(crate) throttle: Throttle,
     pub(crate) join_state: watch::Sender<JoinState>,
-    /// With how many brokers the cluster begins.
+    /// The number of brokers that a new cluster starts with.
     pub(crate) expects: AtomicUsize,
-    /// Where there may be other brokers.
+    /// The addresses at which there may be other brokers.
     pub(crate) known: Mutex<BTreeSet<String>>,
-    /// The addresses that a seed makes this broker wait for, before it may begin a cluster.
+    /// The addresses that have not responded yet. A broker that uses a seed waits for them before it may found a cluster.
     pub(crate) awaited: Mutex<Vec<String>>,
-    /// The disk whose cluster this broker is to join, and until when it keeps to that.
+    /// The founder's disk whose cluster this broker has promised to join, and the time at which that promise expires.
     pub(crate) promised: Mutex<Option<(u64, Duration)>>,
     /// See [`Identity::seen`].
     pub(crate) seen: Mutex<BTreeMap<u64, u64>>,
-    /// The disks of groups with a single replica, as far as they were looked up. They never change.
+    /// A cache of the disk of each single-replica group. These disks never change.
     pub(crate) holders: Mutex<BTreeMap<u32, u64>>,
-    /// While disks are short of space, this broker puts one large blob at a time.
+    /// Serializes large blob puts while disks are short of space.
     pub(crate) large_put: tokio::sync::Mutex<()>,
-    /// Whoever holds a large value in memory, to copy or verify it, takes a permit.
+    /// Limits how many large values are held in memory at a time for copying or verification.
     pub(crate) large_values: Semaphore,
     pub(crate) verifications: Verifications,
     pub(crate) change_requests: ChangeRequests,
-    /// Groups hold weak references to it, so they send nothing once the node is dropped.
+    /// The connections to the other brokers. Groups hold weak references to them, so they send nothing once the node is dropped.
     pub(crate) connections: Arc<Connections>,
     groups: Mutex<BTreeMap<u32, Arc<OnceCell<Arc<Group>>>>>,
-    /// What the shared log has of each group.
+    /// Each group's index of its records in the shared log.
     pub(crate) indexes: Mutex<BTreeMap<u32, Arc<Mutex<Index>>>>,
 }
 
@@ -108,7 +108,7 @@ impl Node {
         })
     }
 
-    /// The cluster, once this broker is in it.
+    /// Waits until this broker is a member, and returns the cluster. Fails if the broker was refused.
     pub(crate) async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
         let mut join_state = self.join_state.subscribe();
         let is_known =
@@ -120,12 +120,12 @@ impl Node {
         }
     }
 
-    /// The cluster as far as this broker knows it.
+    /// Returns the cluster as this broker last knew it, without waiting.
     pub(crate) fn known_cluster(&self) -> Option<Arc<Cluster>> {
         self.join_state.borrow().cluster()
     }
 
-    /// This broker, as it introduces itself.
+    /// Builds the introduction that this broker sends to its peers.
     pub(crate) fn introduction(&self) -> Introduction {
         let cluster = self.known_cluster();
         let broker = cluster.as_ref().and_then(|cluster| Some(cluster.nodes.get(&self.disk)?.broker));
@@ -134,17 +134,17 @@ impl Node {
         Introduction { disk: self.disk, info: self.own_info(broker), durable, known }
     }
 
-    /// What the configuration says of this broker.
+    /// Returns this broker's `NodeInfo` from its settings. `broker` overrides the configured id.
     pub(crate) fn own_info(&self, broker: Option<BrokerId>) -> NodeInfo {
         let Settings { number, address, rack, .. } = &self.settings;
         let broker = broker.or(*number).unwrap_or(NO_BROKER_ID);
         NodeInfo { broker, address: address.clone(), rack: rack.clone(), is_leaving: false }
     }
 
-    /// This broker's replica of a group, if it has one that takes part. A group that nobody used yet begins.
+    /// Returns this broker's replica of a group, if it has one that is a member. Bootstraps the group if it has never been used.
     pub(crate) async fn local_group(self: &Arc<Self>, id: u32) -> Result<Option<Arc<Group>>, Failure> {
         let cluster = self.cluster().await?;
-        // One that has to go may be out of the group already, and not know it.
+        // A replica that is no longer placed here may already have been removed from its group without knowing it.
         let is_placed = match ShardId(id).is_single() {
             true => self.holder(&cluster, id).await? == self.disk,
             false => self.is_placed(&cluster, id),
@@ -162,26 +162,26 @@ impl Node {
         Ok(group.is_member().then_some(group))
     }
 
-    /// Whether this broker runs a replica of a group that takes part in it.
+    /// Returns whether this broker runs a replica that is a member of the group.
     pub(crate) fn has_replica(&self, id: u32) -> bool {
         self.running(id).is_some_and(|group| group.is_member())
     }
 
-    /// This broker's replica of a group, if it has started.
+    /// Returns this broker's replica of a group, if it has started.
     pub(crate) fn running(&self, id: u32) -> Option<Arc<Group>> {
         self.groups.lock().get(&id).and_then(|cell| cell.get().cloned())
     }
 
-    /// Whether this broker should have a replica of a group. All have the metadata.
+    /// Returns whether this broker should have a replica of a group. Every broker has a replica of the metadata.
     pub(crate) fn is_placed(&self, cluster: &Cluster, id: u32) -> bool {
         id == 0 || place(&cluster.nodes, id).contains(&self.disk)
     }
 
-    /// This broker's replica of a group, which is started if need be.
+    /// Returns this broker's replica of a group, and starts it if necessary.
     pub(crate) async fn replica(self: &Arc<Self>, id: u32) -> Result<Arc<Group>, Failure> {
         let cell = Arc::clone(self.groups.lock().entry(id).or_default());
         let start = async {
-            // Shared: if this start is broken off, the next one must know what the replica had voted for and written.
+            // The index outlives this start. If the start is cancelled, the next one must know what the replica had voted for and written.
             let index = Arc::clone(self.indexes.lock().entry(id).or_default());
             index.lock().is_forgotten = false;
             index.lock().memory = Some(self.settings.entries_memory.lease());
@@ -191,7 +191,7 @@ impl Node {
         cell.get_or_try_init(|| start).await.cloned()
     }
 
-    /// The Raft log of a group, within this disk's shared log.
+    /// Creates the Raft log of a group, on top of this disk's shared log.
     pub(crate) fn group_log(&self, id: u32, index: Arc<Mutex<Index>>) -> GroupLog {
         let log = Arc::clone(&self.storage.log);
         GroupLog { group: id, disk: self.disk, log, index, saving: Arc::default() }
@@ -206,12 +206,12 @@ impl Node {
         self.groups.lock().values().filter_map(|cell| cell.get().cloned()).collect()
     }
 
-    /// Takes out a replica that has stopped, and not one that was started in its place.
+    /// Unregisters a replica that has stopped. A replica that was started in its place is not affected.
     pub(crate) fn remove(&self, stopped: &Arc<Group>) {
         self.groups.lock().retain(|_, cell| !cell.get().is_some_and(|group| Arc::ptr_eq(group, stopped)));
     }
 
-    /// Lets others lead, and ends all groups.
+    /// Transfers leadership to other brokers, and stops all groups.
     pub(crate) async fn close(&self) {
         let groups = self.started();
         let _ = timeout(TRANSFER_MAX, join_all(groups.iter().map(|group| group.transfer_leadership()))).await;

@@ -1,4 +1,4 @@
-//! Changes a cluster from outside, through any of its brokers.
+//! The admin client that changes a cluster from outside, through any of its brokers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,10 +19,10 @@ use crate::{
 };
 
 const CALL_MAX: Duration = Duration::from_secs(2);
-/// How long a broker may take to change the cluster.
+/// The timeout of a call that changes the cluster.
 const CHANGE_MAX: Duration = Duration::from_secs(20);
 
-/// How long a step of a verification may take. It may have to repair a large value.
+/// The timeout of one verification step, which may have to repair a large value.
 const VERIFY_MAX: Duration = Duration::from_secs(120);
 
 /// Why an [`Operator`] could not read or change a cluster.
@@ -60,7 +60,7 @@ pub enum VerifyError {
     /// A broker stopped responding.
     #[error("broker {0} did not finish verifying its replicas: {1}")]
     Call(BrokerId, PeerError),
-    /// A response makes no sense.
+    /// A broker's response can't be decoded.
     #[error("the response of broker {0} is malformed: {1}")]
     Malformed(BrokerId, Corrupt),
 }
@@ -68,40 +68,40 @@ pub enum VerifyError {
 /// A disk of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seated {
-    /// The id of the broker that has it.
+    /// The id of the broker that owns the disk.
     pub broker: BrokerId,
-    /// Its random number.
+    /// The random number that identifies the disk.
     pub disk: u64,
-    /// Where other brokers reach that one.
+    /// The address at which other brokers reach the disk's broker.
     pub address: String,
 }
 
-/// The progress of a change of the cluster's disks.
+/// The progress of moving replicas after a change of the cluster's disks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settlement {
-    /// How many shards the brokers know.
+    /// The number of shards that the brokers know.
     pub shards: usize,
-    /// Those whose replicas are not yet where they should be.
+    /// The shards whose replicas are not yet on the right disks.
     pub pending_shards: Vec<u32>,
     /// Brokers that do not respond.
     pub silent_brokers: Vec<BrokerId>,
 }
 
 impl Settlement {
-    /// Whether nothing is left to wait for.
+    /// Returns whether all brokers respond and all replicas are on the right disks.
     pub fn is_complete(&self) -> bool {
         self.shards > 0 && self.pending_shards.is_empty() && self.silent_brokers.is_empty()
     }
 }
 
-/// Whoever knows the cluster's secret and the address of a broker.
+/// An admin client of a cluster. It needs the cluster's secret and the address of one broker.
 pub struct Operator {
     peers: Peers,
     seeds: Vec<String>,
 }
 
 impl Operator {
-    /// `seeds` are addresses where brokers listen for each other.
+    /// Creates a client. `seeds` are addresses at which brokers listen for each other.
     pub fn new(env: Env, seeds: Vec<String>, secret: &str) -> Self {
         Self { peers: Peers::new(env, member(secret)), seeds }
     }
@@ -111,7 +111,7 @@ impl Operator {
         self.peers.request(Who, &at(address), &introduction, CALL_MAX).await.ok()
     }
 
-    /// What all brokers say that can be found.
+    /// Returns the status of every broker that can be discovered from the seeds.
     async fn ask_all(&self) -> Result<Vec<PeerStatus>, OperatorError> {
         let (mut asked, mut reported) = (BTreeSet::new(), Vec::<PeerStatus>::new());
         loop {
@@ -145,10 +145,10 @@ impl Operator {
         newest(&reported).cloned().ok_or(OperatorError::NotInitialized)
     }
 
-    /// Lets the brokers that are there begin a cluster, once there are so many. Gives their number; None if there are fewer.
+    /// Lets the running brokers found a cluster, if there are at least `brokers_min`. Returns their number, or None if there are fewer.
     ///
     /// # Errors
-    /// If there is a cluster, or no broker.
+    /// If a cluster already exists, or no broker responds.
     pub async fn init(&self, brokers_min: usize) -> Result<Option<usize>, OperatorError> {
         let reported = self.ask_all().await?;
         if let Some(cluster) = newest(&reported) {
@@ -165,10 +165,10 @@ impl Operator {
         Ok(Some(reported.len()))
     }
 
-    /// Tells a broker that waits where the cluster is.
+    /// Sends the cluster's addresses to a waiting broker, so that it joins the cluster.
     ///
     /// # Errors
-    /// If there is no cluster, or the broker does not answer or is in one.
+    /// If there is no cluster, or the broker does not respond or is already in a cluster.
     pub async fn join(&self, broker: &str) -> Result<(), OperatorError> {
         let cluster = self.cluster().await?;
         let known = cluster.nodes.values().map(|info| info.address.clone()).collect();
@@ -181,8 +181,8 @@ impl Operator {
         }
     }
 
-    /// Has the other brokers verify and repair the replicas that they share with a disk, before [`Self::retire`] with the same
-    /// arguments. Also returns the brokers that can't do so, such as those of an earlier release.
+    /// Makes the other brokers verify and repair the replicas that they share with `disk`. Call it before [`Self::retire`], with the same
+    /// arguments. Also returns the brokers that can't verify, such as those of an earlier release.
     ///
     /// # Errors
     /// See [`VerifyError`].
@@ -195,7 +195,7 @@ impl Operator {
         let reported = self.ask_all().await.map_err(VerifyError::Unreachable)?;
         let responds = |disk: u64| reported.iter().any(|status| status.by.disk == disk);
         let nodes = newest(&reported).map(|cluster| cluster.nodes.clone()).unwrap_or_default();
-        // Otherwise `retire` refuses, or changes nothing.
+        // Skip the verification if `retire` would refuse or change nothing.
         let is_due = nodes.get(&disk).is_some_and(|info| !info.is_leaving) && !(is_lost && responds(disk));
         let mut pending =
             Vec::from_iter(nodes.iter().filter(|(other, _)| is_due && **other != disk && responds(**other)));
@@ -231,10 +231,11 @@ impl Operator {
         Ok((total, unable))
     }
 
-    /// Lets a disk go; others get its replicas. May be repeated. `is_lost`: it must not be there any more.
+    /// Removes a disk from the cluster, so that its replicas move to other disks. The call is idempotent. With `is_lost`, no running broker
+    /// may have the disk.
     ///
     /// # Errors
-    /// If the cluster refuses. The text says why.
+    /// If the cluster refuses. The message gives the reason.
     pub async fn retire(&self, disk: u64, is_lost: bool) -> Result<(), OperatorError> {
         let mut last_error = OperatorError::LastDisk;
         for (_, info) in self.cluster().await?.nodes.iter().filter(|(other, _)| **other != disk) {
@@ -247,7 +248,7 @@ impl Operator {
         Err(last_error)
     }
 
-    /// Whether all shards have their copies where they should be: then another disk may be lost.
+    /// Returns whether all shards have their replicas on the right disks, so that the cluster can tolerate the loss of another disk.
     ///
     /// # Errors
     /// If there is no cluster.
@@ -255,14 +256,14 @@ impl Operator {
         Ok(self.settlement().await?.is_complete())
     }
 
-    /// How far the shards are from having their copies where they should be.
+    /// Returns the progress of moving the shards' replicas to the right disks.
     ///
     /// # Errors
     /// If there is no cluster.
     pub async fn settlement(&self) -> Result<Settlement, OperatorError> {
         let (cluster, mut silent_brokers) = (self.cluster().await?, Vec::new());
         let (mut known, mut settled) = (BTreeSet::<u32>::new(), BTreeSet::<u32>::new());
-        // A leader may not have noticed the last change of the cluster yet.
+        // Require the current version, because a leader may not have noticed the last change of the cluster yet.
         let version = ClusterVersion(cluster.version);
         for info in cluster.nodes.values() {
             match self.peers.request(Settled, &at(&info.address), &version, CALL_MAX).await {
@@ -278,7 +279,8 @@ impl Operator {
         Ok(Settlement { shards: known.len(), pending_shards, silent_brokers })
     }
 
-    /// The disks of the cluster. Those that have left are not there, but what brokers say may be a moment old.
+    /// Returns the cluster's disks, sorted by broker id. Disks that have left are not included, but the brokers' view may be slightly
+    /// stale.
     ///
     /// # Errors
     /// If there is no cluster.

@@ -1,5 +1,5 @@
-//! Recognizes bytes that a group has already: a segment consists of batches that were entries of the journal before. So they
-//! are named, and not sent and agreed on again.
+//! Recognizes bytes that a group already stores. A segment consists of batches from earlier journal entries, so it can refer to those
+//! entries instead of replicating the bytes again.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,12 @@ use klamm_store::Name;
 
 use crate::command::{Part, ValueName};
 
-/// What is remembered of a shard, which keeps these bytes for making segments anyway. Where a journal can't be trimmed for long, newer
-/// bytes are sent again.
+/// The most bytes that are remembered for one shard, which retains them to build segments anyway. If a journal can't be trimmed for a long
+/// time, the bytes beyond this limit are replicated again.
 const BYTES_MAX: usize = 256 << 20;
 
-/// Buffers that are values, by their addresses. A buffer that is kept here keeps its address.
+/// Maps the memory addresses of buffers to the values that they belong to. It holds a reference to each buffer, so the address can't be
+/// reused.
 #[derive(Debug, Default)]
 pub(crate) struct Origins {
     buffers: BTreeMap<usize, (Bytes, ValueName, u64)>,
@@ -23,9 +24,9 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
-    /// These buffers are a value.
+    /// Records that the buffers in `value` hold the value `name`.
     pub(crate) fn add(&mut self, name: &ValueName, value: &[Bytes]) {
-        // The oldest are needed first.
+        // When full, keep the oldest buffers, because segments need them first.
         if self.bytes >= BYTES_MAX {
             return;
         }
@@ -51,14 +52,14 @@ impl Origins {
         }
     }
 
-    /// Forgets the journal's entries up to a slot. An earlier owner may have deleted some of them after this one read them.
+    /// Drops all journal entries up to and including `slot`. An earlier owner may have deleted some of them after this owner read them.
     pub(crate) fn remove_through(&mut self, slot: Slot) {
         let is_trimmed =
             |name: &&ValueName| matches!(name, ValueName::Journal(Name::Entry(key)) if key.slot <= slot);
         self.remove(&Vec::from_iter(self.values.keys().filter(is_trimmed).cloned()));
     }
 
-    /// The value that bytes are a part of.
+    /// Returns the part of a known value that `bytes` points into, if there is one.
     pub(crate) fn find(&self, bytes: &Bytes) -> Option<Part> {
         let address = bytes.as_ptr() as usize;
         let (start, (buffer, of, at)) = self.buffers.range(..=address).next_back()?;

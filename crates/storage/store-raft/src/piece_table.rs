@@ -1,8 +1,8 @@
-//! Piece tables: the pieces of a value, in a value file and not in memory. A segment of small batches stays where the log wrote its
-//! batches, and costs memory and snapshots one piece for each page of its table.
+//! Piece tables, which store the list of a value's pieces in a value file instead of in memory. A segment of small batches then stays where
+//! the log wrote its batches, and costs only one piece per table page in memory and in snapshots.
 //!
-//! A table is a sequence of pages. A page is a list of pieces as snapshots have it, and a CRC32C. All pages but the last are full. A table
-//! never changes, and points only into kept files and value files.
+//! A table is a sequence of pages. A page is a list of pieces in the snapshot encoding, followed by a CRC32C. All pages but the last are
+//! full. A table never changes, and points only into kept files and value files.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,19 +20,19 @@ use crate::{
     pieces::{PIECE_BYTES, Piece, Place, Stored},
 };
 
-/// A value of more pieces gets a table.
+/// A value with more pieces than this gets a table.
 const DIRECT_PIECES_MAX: usize = 16;
-/// The pieces of a full page. Part of the stored format.
+/// The number of pieces in a full page. Part of the stored format.
 const PAGE_PIECES: usize = 4096;
-/// The count, the pieces and the CRC.
+/// The size of a full page: the count, the pieces and the CRC.
 const PAGE_BYTES: u64 = (4 + PAGE_PIECES * PIECE_BYTES + 4) as u64;
-/// A full page takes 160 KiB of memory.
+/// The most pages in the cache. A full page takes 160 KiB of memory.
 const CACHED_PAGES_MAX: usize = 128;
 
-/// A table's file, and a page of it.
+/// The number of a table's value file, and the number of a page in that table.
 type PageId = (u64, u32);
 
-/// The pages that were read last. The oldest goes first.
+/// A cache of recently read pages, with first-in, first-out eviction.
 #[derive(Default)]
 struct Pages {
     by_id: BTreeMap<PageId, Stored>,
@@ -43,7 +43,7 @@ struct Pages {
 #[derive(Default)]
 pub(crate) struct PieceTables(Mutex<Pages>);
 
-/// Whether a value has many pieces, all of which can be in a table.
+/// Returns whether a value should get a piece table: it has many pieces, and all of them are in kept files or value files.
 pub(crate) fn wants_table(stored: &Stored) -> bool {
     let is_settled = |piece: &Piece| matches!(piece.place, Place::Kept { .. } | Place::File { .. });
     stored.pieces().len() > DIRECT_PIECES_MAX && stored.pieces().iter().all(is_settled)
@@ -73,7 +73,7 @@ fn decode_page(mut page: Bytes) -> Result<Stored, Corrupt> {
     input.finish().map(|()| stored)
 }
 
-/// The value that consists of these pieces, once their table is in a file.
+/// Returns the layout of a value whose `pieces` are listed in the piece table in the value file `number`.
 fn through_table(number: u64, pieces: &[Piece]) -> Stored {
     let mut files = BTreeMap::<Place, u64>::new();
     for piece in pieces {
@@ -91,14 +91,14 @@ fn through_table(number: u64, pieces: &[Piece]) -> Stored {
     Stored::with_indirect(pages, files.into_iter().map(|(place, bytes)| Piece { place, bytes }).collect())
 }
 
-/// Writes the table of a value that [`wants_table`], and gives the value that refers to it. Durable when it returns.
+/// Writes and syncs the table of a value for which [`wants_table`] is true. Returns the value's new layout, which refers to the table.
 pub(crate) async fn put_table(files: &Files, stored: &Stored) -> io::Result<Stored> {
     let number = files.put(&encode(stored.pieces())).await?;
     Ok(through_table(number, stored.pieces()))
 }
 
 impl PieceTables {
-    /// The same bytes, with each piece in a table replaced by those that it stands for.
+    /// Replaces each piece that points into a piece table with the pieces that it stands for.
     pub(crate) async fn resolve(&self, files: &Files, pieces: &[Piece]) -> io::Result<Vec<Piece>> {
         let mut resolved = Vec::with_capacity(pieces.len());
         for piece in pieces {

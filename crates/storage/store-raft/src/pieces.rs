@@ -1,53 +1,54 @@
-//! Where this disk has the bytes of a value, and how snapshots record that. Pure.
+//! The locations of a value's bytes on this disk, and their encoding in snapshots. Pure.
 //!
-//! Invariant: no piece is empty, and no piece begins where the one before it ends.
+//! Invariant: no piece is empty, and adjacent pieces are merged, so no piece starts where the previous one ends.
 
 use std::{ops::Range, sync::Arc};
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, Slot, use_format_level};
 
-/// The size of an encoded piece. One in a piece table has the number of its page behind that.
+/// The size of an encoded piece. A piece that points into a piece table is followed by its page number.
 pub(crate) const PIECE_BYTES: usize = 25;
 
 const LOG: u8 = 0;
 const FILE: u8 = 1;
 const KEPT: u8 = 2;
-/// This kind and the following need [`FormatLevel::PIECE_TABLES`].
+/// The tag of a piece that points into a piece table. This tag and the following ones need [`FormatLevel::PIECE_TABLES`].
 const TABLE: u8 = 3;
 const INDIRECT_FILE: u8 = 4;
 const INDIRECT_KEPT: u8 = 5;
 
-/// Where bytes are on this disk.
+/// The location of some bytes on this disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
-    /// In the payload of an entry of the log that all groups share.
+    /// In the payload of the shared log's entry at `slot`.
     Log { slot: Slot, at: u64 },
-    /// In a file of that log that stays although the log begins later: the file's first slot, and the position there.
+    /// In a kept file, which is a log file that was retained after a trim. `file` is its first slot.
     Kept { file: Slot, at: u64 },
-    /// In a file of their own.
+    /// In the value file `number`.
     File { number: u64, at: u64 },
-    /// Where a page of the piece table in this value file says. `at` counts the bytes of the page's pieces.
+    /// In the pieces listed by a page of the piece table in the value file `number`. `offset` counts the bytes of those pieces.
     Table { number: u64, page: u32, at: u64 },
 }
 
-/// Bytes that lie together.
+/// A contiguous run of a value's bytes on this disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Piece {
     pub(crate) place: Place,
     pub(crate) bytes: u64,
 }
 
-/// A value: its pieces, in order.
+/// The layout of a value on this disk: its pieces, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stored(Arc<Layout>);
 
 #[derive(Debug, PartialEq, Eq)]
 struct Layout {
     pieces: Box<[Piece]>,
-    /// Where each piece ends in the value.
+    /// The end offset of each piece within the value.
     ends: Box<[u64]>,
-    /// The kept files and value files that its piece tables point into, each as one piece with the sum of the bytes there.
+    /// The kept files and value files that the value's piece tables point into. Each is listed as one piece, with the total of the value's
+    /// bytes in that file.
     indirect: Box<[Piece]>,
 }
 
@@ -63,12 +64,12 @@ impl Place {
 }
 
 impl Stored {
-    /// A value of these pieces; those that lie side by side become one.
+    /// Creates a value from pieces, and merges adjacent ones.
     pub(crate) fn new(pieces: impl IntoIterator<Item = Piece>) -> Self {
         Self::with_indirect(pieces, Vec::new())
     }
 
-    /// The same with pieces in piece tables, which point into the files of `indirect`.
+    /// Like `new`, for a value with piece tables, which point into the files listed in `indirect`.
     pub(crate) fn with_indirect(pieces: impl IntoIterator<Item = Piece>, indirect: Vec<Piece>) -> Self {
         let mut joined = Vec::<Piece>::new();
         for piece in pieces.into_iter().filter(|piece| piece.bytes > 0) {
@@ -97,12 +98,12 @@ impl Stored {
         &self.0.indirect
     }
 
-    /// All that must stay on the disk for it.
+    /// Iterates over all direct and indirect pieces, which must stay on the disk for this value.
     pub(crate) fn references(&self) -> impl Iterator<Item = &Piece> {
         self.pieces().iter().chain(self.indirect())
     }
 
-    /// The pieces that have these bytes of the value; fewer bytes if it ends before.
+    /// Iterates over the pieces that hold a byte range of the value. The range is cut off at the end of the value.
     pub(crate) fn pieces_in(&self, range: Range<u64>) -> impl Iterator<Item = Piece> {
         let first = self.0.ends.partition_point(|end| *end <= range.start);
         self.0.pieces[first..].iter().zip(&self.0.ends[first..]).map_while(move |(piece, end)| {
@@ -112,7 +113,7 @@ impl Stored {
         })
     }
 
-    /// The same as a value, which refers to all files that this one's piece tables do.
+    /// Returns a byte range as a value of its own. It still refers to all files that this value's piece tables point into.
     pub(crate) fn slice(&self, range: Range<u64>) -> Self {
         Self::with_indirect(self.pieces_in(range), self.indirect().to_vec())
     }

@@ -29,33 +29,34 @@ use crate::{
     types::{LogId, Types, value_bytes_of},
 };
 
-/// Requests in flight. Entries that come while the window is full share the next request, and the follower's next write.
+/// The most requests in flight. Entries that arrive while the window is full share the next request, and the follower's next write.
 const REQUESTS_MAX: usize = 4;
-/// No further request is sent while so many bytes are in flight.
+/// No further request is sent while this many bytes are in flight.
 const BYTES_MAX: usize = 8 << 20;
-/// How often a request without entries is replaced at most. `openraft` may offer such requests without end, and keeps each until a response.
+/// The most times that a request without entries is replaced by a later one. `openraft` may offer such requests endlessly, and retains each
+/// until there is a response.
 const REPLACEMENTS_MAX: usize = 64;
 
 type Request = AppendEntriesRequest<Types>;
 type Response = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
-/// What `openraft` is told of a request.
+/// The result of a request, as it is reported to `openraft`.
 pub(crate) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
-/// The leader's log, and its connection to the follower.
+/// The pipeline's access to the leader's log and to the connection to the follower.
 #[async_trait]
 pub(crate) trait Transport: Send + Sync {
     /// Queues a request behind the earlier ones.
     async fn send(&self, request: &Request, within: Duration) -> Result<Box<dyn Call>, RPCError<Types>>;
-    /// Waits until the log has an entry after this one.
+    /// Waits until the leader's log has an entry after `last`.
     async fn appended_after(&self, last: Option<LogId>);
 }
 
 /// A request in flight.
 #[async_trait]
 pub(crate) trait Call: Send {
-    /// Whether the follower takes further requests of this connection meanwhile, and in order.
+    /// Returns whether the follower accepts further requests on this connection meanwhile, and processes them in order.
     fn is_ordered(&self) -> bool;
-    /// Cancel safe.
+    /// Waits for the response. This is cancel safe.
     async fn response(&mut self) -> Response;
 }
 
@@ -83,7 +84,7 @@ struct Pipeline<'a, S> {
     is_ended: bool,
 }
 
-/// Sends the requests of `input`, and gives their results in order, up to the first failure. A request without entries waits up to
+/// Sends the requests of `input`, and yields their results in order, up to the first failure. A request without entries waits up to
 /// `commit_delay` for a later one that replaces it.
 pub(crate) fn replicate<'a, S>(
     transport: &'a dyn Transport,
@@ -114,7 +115,8 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         None
     }
 
-    /// Waits for the oldest response or, while the window is open, for a request. None if the input has ended and the window is empty.
+    /// Waits for the oldest response or, while the window is open, for a request. Returns None if the input has ended and the window is
+    /// empty.
     async fn next_event(&mut self) -> Option<Event> {
         let Some(last_sent) = self.window.back().map(|sent| sent.last) else {
             return self.first_request().await.map(Event::Request);
@@ -133,7 +135,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         }
     }
 
-    /// The next request for an empty window.
+    /// Returns the next request for an empty window. A request without entries waits up to `commit_delay` to be replaced.
     async fn first_request(&mut self) -> Option<Request> {
         let mut request = self.input.next().await?;
         let mut due = pin!(sleep(self.commit_delay));
@@ -163,7 +165,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
     }
 
     async fn send(&mut self, request: Request) -> Result<(), RPCError<Types>> {
-        // A second for each MiB that it waits behind.
+        // Allow one extra second for each MiB that is in flight ahead of this request.
         let within = APPEND_MAX + Duration::from_secs((self.bytes_in_flight() >> 20) as u64);
         let transport = self.transport;
         let call = transport.send(&request, within).await?;
@@ -174,13 +176,14 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         Ok(())
     }
 
-    /// Ends the pipeline after a request could not be sent.
+    /// Stops the pipeline after a request could not be sent.
     fn fail(&mut self, error: RPCError<Types>) -> AppendResult {
         self.is_ended = true;
         Err(error)
     }
 
-    /// Takes the oldest request out of the window. None if its result is left to the next one.
+    /// Removes the oldest request from the window, and returns its result. Returns None if the next request has the same last entry and
+    /// will report it instead.
     fn complete(&mut self, response: Response) -> Option<AppendResult> {
         let sent = self.window.pop_front().expect("it was in flight");
         self.is_ended = !matches!(response, Ok(AppendEntriesResponse::Success));

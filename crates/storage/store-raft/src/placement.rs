@@ -1,4 +1,4 @@
-//! The disks of a cluster, and which of them have the replicas of a group. Pure.
+//! Replica placement: the disks of a cluster, and which of them hold each group's replicas. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,22 +7,22 @@ use klamm_model::{BrokerId, ShardId};
 use openraft::ChangeMembers;
 use twox_hash::XxHash3_64;
 
-/// The id of a broker that has none yet.
+/// The placeholder id of a broker that has not been assigned one yet.
 pub(crate) const NO_BROKER_ID: BrokerId = -1;
 
-/// What the cluster knows of a disk, which is a node to Raft.
+/// The cluster's information about one disk. Each disk is a Raft node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NodeInfo {
-    /// The id of the broker that has the disk.
+    /// The id of the broker that owns the disk.
     pub(crate) broker: BrokerId,
-    /// Where the others reach it.
+    /// The address at which the other brokers reach the disk's broker.
     pub(crate) address: String,
     pub(crate) rack: String,
-    /// Others get its replicas. It is forgotten when they have them.
+    /// Whether the disk is being retired. It is removed from the cluster once its replicas have moved to other disks.
     pub(crate) is_leaving: bool,
 }
 
-/// Disks, by their random numbers.
+/// A set of disks, keyed by their random numbers.
 pub(crate) type Nodes = BTreeMap<u64, NodeInfo>;
 
 /// The voters and learners of a group.
@@ -42,7 +42,7 @@ impl NodeInfo {
     }
 }
 
-/// The least that a disk with its [`NodeInfo`] takes.
+/// The smallest encoded size of a disk number with its [`NodeInfo`].
 const NODE_BYTES_MIN: usize = 21;
 
 pub(crate) fn encode_nodes(out: &mut PayloadWriter, nodes: &Nodes) {
@@ -57,17 +57,18 @@ pub(crate) fn decode_nodes(input: &mut PayloadReader) -> Result<Nodes, Corrupt> 
     (0..input.count(NODE_BYTES_MIN)?).map(|_| Ok((input.u64()?, NodeInfo::decode(input)?))).collect()
 }
 
-/// The disks that should have a group's replicas. They are in as many racks as possible. If a disk comes or goes, few groups are
-/// concerned: each has its own order of the disks. A homed shard's begins with its home, and a single replica goes nowhere else.
+/// Returns the disks that should hold a group's replicas, spread over as many racks as possible. Each group ranks the disks by its own
+/// hash, so adding or removing a disk affects few groups. A homed shard ranks its home first, and a single replica is placed nowhere else.
 pub(crate) fn place(nodes: &Nodes, group: u32) -> BTreeSet<u64> {
     first_disks(nodes, group, ShardId(group).replicas())
 }
 
-/// The voters of the metadata's group. No shard is served without it, so it outlasts as many failures as one of `replicas_max` does.
+/// Returns the voters of the metadata group. No shard is served without that group, so it tolerates as many failures as a group with
+/// `replicas_max` replicas.
 pub(crate) fn place_metadata(nodes: &Nodes, replicas_max: usize) -> BTreeSet<u64> {
     let staying = nodes.values().filter(|info| !info.is_leaving).count();
     let count = replicas_max.min(staying).max(ShardId::REPLICAS_DEFAULT);
-    // An even number of voters outlasts no more than the odd one below it.
+    // Round down to an odd count, because an even number of voters tolerates no more failures.
     first_disks(nodes, ShardId::CLUSTER.0, (count - 1) | 1)
 }
 
@@ -88,8 +89,8 @@ fn first_disks(nodes: &Nodes, group: u32, count: usize) -> BTreeSet<u64> {
     placed
 }
 
-/// The next change on the way to these voters. One disk after the other catches up as a learner before it votes.
-/// Who is not wanted any more goes last, unless `all_learn`.
+/// Returns the next membership change toward the voters in `wanted`. New disks are added one at a time, and catch up as learners before
+/// they vote. Unwanted members are removed last, unless `keep_learners` is set.
 pub(crate) fn next_change(
     members: &Membership,
     wanted: &Nodes,

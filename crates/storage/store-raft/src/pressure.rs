@@ -14,21 +14,22 @@ use tokio::{
 
 use crate::{node::Node, placement::place, rpc::ReportPressure};
 
-/// How often a pressure is reported. A change between full and not full is reported at once.
+/// The interval between reports of space pressure. A change between full and not full is reported immediately.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
-/// A report that is not repeated counts for this long.
+/// A report expires after this time unless it is repeated.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
-/// The pause between two looks at this disk while its log is written to.
+/// The interval between checks of this disk's free space while its log is being written.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The pressure of the worst disk in the best quorum of `voters`. `disks` has those that are in sync.
+/// Returns the pressure of the worst disk in the best quorum of a group with `voters` voters. `disks` has the pressures of the voters that
+/// are in sync.
 fn of_quorum(mut disks: Vec<Option<SpacePressure>>, voters: usize) -> Option<SpacePressure> {
     disks.sort_by_key(|disk| disk.map(|disk| (disk.is_full, u64::MAX - disk.available_bytes)));
     *disks.get(voters / 2).or(disks.last())?
 }
 
 impl Node {
-    /// The pressure of this disk, or the one that another has reported lately.
+    /// Returns a disk's pressure: the measured one for the local disk, or a recently reported one for another.
     pub(crate) fn pressure_of_disk(&self, disk: u64) -> Option<SpacePressure> {
         if disk == self.disk {
             return self.storage.log.pressure();
@@ -37,7 +38,7 @@ impl Node {
         (self.env.clock.monotonic() < received + REPORT_LIFETIME).then_some(pressure)
     }
 
-    /// The pressure that a group's writes meet.
+    /// Returns the space pressure that applies to a group's writes.
     pub(crate) fn pressure_of(&self, id: u32) -> Option<SpacePressure> {
         let own = self.storage.log.pressure();
         let mut reports = self.connections.pressure_reports.by_disk.lock();
@@ -60,7 +61,7 @@ impl Node {
         let has_full_disk =
             voters.iter().any(|(disk, _)| of_disk(*disk).is_some_and(|pressure| pressure.is_full));
         let mut pressure = pressure.or(has_full_disk.then(|| SpacePressure::new(false, u64::MAX)))?;
-        // A leader writes each entry, whichever disks form the quorum.
+        // A leader writes every entry, whichever disks form the quorum, so its own free space is also a limit.
         if let Some(own) = own.filter(|_| self.running(id).is_some_and(|group| group.is_leader())) {
             pressure.available_bytes = pressure.available_bytes.min(own.available_bytes);
         }
@@ -77,7 +78,7 @@ impl Node {
             if is_full != was_full || is_full.is_some() && clock.monotonic() >= reported_at + REPORT_INTERVAL
             {
                 (was_full, reported_at) = (is_full, clock.monotonic());
-                // A broker that does not respond must not delay the next report.
+                // Spawn the broadcast, so that an unresponsive broker does not delay the next report.
                 tokio::spawn(Arc::clone(&self).broadcast(pressure));
             }
             if is_full == Some(true) && handover.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -99,7 +100,7 @@ impl Node {
         let Some(cluster) = self.known_cluster() else { return };
         let report = (self.disk, pressure);
         let others = cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk);
-        // A lost report is repeated or expires, and an earlier release refuses the call.
+        // Errors are ignored: a lost report is repeated or expires, and an earlier release refuses this call.
         join_all(others.map(|(disk, info)| {
             self.connections.call(ReportPressure, *disk, info, &report, REPORT_LIFETIME)
         }))

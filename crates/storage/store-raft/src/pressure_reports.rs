@@ -7,22 +7,22 @@ use parking_lot::Mutex;
 
 use crate::group_log::MESSAGE_BYTES;
 
-/// A message to a replica takes at most this part of its disk's available space.
+/// A message to a replica is limited to its disk's available space divided by this number.
 const MESSAGE_PARTS: u64 = 32;
-/// Messages stay small for this long after a report. The disk's replicas catch up in that time.
+/// Messages stay small for this long after a report, while the disk's replicas catch up.
 const SMALL_MESSAGES_TIME: Duration = Duration::from_secs(30);
 
-/// What the other disks have reported.
+/// The space pressure that other brokers have reported for their disks.
 #[derive(Default)]
 pub(crate) struct PressureReports {
-    /// The last report of each disk, and when it came.
+    /// The last report for each disk, with its arrival time.
     pub(crate) by_disk: Mutex<BTreeMap<u64, (SpacePressure, Duration)>>,
-    /// The size of messages for the last disk that had no space for usual ones, and when it reported that.
+    /// The reduced message size for the last disk that lacked space for full-size messages, with the time of its report.
     small_messages: Mutex<Option<(usize, Duration)>>,
 }
 
 impl PressureReports {
-    /// Records a disk's report. None says that the disk has enough space again.
+    /// Records a disk's report. A `pressure` of None means that the disk has enough space again.
     pub(crate) fn receive(&self, disk: u64, pressure: Option<SpacePressure>, now: Duration) {
         let Some(pressure) = pressure else {
             self.by_disk.lock().remove(&disk);
@@ -34,7 +34,8 @@ impl PressureReports {
         }
     }
 
-    /// The size of messages with entries, if a disk has so little space that the usual ones in flight could take all of it.
+    /// Returns a reduced size limit for messages with entries, if a disk has so little space that full-size messages in flight could fill
+    /// it.
     pub(crate) fn message_bytes_max(&self, now: Duration) -> Option<usize> {
         let (bytes, received) = (*self.small_messages.lock())?;
         (now < received + SMALL_MESSAGES_TIME).then_some(bytes)

@@ -1,4 +1,4 @@
-//! Gets a command to its group's leader, and waits for the commit. This is step 2 of the [append path](crate::append).
+//! Sends a command to its group's leader, and waits for the commit. This is step 2 of the [append path](crate::append).
 
 use klamm_store_remote::{DEADLINE, Failure};
 use openraft::errors::{ClientWriteError, RaftError};
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl Route {
-    /// Commits a command, and returns its outcome. After a failure that is not a refusal, the command may be committed all the same.
+    /// Commits a command, and returns its outcome. After a failure that is not a refusal, the command may still be committed.
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Failure> {
         match self {
             Self::Local(group) => group.propose(command).await,

@@ -1,7 +1,7 @@
 //! Reads the bytes of values from this disk.
 //!
-//! [`Disk::read`] verifies the checksum of each log entry that it takes bytes from. [`Disk::read_ranges`] reads only what is asked
-//! for, and is for bytes with a checksum of their own.
+//! [`Disk::read`] verifies the checksum of each log entry that it takes bytes from. [`Disk::read_ranges`] reads only the requested bytes
+//! without verifying them, and is for data that has its own checksum.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,12 +18,12 @@ use crate::{
     pieces::{Piece, Place, Stored},
 };
 
-/// A value in more entries than this is read with those between them, so many bytes at a time.
+/// A value that spans more log entries than this is read with read-ahead, `READ_AHEAD_BYTES` at a time.
 const FEW: usize = 4;
 const AHEAD_BYTES: usize = 1 << 20;
-/// Of a whole value, so many pieces are read at a time.
+/// The most pieces per read call when a complete value is read.
 const PIECES_AT_ONCE: usize = 1024;
-/// Smaller pieces of a whole value are copied: the buffer that they were read into also has what lies between them.
+/// Smaller pieces are copied when a complete value is read, because their read buffer also holds the bytes between them.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 fn slot_of(piece: &Piece) -> Option<Slot> {
@@ -38,12 +38,13 @@ fn too_short() -> io::Error {
 }
 
 impl Disk {
-    /// The bytes of a value.
+    /// Reads a complete value.
     pub(crate) async fn read(&self, stored: &Stored) -> io::Result<Value> {
         self.read_with(stored, &mut BTreeMap::new()).await
     }
 
-    /// The same for one of several values, which lie near each other. `payloads` has what was read for the others.
+    /// Like `read`, for one of several values that are close together in the log. `payloads` caches the log entries that were read for the
+    /// others.
     pub(crate) async fn read_with(
         &self,
         stored: &Stored,
@@ -52,14 +53,14 @@ impl Disk {
         let pieces = self.tables.resolve(&self.files, stored.pieces()).await?;
         let mut value = self.read_outside_log(&pieces).await?;
         let wanted: BTreeSet<Slot> = pieces.iter().filter_map(slot_of).collect();
-        // The pieces of a segment of small batches lie near each other.
+        // Read ahead, because the pieces of a segment of small batches are close together.
         let ahead = if wanted.len() > FEW { AHEAD_BYTES } else { 1 };
         for (piece, bytes) in pieces.iter().zip(&mut value) {
             let Place::Log { slot, at } = piece.place else { continue };
             if !payloads.contains_key(&slot) {
                 let read = match self.log.read_from(slot, ahead).await {
                     Ok(read) => read.filter(|(slot, _)| wanted.contains(slot)).collect(),
-                    // What is damaged may be another's.
+                    // The damage may be in a read-ahead entry of another value, so retry with this entry alone.
                     Err(_) if ahead > 1 => vec![(slot, self.log.read(slot).await?)],
                     Err(error) => return Err(error),
                 };
@@ -78,7 +79,8 @@ impl Disk {
         Ok(value)
     }
 
-    /// The bytes of each piece; none for those in the log. Files are read from front to back, whatever the order of the pieces.
+    /// Reads the pieces that are outside the log, and returns empty bytes for those in the log. Files are read sequentially, whatever the
+    /// order of the pieces.
     async fn read_outside_log(&self, pieces: &[Piece]) -> io::Result<Value> {
         let mut order: Vec<usize> =
             (0..pieces.len()).filter(|index| slot_of(&pieces[*index]).is_none()).collect();
@@ -95,7 +97,7 @@ impl Disk {
         Ok(value)
     }
 
-    /// Ranges of a value, each of them whole, without a copy and without a check.
+    /// Reads byte ranges of a value, without copying and without verifying checksums. Fails if a range is incomplete.
     pub(crate) async fn read_ranges(&self, stored: &Stored, ranges: &[Range<u64>]) -> io::Result<Vec<Value>> {
         let mut pieces = Vec::with_capacity(ranges.len());
         for range in ranges {
@@ -119,7 +121,7 @@ impl Disk {
         Ok(values)
     }
 
-    /// The bytes of each piece, with one call for the shared log and its kept files, and one for each value file.
+    /// Reads each piece, with one call for the shared log and its kept files, and one for each value file.
     async fn read_pieces(&self, pieces: &[Piece]) -> io::Result<Vec<Bytes>> {
         let (mut in_log, mut in_files) = (Vec::new(), BTreeMap::<u64, Vec<Range<u64>>>::new());
         for piece in pieces {

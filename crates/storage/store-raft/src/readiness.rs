@@ -1,4 +1,4 @@
-//! Whether this broker's replicas have caught up, so that another broker may be stopped.
+//! Readiness: whether this broker's replicas have caught up, so that another broker may be stopped.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,14 +7,16 @@ use tokio::time::sleep;
 
 use crate::{Replicas, node::Node};
 
-/// A group without a leader for so long lacks its quorum. Only other brokers can give it one, so waiting would hold up their restart.
+/// A group that has no leader for this long lacks its quorum. Only other brokers can restore that, so waiting any longer would block their
+/// restart.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
-/// Between two looks at a replica that has not started.
+/// The interval between checks of a replica that has not started.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Replicas {
-    /// Ends when this broker's replica of a shard has what its group had committed at the call. It waits as long as the group has a
-    /// leader, and not at all if the shard's replicas are on other brokers, or it has a single one.
+    /// Completes when this broker's replica of a shard has applied everything that its group had committed at the time of the call. It
+    /// waits as long as the group has a leader. It does not wait if the shard's replicas are on other brokers, or if it has only one
+    /// replica.
     pub fn caught_up(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
         catch_up(Arc::clone(&self.node), shard.0)
     }
@@ -31,7 +33,7 @@ async fn catch_up(node: Arc<Node>, id: u32) {
         if let Some(group) = group
             && let Ok(index) = group.commit_index().await
         {
-            // The first one: under load, a replica that chased the newest would never arrive.
+            // Keep the first commit index as the target. Under load, a replica that chased the newest one would never catch up.
             let index = *target.get_or_insert(index);
             if group.wait_for_applied(index).await.is_ok() {
                 return;

@@ -1,4 +1,4 @@
-//! Keeps each group on the disks where it should be: who leads a group changes its members, one step at a time.
+//! Keeps each group's replicas on the disks that placement selects. A group's leader changes its membership, one step at a time.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -17,11 +17,11 @@ use crate::{
     router::RemoteGroup,
 };
 
-/// A change that takes longer is tried again in the next pass.
+/// The timeout of one membership change. A change that takes longer is retried in the next pass.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
-/// A replica has caught up if it lacks fewer entries.
+/// A learner has caught up if it lags by at most this many entries.
 const LAG_MAX: u64 = 100;
-/// So many checks in a row must find a replica removed from its group before it is deleted: about three seconds.
+/// A replica is deleted after this many consecutive checks have found it removed from its group, which takes about three seconds.
 const REMOVED_CHECKS_MAX: u32 = 8;
 
 fn nodes_of(members: &Membership) -> Nodes {
@@ -52,7 +52,7 @@ impl Node {
         }
     }
 
-    /// Ends the broker: it would look healthy while its shard has a copy less.
+    /// Stops the broker after a replica has failed. Otherwise the broker would look healthy while the shard has one replica fewer.
     fn replica_failed(&self, id: u32, error: &str) {
         let is_newer = self.indexes.lock().get(&id).is_some_and(|index| index.lock().has_newer_entry);
         if is_newer {
@@ -64,7 +64,7 @@ impl Node {
         ));
     }
 
-    /// The cluster as the metadata's group says it.
+    /// Updates and returns the cached cluster, from the metadata group's applied membership.
     async fn refresh_cluster(&self, known: Arc<Cluster>) -> Arc<Cluster> {
         let Some(zero) = self.started().into_iter().find(|group| group.id == 0) else { return known };
         let Some((version, nodes)) =
@@ -87,7 +87,7 @@ impl Node {
         cluster
     }
 
-    /// Tells the cluster if this broker's address or rack is another one than before.
+    /// Updates this broker's address and rack in the cluster's membership if they have changed.
     async fn update_own_info(self: &Arc<Self>, cluster: &Arc<Cluster>) {
         let Some(known) = cluster.nodes.get(&self.disk) else { return };
         let mut own = self.own_info(Some(known.broker));
@@ -100,7 +100,8 @@ impl Node {
         }
     }
 
-    /// The groups that this broker knows, and those that it leads and that are where they should be in a cluster of at least this version.
+    /// Returns the ids of all groups that this broker knows, and the ids of the settled ones. A group is settled if this broker leads it
+    /// and its replicas are correctly placed for a cluster of at least `version`.
     pub(crate) fn settled(&self, version: u64) -> [Vec<u32>; 2] {
         let known = self
             .indexes
@@ -113,13 +114,13 @@ impl Node {
             .started()
             .into_iter()
             .filter(|group| group.is_leader() && *group.settled_for.lock() >= Some(version));
-        // A new group may call for more voters of the metadata, and does not change the cluster's version.
+        // A new group may require more voters in the metadata group, without changing the cluster's version.
         let has_voters = |members: Membership| voters_of(&members) == self.metadata_voters(&members);
         let settled = settled.filter(|group| group.id != 0 || has_voters(group.members()));
         [known, settled.map(|group| group.id).collect()]
     }
 
-    /// Which members of the metadata's group should vote, as far as this broker's replica knows the other groups.
+    /// Returns the members of the metadata group that should vote, based on the groups that this broker's replica knows.
     fn metadata_voters(&self, members: &Membership) -> BTreeSet<u64> {
         let replicas_max = self.founded().into_iter().map(ShardId::replicas).max().unwrap_or(0);
         place_metadata(&nodes_of(members), replicas_max)
@@ -145,7 +146,7 @@ impl Node {
             return;
         }
         let is_removed = !self.is_placed(cluster, group.id) && {
-            // Nobody tells a replica that it is out of its group.
+            // A replica is not notified when it is removed from its group, so query the other members.
             let remote = RemoteGroup::new(self, group.id, Arc::new(cluster.clone())).without(self.disk);
             let members = timeout(CHANGE_MAX, remote.members()).await;
             members.is_ok_and(|members| members.is_ok_and(|members| !members.contains(&self.disk)))
@@ -162,7 +163,7 @@ impl Node {
 }
 
 impl Group {
-    /// Brings the group one step nearer to its place.
+    /// Makes the next membership change toward the group's target placement.
     async fn reconcile(&self, node: &Arc<Node>, cluster: &Cluster) -> Result<(), ReplicaError> {
         let _turn = self.changing.lock().await;
         let members = self.members();
@@ -170,7 +171,7 @@ impl Group {
         let is_zero = self.id == 0;
         let nodes = if is_zero { &all } else { &cluster.nodes };
         if is_zero && node.metadata_voters(&members).len() < voters_of(&members).len() {
-            // A new leader may not have applied the founders of the group that needs these voters.
+            // Catch up before removing voters: a new leader may not have applied the founders of the group that needs them.
             Box::pin(self.ensure_linearizable()).await?;
         }
         let placed = if is_zero { node.metadata_voters(&members) } else { place(nodes, self.id) };
@@ -194,7 +195,7 @@ impl Group {
         }
         if is_zero {
             for (disk, info) in all.iter().filter(|(_, info)| info.is_leaving) {
-                // No other broker holds a single replica, so `is_free` does not see it.
+                // Single replicas are checked separately: no other broker is in their groups, so `is_free` does not see them.
                 if node.is_free(cluster, *disk).await
                     && Box::pin(node.singles_on(cluster, *disk)).await?.is_empty()
                 {
@@ -207,7 +208,7 @@ impl Group {
         Ok(())
     }
 
-    /// Adds a disk or changes its [`NodeInfo`], if this replica leads.
+    /// Adds a disk to the cluster or changes its [`NodeInfo`]. This replica must be the leader of the metadata group.
     pub(crate) async fn set_node(&self, disk: u64, mut info: NodeInfo) -> Result<(), ReplicaError> {
         let _turn = self.changing.lock().await;
         let members = self.members();

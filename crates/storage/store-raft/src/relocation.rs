@@ -1,7 +1,9 @@
-//! Gives values other places when their files leave the shared log, or are emptied. A snapshot does this before it is saved.
+//! Relocates values when their files are retired from the shared log, or when kept files are emptied. A snapshot does this before it is
+//! saved.
 //!
-//! Bytes stay where their file stays. Of the others, journal entries are appended to the log again, and blobs get value files. Without
-//! piece tables, a value of small pieces is always written again: each piece would take memory for as long as the value is there.
+//! Bytes in a file that is kept are not moved. Otherwise, journal entries are appended to the log again, and blobs are copied to value
+//! files. Without piece tables, a value made of small pieces is always rewritten, because each piece would take memory for as long as the
+//! value exists.
 
 use std::io;
 
@@ -17,15 +19,15 @@ use crate::{
     state::State,
 };
 
-/// About so many bytes are moved at a time.
+/// The approximate number of bytes that are moved at a time.
 const MOVED_BYTES: usize = 4 << 20;
-/// Without piece tables, values of smaller pieces are written again as a whole.
+/// Without piece tables, a value whose pieces are smaller than this on average is rewritten completely.
 const KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
-/// A blob that fits so many times into a file of the log moves as a whole, or it would end in many tiny files.
+/// A blob is small if this many of its size fit into one log file. A small blob is moved completely, or it would end up in many tiny files.
 const SMALL_BLOBS_A_FILE: u64 = 8;
 
 impl Replicas {
-    /// Lets the replicas write what this format level allows. Call it once the data folder has the level.
+    /// Allows the replicas to write the formats of this level. Call it once the data directory has that level.
     pub fn set_format_level(&self, level: FormatLevel) {
         self.node.storage.leaving.lock().format_level = level;
     }
@@ -37,7 +39,7 @@ impl Leaving {
     }
 
     fn concerns(&self, stored: &Stored) -> bool {
-        // A segment may be composed of journal entries that are in kept files already.
+        // A segment may need a table right away, if it was composed from journal entries that are already in kept files.
         (self.has_tables() && wants_table(stored))
             || stored.references().any(|piece| match piece.place {
                 Place::Log { slot, .. } => slot < self.horizon,
@@ -46,7 +48,7 @@ impl Leaving {
             })
     }
 
-    /// Where the bytes of each piece stay; None for those that have to be copied.
+    /// Returns, for each piece, where its bytes remain after the old files are retired, or None if they have to be copied.
     fn kept(&self, pieces: &[Piece]) -> Vec<Option<Piece>> {
         let kept = |piece: &Piece| {
             let place = match piece.place {
@@ -64,7 +66,7 @@ impl Leaving {
 }
 
 impl Machine {
-    /// Moves the values of a snapshot out of the files that leave, and gives piece tables to those that want one.
+    /// Moves a snapshot's values out of the files that are being retired, and creates piece tables for the values that should have one.
     pub(crate) async fn move_values(&self, state: &mut State) -> io::Result<()> {
         let (old, has_tables): (Vec<(ValueName, Stored)>, bool) = {
             let leaving = self.disk.leaving.lock();
@@ -75,7 +77,7 @@ impl Machine {
         for (name, stored) in old {
             let pieces = match self.disk.tables.resolve(&self.disk.files, stored.pieces()).await {
                 Ok(pieces) => pieces,
-                // It stays until a read heals it. The other values must still leave, or the log would never be trimmed.
+                // The value stays until a read repairs it. The other values must still move, or the log would never be trimmed.
                 Err(error) => {
                     unreadable = Some(io::Error::other(format!("the piece table of {name:?}: {error}")));
                     continue;
@@ -84,7 +86,7 @@ impl Machine {
             let mut kept = self.disk.leaving.lock().kept(&pieces);
             let is_blob = matches!(name, ValueName::Blob(_));
             let moves_whole = if has_tables {
-                // Moving all of a large blob would empty its other files, and so move their blobs, and so on.
+                // Moving all of a large blob would make its other files sparse, which would move their blobs too, and so on.
                 let is_small = stored.bytes() <= self.disk.log.file_bytes() / SMALL_BLOBS_A_FILE;
                 kept.contains(&None) && (is_small || !is_blob)
             } else {
@@ -113,7 +115,7 @@ impl Machine {
         unreadable.map_or(Ok(()), Err)
     }
 
-    /// Copies the pieces that are not kept into one value file, and gives the value with its new places.
+    /// Copies the pieces that are not kept into one value file, and returns the value's new layout.
     async fn copy_rest(&self, pieces: &[Piece], kept: &[Option<Piece>]) -> io::Result<Stored> {
         let rest =
             Stored::new(pieces.iter().zip(kept).filter(|(_, kept)| kept.is_none()).map(|(piece, _)| *piece));
@@ -152,7 +154,7 @@ impl Machine {
         Ok(())
     }
 
-    /// A value is at another place from now on, here and in the present state.
+    /// Records a value's new layout in the snapshot's `state`, and also in the current state unless the value has changed there.
     fn moved(&self, state: &mut State, name: ValueName, before: &Stored, now: Stored) {
         let mut applied = self.applied.lock();
         if applied.state.values.get(&name) == Some(before) {

@@ -22,21 +22,21 @@ use crate::{
     rpc::{FetchValue, PART_BYTES, ValueRange},
 };
 
-/// No more is reserved for a value on the word of another broker.
+/// The most memory that is preallocated for a value whose size another broker reported.
 const RESERVED_BYTES_MAX: u64 = 1 << 30;
 
-/// No replica that responds has a value intact.
+/// The error when no responding replica has an intact copy of a value.
 pub(crate) struct NoIntactCopy {
-    /// The first copy that could be read.
+    /// The first damaged copy that could be read.
     pub(crate) damaged: Option<Bytes>,
-    /// The disks that did not respond, and may yet.
+    /// The disks that did not respond, but may do so later.
     pub(crate) silent: Vec<u64>,
-    /// The last failure of a call.
+    /// The error of the last failed call.
     pub(crate) error: ReplicaError,
 }
 
 impl Node {
-    /// The name of the value that indexes this one.
+    /// Returns the name of the blob's index, if it can have one.
     pub(crate) fn index_name(&self, name: &ValueName) -> Option<ValueName> {
         let ValueName::Blob(name) = name else { return None };
         (self.settings.index_name)(name).map(|index| ValueName::Blob(index.into()))
@@ -44,7 +44,7 @@ impl Node {
 }
 
 impl Group {
-    /// Whether a value matches the checksums in it, and its index if this replica has that.
+    /// Returns whether a value matches its own checksums, and also its index if this replica has that.
     pub(crate) async fn is_intact(&self, node: &Node, name: &ValueName, value: &Bytes) -> bool {
         let index =
             node.index_name(name).and_then(|index| self.find(&index).or_else(|| self.staged.find(&index)));
@@ -65,7 +65,7 @@ impl Group {
         if value.len() as u64 > PART_BYTES { busy(check) } else { check() }
     }
 
-    /// The other disks that may have this group's values: `members`, and those where the group belongs. `first` comes first.
+    /// Returns the other disks that may have this group's values: `first`, followed by `members` and the disks that the group is placed on.
     pub(crate) fn sources(
         &self,
         node: &Node,
@@ -83,7 +83,7 @@ impl Group {
             .collect()
     }
 
-    /// Copies a value of `bytes` from the first of `sources` that has it intact.
+    /// Fetches a value of `bytes` bytes from the first of `sources` that has an intact copy.
     pub(crate) async fn fetch_intact(
         &self,
         node: &Node,
@@ -111,7 +111,7 @@ impl Group {
                         error,
                         ReplicaError::Peer(PeerError::Refused(_)) | ReplicaError::Snapshot(_)
                     );
-                    // A lost disk never responds again.
+                    // A leaving disk may be lost and never respond, so it is not waited for unless it is the first source.
                     if !has_responded && (disk == sources[0] || info.is_none_or(|info| !info.is_leaving)) {
                         failure.silent.push(disk);
                     }
@@ -141,14 +141,14 @@ impl Group {
                 return Err(SnapshotError::Truncated.into());
             }
             value.extend_from_slice(&part);
-            // Others need the disks and the network, too.
+            // Throttle the copy, because other work needs the disks and the network too.
             node.throttle.pass(part.len()).await;
         }
         Ok(value.freeze())
     }
 
-    /// [`Group::read`], with another replica's copy if this disk can't read its own. A whole value is verified, too. The reader
-    /// of a range verifies that itself.
+    /// Like [`Group::read`], but falls back on another replica's copy if this disk can't read its own. A complete value is also verified.
+    /// The caller must verify a partial range itself.
     pub(crate) async fn read_or_repair(
         &self,
         node: &Node,
@@ -168,7 +168,8 @@ impl Group {
         }
     }
 
-    /// Bytes of a value that this disk can't read, or has damaged, from another one. The value gets a new place here.
+    /// Replaces a value that is unreadable or damaged on this disk with another replica's copy, which is stored in a new value file.
+    /// Returns the requested range, or None if there is no better copy.
     pub(crate) async fn read_repair(
         &self,
         node: &Node,
@@ -178,7 +179,7 @@ impl Group {
         let before = self.find(name);
         let _turn = self.healing.lock().await;
         if self.find(name) != before {
-            return self.read(name, range).await.ok()?; // somebody else needed it, too
+            return self.read(name, range).await.ok()?; // a concurrent caller has already repaired it
         }
         let bytes = before.filter(|_| !ShardId(self.id).is_single())?.bytes();
         let sources = self.sources(node, None, self.members().voter_ids());
@@ -200,7 +201,7 @@ impl Group {
                 applied.state.values.insert(name.clone(), Stored::new([piece]));
             }
         }
-        // A start would find the old place otherwise.
+        // Without a new snapshot, a restart would use the old location again.
         self.trigger_snapshot().await;
         let end = range.end.min(whole.len() as u64);
         Some(vec![whole.slice(range.start.min(end) as usize..end as usize)])

@@ -1,4 +1,4 @@
-//! What the layers above may know of a group's copies.
+//! Reports the state of a group's replicas to the layers above, and waits for replication.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,18 +18,19 @@ use crate::{
     rpc::{AwaitReplicas, Routed},
 };
 
-/// A copy that was silent for this time does not keep up.
+/// A replica that has not responded for this long is out of sync.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Nor does one that lacks more entries.
+/// A replica that lags by more entries than this is out of sync.
 const LAG_MAX: u64 = 1000;
-/// Nor does one that lacks more bytes. A shard that moves to its broker takes no records until it has them.
+/// A replica that lags by more bytes than this is out of sync. If its broker took the shard over, it would accept no records until it had
+/// caught up.
 const LAG_BYTES_MAX: usize = 128 << 20;
-/// A leader waits this long for its followers; then the caller checks who leads.
+/// How long a leader waits for its followers before the caller checks again which replica leads.
 const WAIT_MAX: Duration = Duration::from_millis(500);
-/// The delay before the next such wait.
+/// The delay before a wait for the followers is retried.
 const WAIT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(10));
 
-/// The copies of a shard.
+/// The replication status of one shard, identified by its group's id.
 pub(crate) struct RaftReplication(pub(crate) Arc<Node>, pub(crate) u32);
 
 impl RaftReplication {
@@ -37,8 +38,8 @@ impl RaftReplication {
         self.0.started().into_iter().find(|group| group.id == self.1)
     }
 
-    /// Has the leader wait until so many voters have the log up to `index`, or else up to its commit index. Returns that index, and
-    /// whether they have it.
+    /// Requests that the leader wait until `replicas` voters have the log up to `index`, or up to its commit index if that is None. Returns
+    /// the awaited index, and whether they reached it.
     async fn call_leader(&self, index: Option<u64>, replicas: usize) -> Result<(u64, bool), Failure> {
         let remote = RemoteGroup::new(&self.0, self.1, self.0.cluster().await?);
         remote.call(AwaitReplicas, &(index.unwrap_or_default(), replicas as u32)).await
@@ -58,7 +59,7 @@ impl Replication for RaftReplication {
     }
 
     async fn reach(&self, replicas: usize) {
-        // The first leader that answers fixes the index, so that later writes do not prolong the wait.
+        // The first leader that responds fixes the index, so that later writes do not prolong the wait.
         let mut index = None;
         loop {
             let is_reached = match self.group().filter(|group| group.is_leader()) {
@@ -83,7 +84,7 @@ impl Replication for RaftReplication {
 }
 
 impl Group {
-    /// The voters with their disks. Only a leader knows which are in sync.
+    /// Returns each voter's disk and sync status. Returns None on a follower, because only the leader knows which voters are in sync.
     pub(crate) fn voters(&self) -> Option<Vec<(u64, Replica)>> {
         if !self.is_leader() {
             return None;
@@ -106,19 +107,20 @@ impl Group {
         Some(voters.map(replica).collect())
     }
 
-    /// On a leader, an index that covers all writes that this broker has seen acknowledged.
+    /// Returns an index that covers all writes that this broker has seen acknowledged. Only valid on the leader.
     fn written_index(&self) -> u64 {
         let applied = self.machine.applied.lock().last;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         match applied {
             Some(last) if **last.committed_leader_id() == metrics.current_term => last.index(),
-            // A new leader has what its predecessor acknowledged, but may not have applied it yet.
+            // A new leader has the entries that its predecessor acknowledged, but may not have applied them yet.
             _ => metrics.last_log_index.unwrap_or_default(),
         }
     }
 
-    /// Whether so many voters have the log up to `index` within [`WAIT_MAX`]. Only a leader can tell.
+    /// Waits up to [`WAIT_MAX`] until `replicas` voters have the log up to `index`, and returns whether they do. Only a leader can know
+    /// that.
     async fn await_replicas(&self, index: u64, replicas: usize) -> bool {
         let wait = self.raft.wait(Some(WAIT_MAX));
         let reached = wait.metrics(
@@ -146,7 +148,7 @@ impl Group {
             return Ok(Routed::Redirect(self.raft.current_leader().await));
         }
         let index = match index {
-            // A deposed leader's own index would lack the caller's write.
+            // Confirm the index with a quorum, because a deposed leader's own index would not cover the caller's write.
             0 => self.commit_index().await?,
             index => index,
         };

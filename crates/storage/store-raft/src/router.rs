@@ -1,4 +1,4 @@
-//! Routes calls to a group, also for a broker that has no replica.
+//! Routes calls to a group, through the local replica or to other brokers.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -21,13 +21,13 @@ use crate::{
 /// The delay after a round in which no broker served the call.
 const ROUND_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 
-/// A group, as this broker reaches it.
+/// The way in which this broker reaches a group: through its own replica, or through other brokers.
 pub(crate) enum Route {
     Local(Arc<Group>),
     Remote(RemoteGroup),
 }
 
-/// A group whose replicas are on other brokers.
+/// A client of a group whose replicas are on other brokers.
 pub(crate) struct RemoteGroup {
     node: Arc<Node>,
     id: u32,
@@ -35,7 +35,7 @@ pub(crate) struct RemoteGroup {
 }
 
 impl Node {
-    /// A group, for who wants to use it.
+    /// Returns the route to a group. It is remote if this broker has no replica, or only a paused follower.
     pub(crate) async fn route(self: &Arc<Self>, id: u32) -> Result<Route, Failure> {
         match self.local_group(id).await? {
             Some(group) if group.is_leader() || !self.is_paused(id, self.disk) => Ok(Route::Local(group)),
@@ -48,16 +48,16 @@ impl Node {
 }
 
 impl Route {
-    /// Has what follows see all that was agreed on before the call.
+    /// Ensures that later reads see everything that was committed before this call.
     pub(crate) async fn ensure_linearizable(&self) -> Result<(), Failure> {
         match self {
             Self::Local(group) => group.ensure_linearizable().await,
-            // Each answer sees it.
+            // The remote replica runs a read barrier for each request.
             Self::Remote(_) => Ok(()),
         }
     }
 
-    /// These bytes of a value; None if there is no such value.
+    /// Reads a byte range of a value. Returns None if the value does not exist.
     pub(crate) async fn read(
         &self,
         node: &Node,
@@ -70,7 +70,7 @@ impl Route {
         }
     }
 
-    /// Names of values, with their sizes.
+    /// Returns the names and sizes of the values in `range`.
     pub(crate) async fn list(&self, range: Range<ValueName>) -> Result<Vec<(ValueName, u64)>, Failure> {
         match self {
             Self::Local(group) => Ok(group.list(range)),
@@ -78,7 +78,7 @@ impl Route {
         }
     }
 
-    /// Requests leadership for this broker, if it has a replica: it writes more than others.
+    /// Requests leadership for this broker if it has a replica, because it makes most of the group's writes.
     pub(crate) fn request_leadership(&self) {
         if let Self::Local(group) = self {
             group.request_leadership();
@@ -91,7 +91,7 @@ impl RemoteGroup {
         Self { node: Arc::clone(node), id, cluster }
     }
 
-    /// Asks one broker after the other until one answers; those first that should have a replica.
+    /// Tries the brokers in turn and follows redirects, until one serves the call. Brokers that should have a replica are tried first.
     pub(crate) async fn call<C, T>(&self, call: C, request: &C::Request) -> Result<T, Failure>
     where
         C: Call<Service = Kind, Response = Routed<T>>,
@@ -129,7 +129,7 @@ impl RemoteGroup {
         })
     }
 
-    /// The same without one disk.
+    /// Excludes `disk` from the disks that are tried.
     pub(crate) fn without(mut self, disk: u64) -> Self {
         Arc::make_mut(&mut self.cluster).nodes.remove(&disk);
         self
@@ -156,12 +156,12 @@ impl RemoteGroup {
         self.call(List, &(range.start, range.end)).await
     }
 
-    /// The disks that have replicas, or learn.
+    /// Returns the disks of the group's voters and learners.
     pub(crate) async fn members(&self) -> Result<Vec<u64>, Failure> {
         self.call(Members, &()).await
     }
 
-    /// Adds a disk to the cluster, or changes its [`NodeInfo`]. The inner error says why the cluster refuses.
+    /// Adds a disk to the cluster, or changes its [`NodeInfo`]. The inner error is the cluster's reason for refusing.
     pub(crate) async fn set_node(
         &self,
         disk: u64,

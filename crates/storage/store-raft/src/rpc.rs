@@ -25,22 +25,22 @@ klamm_peer::calls! {
     pub(crate) enum Kind {
         /// Introduces the caller, and returns the status of the callee.
         Who = 0: Introduction => PeerStatus,
-        /// Asks the callee to join the cluster that this disk founds, and no other.
+        /// Requests the callee's promise to join the cluster that the given disk is founding, and no other.
         Promise = 1: u64 => (),
         /// Sets the number of brokers with which the cluster may start.
         Expect = 2: u32 => (),
-        /// Takes a disk out of the cluster. The flag says that the disk is lost.
+        /// Removes a disk from the cluster. The flag is true if the disk is lost.
         Retire = 3: (u64, bool) => (),
         /// Returns whether a disk is a member of one of the callee's groups.
         Holds = 4: u64 => bool,
-        /// Returns the groups that the callee knows, and those that it leads and whose replicas are in place.
+        /// Returns the groups that the callee knows, and those that it leads and whose replicas are correctly placed.
         Settled = 5: ClusterVersion => [Vec<u32>; 2],
         /// Reports that a disk is short of space or, with None, no longer is.
         ReportPressure = 6: (u64, Option<SpacePressure>) => (),
         /// Verifies the next values of the groups that the callee shares with a disk. An earlier release refuses it.
         Verify = 7: u64 => Verification,
 
-        /// Raft's AppendEntries. Only replicas send this call and the others below `Propose`.
+        /// Raft's AppendEntries. Only replicas send this call and the others with numbers below `Propose`.
         AppendEntries = 16: AppendEntriesRequest<Types> => AppendEntriesResponse<Types>,
         /// Raft's RequestVote.
         RequestVote = 17: VoteRequest<Types> => VoteResponse<Types>,
@@ -50,16 +50,16 @@ klamm_peer::calls! {
         TransferLeader = 19: TransferLeaderRequest<Types> => (),
         /// Raft's InstallSnapshot. The follower fetches the values that it lacks before it responds.
         InstallSnapshot = 20: SnapshotRequest => SnapshotResponse<Types>,
-        /// Returns part of a value that a snapshot names.
+        /// Returns a byte range of a value that is listed in a snapshot.
         FetchValue = 21: ValueRange => Raw,
-        /// Returns many small values that a snapshot names.
+        /// Returns a batch of small values that are listed in a snapshot.
         FetchValues = 22: Vec<ValueName> => Repeated<Bytes>,
 
-        /// Has the leader commit a command. Any broker may send this call and the following.
+        /// Requests that the leader commit a command. Any broker may send this call and the following ones.
         Propose = 32: Command => Routed<Outcome>,
         /// Returns the index up to which a reader must have applied the log.
         ReadIndex = 33: () => Routed<u64>,
-        /// Asks the leader to transfer leadership to a disk.
+        /// Requests that the leader transfer leadership to the given disk.
         RequestLeadership = 34: u64 => (),
         /// Adds a disk to the cluster, or changes its `NodeInfo`. The response is the text of a refusal, or empty.
         SetNode = 35: (u64, NodeInfo) => Routed<String>,
@@ -75,13 +75,13 @@ klamm_peer::calls! {
     }
 }
 
-/// An entry with one large record is sent as a whole.
+/// The size limit of a call's body. It is large because an entry with one large record is sent in a single message.
 const MESSAGE_BYTES_MAX: usize = 300 << 20;
-/// Values come in parts of this size.
+/// Values are transferred between brokers in parts of at most this size.
 pub(crate) const PART_BYTES: u64 = 4 << 20;
 
 impl Kind {
-    /// Whether the call may be large, and so must not delay votes and heartbeats.
+    /// Returns whether the call may be large, and so must not share a connection with votes and heartbeats.
     pub(crate) fn is_bulk(self) -> bool {
         matches!(
             self,
@@ -116,7 +116,7 @@ impl GroupHeader {
 #[derive(Debug)]
 pub(crate) enum Routed<T> {
     Done(T),
-    /// Another disk has to be called: this one, or any.
+    /// The caller must retry on another disk: the given one, or any other if that is None.
     Redirect(Option<u64>),
 }
 
@@ -130,14 +130,14 @@ pub(crate) struct SnapshotRequest {
     pub(crate) manifest: Manifest,
 }
 
-/// Part of a value. The callee returns at most [`PART_BYTES`] of it.
+/// A byte range of a value. The callee returns at most [`PART_BYTES`] of it.
 pub(crate) struct ValueRange {
     pub(crate) name: ValueName,
     pub(crate) start: u64,
     pub(crate) bytes: u64,
 }
 
-/// How a broker's calls prove that they come from the cluster. Disks tell brokers apart, not their ids.
+/// Returns the credentials and limits for calls between replicas. They have no broker id, because replicas are identified by their disks.
 pub(crate) fn member(secret: &str) -> Member {
     let limits = Limits {
         body_bytes_max: MESSAGE_BYTES_MAX,
@@ -147,12 +147,12 @@ pub(crate) fn member(secret: &str) -> Member {
     Member { id: UNASSIGNED_ID, secret: Secret::from_passphrase(secret), limits }
 }
 
-/// The peer at an address.
+/// Returns the address of a peer whose broker id is not checked.
 pub(crate) fn at(address: &str) -> PeerAddress {
     PeerAddress { id: UNASSIGNED_ID, address: address.to_owned() }
 }
 
-/// The response of a broker without a replica of the group. It is valid for every call with a [`Routed`] response.
+/// Encodes the response of a broker that has no replica of the group. It is valid for every call with a [`Routed`] response.
 pub(crate) fn redirect_to_any() -> Bytes {
     wire::bytes(|out| Routed::<()>::Redirect(None).write_to(out))
 }
@@ -238,7 +238,7 @@ impl Wire<Kind> for Command {
     }
 }
 
-/// A value fills the rest of the body, after a flag that says whether it exists.
+/// A value fills the rest of the body, after a flag for whether it exists.
 impl Wire<Kind> for Option<Value> {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u8(self.is_some().into());

@@ -1,5 +1,5 @@
-//! Tokio as `openraft` uses it, but for what a simulated broker could not do again: its randomness comes from [`klamm_env::Entropy`],
-//! and its tasks wake in a fixed order. Heartbeats and votes get the timeout of [`rpc_timeout`].
+//! The Tokio runtime for `openraft`, made deterministic for simulation: its randomness comes from [`klamm_env::Entropy`], and its tasks
+//! wake in a fixed order. Heartbeats and votes get their timeouts from [`rpc_timeout`].
 
 use std::{cell::Cell, future::Future, time::Duration};
 
@@ -10,16 +10,16 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use crate::{timing::rpc_timeout, watching::Watching};
 
 thread_local! {
-    /// Where the randomness of this thread begins next; None for one that nobody can repeat.
+    /// The seed of this thread's next random number generator. If it is None, generators are seeded unpredictably.
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Decides the randomness of this thread.
+/// Seeds the random number generators that `openraft` creates on this thread.
 pub(crate) fn seed(seed: u64) {
     SEED.set(Some(seed));
 }
 
-/// Tokio.
+/// Tokio's runtime, with seeded randomness, deterministic watch channels and adjusted RPC timeouts.
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
 

@@ -10,9 +10,9 @@ use tokio::time::sleep;
 
 use crate::{command::ValueName, group::Group, node::Node, rpc::PART_BYTES};
 
-/// The first pass comes this soon, or a broker that restarts within each interval would never scrub.
+/// The longest delay before the first pass. Without it, a broker that restarts within every interval would never scrub.
 const FIRST_PASS_MAX: Duration = Duration::from_secs(3600);
-/// A value counts as at least so many bytes, because each one costs a seek.
+/// The rate limit counts each value as at least this many bytes, because each one costs a seek.
 const VALUE_BYTES_MIN: u64 = 16 << 10;
 
 /// The state of a value after a scrub.
@@ -20,7 +20,7 @@ const VALUE_BYTES_MIN: u64 = 16 << 10;
 pub(crate) enum Scrubbed {
     Intact,
     Repaired,
-    /// No replica that responds has it intact.
+    /// No responding replica has an intact copy.
     Damaged,
 }
 
@@ -33,7 +33,7 @@ struct Pass {
 }
 
 impl Node {
-    /// Scrubs for as long as the node lives.
+    /// Runs periodic scrubs for as long as the node lives.
     pub(crate) async fn run_scrub(self: Arc<Self>) {
         let interval = self.settings.scrub_interval;
         if interval.is_zero() {
@@ -56,7 +56,7 @@ impl Node {
         }
     }
 
-    /// Visits a group's values from the newest name down, so that those which are added meanwhile do not prolong the pass.
+    /// Scrubs a group's values in descending order of name, so that newer values that are added meanwhile do not prolong the pass.
     async fn scrub(&self, group: &Group, throttle: &Throttle, pass: &mut Pass) {
         let mut end = Bound::Unbounded;
         while let Some((name, bytes)) = group.last_value(end) {
@@ -71,7 +71,7 @@ impl Node {
         }
     }
 
-    /// Verifies a value of `bytes`, and repairs it if another replica has it intact.
+    /// Verifies a value of `bytes` bytes, and repairs it if another replica has an intact copy.
     pub(crate) async fn scrub_value(&self, group: &Group, name: &ValueName, bytes: u64) -> Scrubbed {
         if !self.is_damaged(group, name, bytes).await {
             return Scrubbed::Intact;
@@ -94,7 +94,7 @@ impl Node {
         for start in (0..bytes).step_by(PART_BYTES as usize) {
             match group.read(name, start..start + PART_BYTES).await {
                 Ok(Some(pieces)) => pieces.iter().for_each(|piece| value.extend_from_slice(piece)),
-                // It was deleted meanwhile.
+                // The value was deleted meanwhile.
                 Ok(None) => return false,
                 Err(_) => return true,
             }
@@ -104,7 +104,7 @@ impl Node {
 }
 
 impl Group {
-    /// The last name up to `end`, and the size of its value.
+    /// Returns the name and size of the last value whose name is within the upper bound `end`.
     pub(crate) fn last_value(&self, end: Bound<ValueName>) -> Option<(ValueName, u64)> {
         let applied = self.machine.applied.lock();
         let (name, stored) = applied.state.values.range((Bound::Unbounded, end)).next_back()?;

@@ -1,7 +1,8 @@
-//! A seed without a disk in the cluster: it tells brokers of each other, in the place of a dedicated controller of Kafka's.
+//! A seed: a process without a disk in the cluster, which only passes on the brokers' addresses. It stands in for a dedicated Kafka
+//! controller.
 //!
-//! Invariant: a broker's address is durable before the broker gets an answer. So of two brokers that ask the same seed, the later one
-//! learns of the earlier one, and begins no cluster without it.
+//! Invariant: a broker's address is durable before that broker gets a response. So if two brokers contact the same seed, the later one
+//! learns of the earlier one, and founds no cluster without it.
 
 use std::{
     collections::BTreeSet,
@@ -24,14 +25,14 @@ use crate::{
     rpc::{Who, member},
 };
 
-/// The addresses of the brokers, one on each line.
+/// The name of the file that lists the brokers' addresses, one per line.
 const FILE: &str = "broker-addresses";
 
-/// A running seed.
+/// A running seed, which passes on the brokers' addresses so that they can discover each other.
 pub struct Seed(PeerServer);
 
 impl Seed {
-    /// Answers brokers that know `secret`, and remembers them in `folder`.
+    /// Starts a seed that responds to brokers that know `secret`, and stores their addresses in `folder`.
     ///
     /// # Errors
     /// If the folder can't be read.
@@ -53,12 +54,12 @@ impl Seed {
         PeerServer::start(env, listener, member(secret), Handler(Arc::new(addresses))).map(Self)
     }
 
-    /// Where it listens.
+    /// Returns the address that the seed listens on.
     pub fn address(&self) -> SocketAddr {
         self.0.local_address()
     }
 
-    /// Closes its port.
+    /// Stops the seed and closes its port.
     pub async fn stop(self) {
         self.0.stop().await;
     }
@@ -71,7 +72,7 @@ struct Addresses {
 }
 
 impl Addresses {
-    /// Remembers an address unless it is empty, as an operator's is. Gives all.
+    /// Durably adds an address, unless it is empty, as an operator's is. Returns all known addresses.
     async fn add(self: Arc<Self>, address: String) -> io::Result<Vec<String>> {
         let mut known = self.known.lock().await;
         if !address.is_empty() && !known.contains(&address) && known.len() < KNOWN_MAX {

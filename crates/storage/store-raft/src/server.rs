@@ -28,7 +28,8 @@ impl PeerHandler for RpcHandler {
         audit::operator_call(&self.0, address, kind, body);
     }
 
-    /// Takes AppendEntries for a running replica, in the order of the connection. All else, errors included, is left to `handle`.
+    /// The fast path for AppendEntries to a running replica, which preserves the connection's order. All other calls, and all errors, are
+    /// left to `handle`.
     fn submit(&self, kind: u16, body: &Bytes) -> Option<Response> {
         if kind != AppendEntries::KIND {
             return None;
@@ -88,15 +89,15 @@ impl RpcHandler {
     }
 }
 
-/// Finds the replica that a call is addressed to, and lets it respond.
+/// Finds the replica that a call is addressed to, and dispatches the call to it.
 async fn pass_to_group(node: &Arc<Node>, kind: u16, mut input: PayloadReader) -> Result<Bytes, ReplicaError> {
-    // A candidate may know of the new cluster before its voters do.
+    // Wait until this broker has joined, because a candidate may know of a new cluster before its voters do.
     node.cluster().await?;
     let to = GroupHeader::decode(&mut input)?;
     if to.disk != node.disk {
         return Err(ReplicaError::WrongDisk);
     }
-    // A call from another replica starts the local one, wherever this broker thinks that the group belongs.
+    // A call from another replica starts the local one, even if this broker does not think that the group is placed here.
     let is_from_replica = kind < Propose::KIND;
     let replica = if is_from_replica {
         Some(node.replica(to.group).await?)
@@ -104,7 +105,7 @@ async fn pass_to_group(node: &Arc<Node>, kind: u16, mut input: PayloadReader) ->
         node.local_group(to.group).await?
     };
     let Some(replica) = replica else { return Ok(redirect_to_any()) };
-    // The task goes on if the connection is lost, because Raft may have a snapshot already. And a call that is dropped while it waits
-    // for a Raft that stops leaves `openraft` in a state in which the next such call panics.
+    // The spawned task continues if the connection is lost, because Raft may already have received a snapshot. Also, if a call is dropped
+    // while it waits for a stopping Raft instance, the next such call panics in `openraft`.
     tokio::spawn(group::dispatch(Arc::downgrade(node), replica, kind, input)).await?
 }

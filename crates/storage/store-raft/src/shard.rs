@@ -1,4 +1,4 @@
-//! What a client of the stores remembers of a shard.
+//! The per-shard state that the journal driver and the blob store share.
 
 use std::{
     collections::BTreeMap,
@@ -9,19 +9,19 @@ use parking_lot::Mutex;
 
 use crate::origins::Origins;
 
-/// A shard as its clients in this process know it.
+/// The state that a shard's journal driver and the blob store share in this process.
 #[derive(Debug, Default)]
 pub(crate) struct Shard {
     pub(crate) id: u32,
     pub(crate) origins: Mutex<Origins>,
 }
 
-/// The shards whose journals are open in this process. What is remembered of one goes with its last journal.
+/// The shards whose journals are open in this process. A shard's state is dropped with its last journal driver.
 #[derive(Debug, Default)]
 pub(crate) struct Shards(Mutex<BTreeMap<u32, Weak<Shard>>>);
 
 impl Shards {
-    /// For a journal that is being opened.
+    /// Returns the state of a shard whose journal is being opened, and creates it if necessary.
     pub(crate) fn open(&self, id: u32) -> Arc<Shard> {
         let mut shards = self.0.lock();
         let known = shards.get(&id).and_then(Weak::upgrade);
@@ -32,7 +32,7 @@ impl Shards {
         })
     }
 
-    /// A shard whose journal is open.
+    /// Returns the state of a shard if its journal is open.
     pub(crate) fn get(&self, id: u32) -> Option<Arc<Shard>> {
         self.0.lock().get(&id)?.upgrade()
     }

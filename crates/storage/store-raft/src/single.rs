@@ -1,7 +1,7 @@
 //! Groups with a single replica (`docs/adr/0040`).
 //!
-//! Invariants: such a group stays on the disk that founded it. A replica that replayed an earlier membership, in which it was the only
-//! voter, could elect itself. And that disk stays in the cluster until the group is *given up*, which the metadata's group records.
+//! Invariants: such a group stays on the disk that founded it, because a replica that replayed an earlier membership, in which it was the
+//! only voter, could elect itself. That disk stays in the cluster until the group is *given up*, which the metadata group records.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
     node::Node,
 };
 
-/// The metadata's group marks the groups that are given up under this prefix.
+/// The name prefix under which the metadata group marks the groups that have been given up.
 pub(crate) const GIVEN_UP: &str = "given-up/";
 
 fn given_up(id: u32) -> ValueName {
@@ -25,7 +25,7 @@ fn given_up(id: u32) -> ValueName {
 }
 
 impl Node {
-    /// The disk of a group with a single replica. A group that nobody used yet gets one.
+    /// Returns the disk of a single-replica group. A group that has never been used is assigned one.
     pub(crate) async fn holder(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<u64, Failure> {
         let known = self.holders.lock().get(&id).copied();
         if let Some(disk) = known {
@@ -37,7 +37,7 @@ impl Node {
         Ok(disk)
     }
 
-    /// The groups with a single replica that are not given up, and their disks, as far as this broker's replica of the metadata knows.
+    /// Returns the id and disk of each single-replica group that is not given up, according to this broker's replica of the metadata.
     async fn singles(self: &Arc<Self>, cluster: &Cluster) -> Result<Vec<(u32, u64)>, Failure> {
         let mut singles = Vec::new();
         for shard in self.founded() {
@@ -48,7 +48,8 @@ impl Node {
         Ok(singles)
     }
 
-    /// All groups that are not given up and whose single replica is on a disk, also those that were founded a moment ago.
+    /// Returns the single-replica groups on `disk` that are not given up. It uses a read barrier, so even groups that were just founded are
+    /// included.
     pub(crate) async fn singles_on(
         self: &Arc<Self>,
         cluster: &Cluster,
@@ -60,14 +61,15 @@ impl Node {
         Ok(singles.into_iter().filter(|(_, holder)| *holder == disk).map(|(id, _)| id).collect())
     }
 
-    /// Gives up the groups that a disk founded just as it left. No operator could name that disk any more. `zero` is the metadata's group.
+    /// Gives up the groups that a disk founded just as it left the cluster, because no operator can name that disk any more. `metadata` is
+    /// the metadata group.
     pub(crate) async fn give_up_orphans(
         self: &Arc<Self>,
         zero: &Group,
         cluster: &Cluster,
     ) -> Result<(), Failure> {
         for (id, disk) in self.singles(cluster).await? {
-            // Read after the founders: their disk had joined before they were written.
+            // Read the membership after the founders, because a founder's disk joined before the founders were written.
             if zero.applied_membership().is_some_and(|(_, nodes)| !nodes.contains_key(&disk)) {
                 self.give_up(id).await?;
             }
@@ -79,7 +81,7 @@ impl Node {
         self.running(ShardId::CLUSTER.0).is_some_and(|zero| zero.find(&given_up(id)).is_some())
     }
 
-    /// Records that nobody needs a group any more.
+    /// Records in the metadata group that a group is no longer needed.
     pub(crate) async fn give_up(self: &Arc<Self>, id: u32) -> Result<(), Failure> {
         let command = Command::Put { name: given_up(id), value: vec![Bytes::from_static(&[1])] };
         self.route(ShardId::CLUSTER.0).await?.propose(command).await.map(drop)
@@ -87,21 +89,21 @@ impl Node {
 }
 
 impl Replicas {
-    /// Whether a shard with a single replica is given up: by [`Self::give_up`], or because an operator has declared its disk lost.
+    /// Returns whether a single-replica shard has been given up, either by [`Self::give_up`] or because an operator declared its disk lost.
     pub fn is_given_up(&self, shard: ShardId) -> bool {
         self.node.is_given_up(shard.0)
     }
 
-    /// Lets the disk of a shard with a single replica leave the cluster. [`Self::is_given_up`] says whether that has worked.
+    /// Gives up a single-replica shard, so that its disk may leave the cluster. [`Self::is_given_up`] reports whether that succeeded.
     pub async fn give_up(&self, shard: ShardId) {
         if let Err(failure) = Box::pin(self.node.give_up(shard.0)).await {
             tracing::debug!(shard = shard.0, why = %failure.text, "a shard is not given up yet");
         }
     }
 
-    /// Whether a broker's disk is leaving, and no other one has replaced it.
+    /// Returns whether a broker's disk is leaving, and no other disk has replaced it.
     pub fn is_leaving(&self, broker: BrokerId) -> bool {
-        // The known cluster may lack a disk whose broker has registered already.
+        // Use the applied membership, because the cached cluster may lack a disk whose broker has already registered.
         let applied = self.node.running(ShardId::CLUSTER.0).and_then(|zero| zero.applied_membership());
         let Some((_, nodes)) = applied else { return false };
         let disks = || nodes.values().filter(|info| info.broker == broker);

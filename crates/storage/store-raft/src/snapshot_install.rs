@@ -1,7 +1,7 @@
-//! Takes in a snapshot of another replica: copies the values that this one lacks.
+//! Installs a snapshot from the leader, by copying the values that this replica lacks.
 //!
-//! The other replica goes on meanwhile, and deletes values that its snapshot names. Then the copy fails, and Raft begins again with a
-//! newer snapshot. What was copied stays for that, so that each try has less to copy.
+//! The leader keeps running meanwhile, and may delete values that its snapshot lists. Then the copy fails, and Raft retries with a newer
+//! snapshot. The values that were already copied stay staged, so each attempt has less to copy.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -24,14 +24,14 @@ use crate::{
     types::{Snapshot, Types},
 };
 
-/// So many values of at most so many bytes are copied together.
+/// The most values that are fetched in one batch. Only values of up to `SMALL_VALUE_BYTES_MAX` are batched.
 const FETCHED_AT_ONCE: usize = 1000;
 const SMALL_BYTES: u64 = 1 << 20;
-/// A replica waits so long for an intact copy of a value. The group may have no quorum meanwhile.
+/// How long a replica waits for an intact copy of a value. The wait is bounded because the group may lack a quorum meanwhile.
 const INTACT_COPY_WAIT: Duration = Duration::from_secs(15);
 
 impl Group {
-    /// Takes in a snapshot.
+    /// Handles InstallSnapshot: fetches the missing values, and then installs the snapshot in Raft.
     pub(crate) async fn install(
         &self,
         node: &Node,
@@ -60,7 +60,7 @@ impl Group {
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
         let response = installed.map_err(ReplicaError::raft)?;
         if response.vote == vote {
-            // Until then, the values count as staged, and their files stay.
+            // Until the snapshot is applied, the values stay staged, which keeps their files from being deleted.
             let applied = self.raft.wait(None).applied_index_at_least(last, "a snapshot").await;
             applied.map_err(ReplicaError::raft)?;
             self.staged.state.lock().values.clear();
@@ -68,13 +68,13 @@ impl Group {
         Ok(response)
     }
 
-    /// A value that this replica has, or has copied.
+    /// Returns a value of the expected size that this replica already has or has staged.
     fn known(&self, name: &ValueName, bytes: u64) -> Option<Stored> {
         let is_whole = |stored: &Stored| stored.bytes() == bytes;
         self.find(name).filter(is_whole).or_else(|| self.staged.find(name).filter(is_whole))
     }
 
-    /// The state that a snapshot names, of what is here.
+    /// Builds the state that a snapshot's manifest describes, from the current and staged values.
     async fn assemble(&self, manifest: &[(ValueName, u64)]) -> Result<State, ReplicaError> {
         let _places = self.machine.disk.deleting.read().await;
         let known = |(name, bytes): &(ValueName, u64)| {
@@ -86,7 +86,8 @@ impl Group {
         Ok(state)
     }
 
-    /// Copies values from the leader, which is the first of `sources`. The others stand in for what it has lost or damaged.
+    /// Copies values from the leader, which is the first of `sources`. The other sources supply the values that the leader has lost or
+    /// damaged.
     async fn fetch_all(
         &self,
         node: &Node,
@@ -124,7 +125,7 @@ impl Group {
         if small.is_empty() { Ok(()) } else { self.fetch_small(node, sources, small).await }
     }
 
-    /// Copies small values. They get a file together.
+    /// Copies a batch of small values into one value file.
     async fn fetch_small(
         &self,
         node: &Node,
@@ -135,7 +136,7 @@ impl Group {
         let leader = self.header_for(sources[0]);
         let batch = match node.connections.call_group(FetchValues, leader, None, &names, DEADLINE).await {
             Ok(Repeated(batch)) => Some(batch),
-            // The leader can't read one of them, so each is fetched alone.
+            // The leader can't read one of the values, so each is fetched separately.
             Err(PeerError::Refused(_)) => None,
             Err(error) => return Err(error.into()),
         };
@@ -161,8 +162,9 @@ impl Group {
         self.store(node, &gathered, copied).await
     }
 
-    /// The best copy of a value; zeros if no replica can read it. Waiting for good would leave the group with a replica less. A read
-    /// or a scrub repairs the value once a disk with an intact copy is back. Sources that have been silent for too long are removed.
+    /// Returns the best available copy of a value, or zeros if no replica can read it. Waiting forever would leave the group one replica
+    /// short. A later read or scrub repairs the value once a disk with an intact copy is back. Sources that stay unresponsive for too long
+    /// are removed from `sources`.
     async fn fetch(
         &self,
         node: &Node,
@@ -190,7 +192,7 @@ impl Group {
         Ok(damaged.unwrap_or_else(|| vec![0; bytes as usize].into()))
     }
 
-    /// Writes values into a file; each has a position and a length there.
+    /// Writes `file` as a value file, and stages the `values` in it, each given by name, offset and length.
     async fn store(
         &self,
         node: &Node,

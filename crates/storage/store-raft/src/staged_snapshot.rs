@@ -10,15 +10,15 @@ use parking_lot::Mutex;
 
 use crate::{command::ValueName, pieces::Stored, state::State, values::Usage};
 
-/// What a replica copied for a snapshot that it does not have yet.
+/// The values that a replica has copied for a snapshot that it has not installed yet.
 #[derive(Debug, Default)]
 pub(crate) struct StagedSnapshot {
-    /// One snapshot is taken in at a time.
+    /// Held during an installation, so that only one snapshot is installed at a time.
     pub(crate) turn: tokio::sync::Mutex<()>,
     pub(crate) state: Mutex<State>,
-    /// The last entry of the snapshot.
+    /// The index of the snapshot's last entry.
     pub(crate) last: AtomicU64,
-    /// The value at which the last try failed, and when a try first did so, by the monotonic clock.
+    /// The value at which the last attempt failed, and the time of the first such failure by the monotonic clock.
     pub(crate) awaited: Mutex<Option<(ValueName, Duration)>>,
 }
 
@@ -27,24 +27,24 @@ impl StagedSnapshot {
         self.state.lock().values.extend(values);
     }
 
-    /// Notes that a value has no intact copy. Returns for how long that has been so.
+    /// Records that no intact copy of a value was found. Returns the time since that first happened.
     pub(crate) fn await_value(&self, name: &ValueName, now: Duration) -> Duration {
         let mut awaited = self.awaited.lock();
         awaited.take_if(|(other, _)| other != name);
         now - awaited.get_or_insert_with(|| (name.clone(), now)).1
     }
 
-    /// A value that was copied.
+    /// Returns a staged value.
     pub(crate) fn find(&self, name: &ValueName) -> Option<Stored> {
         self.state.lock().values.get(name).cloned()
     }
 
-    /// The names of the values that were copied.
+    /// Returns the names of the staged values.
     pub(crate) fn names(&self) -> Vec<ValueName> {
         self.state.lock().values.keys().cloned().collect()
     }
 
-    /// Forgets values that were copied, unless a snapshot is being taken in.
+    /// Drops the given staged values, unless a snapshot is being installed.
     pub(crate) fn discard<'a>(&self, names: impl Iterator<Item = &'a ValueName>) {
         if let Ok(_turn) = self.turn.try_lock() {
             let mut state = self.state.lock();
@@ -52,17 +52,17 @@ impl StagedSnapshot {
         }
     }
 
-    /// The first slot of the shared log that it needs.
+    /// Returns the first slot of the shared log that the staged values need.
     pub(crate) fn needs(&self) -> Option<Slot> {
         self.state.lock().needs()
     }
 
-    /// Looks at what it uses of the disk.
+    /// Calls `inspect` with the disk usage of the staged values.
     pub(crate) fn with_usage<T>(&self, look: impl FnOnce(&Usage) -> T) -> T {
         look(self.state.lock().values.usage())
     }
 
-    /// Forgets what was copied if the replica got so far in another way.
+    /// Drops all staged values if the replica has applied the snapshot's last entry by other means.
     pub(crate) fn discard_if_obsolete(&self, applied: u64) {
         if self.turn.try_lock().is_ok() && applied >= self.last.load(Ordering::Relaxed) {
             self.state.lock().values.clear();

@@ -1,7 +1,7 @@
-//! The values of a group: which names there are, and where this replica has their bytes. Pure.
+//! A group's replicated state: the names of its values, and where this replica stores their bytes. Pure.
 //!
-//! Invariant: the names and the bytes are the same on all replicas that applied the same commands. The places are each
-//! replica's own.
+//! Invariant: the names and the bytes are the same on all replicas that have applied the same commands. The locations differ between
+//! replicas.
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::Slot;
@@ -13,14 +13,14 @@ use crate::{
     values::Values,
 };
 
-/// The values of a group.
+/// A group's replicated state, which is its map of values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) values: Values,
 }
 
 impl State {
-    /// Carries a command out. The value of a put is at `place`.
+    /// Applies a command. `location` is where the value of a put is stored.
     pub(crate) fn apply(&mut self, command: &Command, place: Place) -> Outcome {
         let (name, stored) = match command {
             Command::Put { name, value } => {
@@ -54,12 +54,12 @@ impl State {
         Some(Stored::with_indirect(pieces, indirect))
     }
 
-    /// The first slot of the shared log that its values need.
+    /// Returns the first slot of the shared log that the values need.
     pub(crate) fn needs(&self) -> Option<Slot> {
         self.values.usage().log.first()
     }
 
-    /// Encodes it in parts of about so many bytes; at least one.
+    /// Encodes the state in one or more parts of about `bytes_max` bytes each.
     pub(crate) fn parts(&self, bytes_max: usize) -> Vec<Value> {
         let (mut parts, mut values, mut count) = (Vec::new(), PayloadWriter::default(), 0);
         let part = |count: u32, values: PayloadWriter| {
@@ -80,7 +80,7 @@ impl State {
         parts
     }
 
-    /// Adds the values of a part.
+    /// Decodes one part, and adds its values to the state.
     pub(crate) fn read_part(&mut self, input: &mut PayloadReader) -> Result<(), Corrupt> {
         for _ in 0..input.count(9)? {
             let name = ValueName::decode(input)?;

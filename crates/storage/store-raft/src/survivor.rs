@@ -1,6 +1,7 @@
-//! The last disk of a cluster, read while no broker runs, and what makes it a cluster of its own (`docs/adr/0027`). Nothing here writes.
+//! Reads the last surviving disk of a cluster offline, and builds the records that make it a cluster of its own (`docs/adr/0027`). Nothing
+//! here writes to the disk.
 //!
-//! Invariant: the new cluster has another id, and the disk another number. So no call of an old broker is addressed to it.
+//! Invariant: the new cluster gets a new id, and the disk a new number. So no call from an old broker is addressed to it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,25 +38,26 @@ use crate::{
     wire::bytes,
 };
 
-/// How far the new logs begin above the old ones. Of two clusters, an empty broker joins the one whose membership has the higher index.
+/// The gap between the old logs' last indexes and the new logs' first. Given two clusters, an empty broker joins the one whose membership
+/// has the higher index.
 const INDEX_MARGIN: u64 = 1 << 32;
 
-/// The Raft logs of a disk, while its shared log is read.
+/// The Raft logs of all groups on a disk, which are rebuilt by replaying its shared log.
 #[derive(Debug, Default)]
 pub struct RaftLogs(BTreeMap<u32, Index>);
 
 impl RaftLogs {
-    /// Takes in the payload of the next entry with records.
+    /// Replays the payload of the shared log's next entry of the kind `Records`.
     ///
     /// # Errors
-    /// If this release can't read it.
+    /// If this release can't decode it.
     pub fn replay(&mut self, slot: Slot, payload: Bytes) -> Result<(), Corrupt> {
         let (group, record) = group_of(payload)?;
         self.0.entry(group).or_default().replay(slot, record)
     }
 }
 
-/// A disk of a cluster.
+/// The surviving disk of a cluster, opened offline, with all entries of its groups applied.
 pub struct Survivor {
     disk: u64,
     info: NodeInfo,
@@ -65,22 +67,22 @@ pub struct Survivor {
     files: Arc<Files>,
 }
 
-/// What is to be written so that a disk is a cluster of its own.
+/// The data to write so that a surviving disk becomes a cluster of its own.
 pub struct Forced {
-    /// The payloads of the next entries of the shared log.
+    /// The payloads of the entries to append to the shared log.
     pub records: Vec<Value>,
-    /// The new bytes of the file [`Survivor::IDENTITY`].
+    /// The new contents of the file [`Survivor::IDENTITY`].
     pub identity: Bytes,
 }
 
 impl Survivor {
-    /// The file in the replicas' folder that says which disk of which cluster this is.
+    /// The name of the file in the replicas' directory that identifies the disk and its cluster.
     pub const IDENTITY: &'static str = cluster::FILE;
 
-    /// Reads the replicas in a folder.
+    /// Reads the replicas in a directory.
     ///
     /// # Errors
-    /// If they can't be read, or the disk is no member of a cluster.
+    /// If they can't be read, or the disk is not a member of a cluster.
     pub async fn read(env: &Env, folder: &Path, logs: RaftLogs, log: Arc<dyn LogFiles>) -> io::Result<Self> {
         let identity = Identity::read(env, folder).await;
         let identity =
@@ -96,18 +98,18 @@ impl Survivor {
         Ok(Self { disk: identity.disk, info, cluster, groups, log, files })
     }
 
-    /// The id of the broker that has this disk.
+    /// Returns the id of the broker that owns this disk.
     pub fn broker(&self) -> BrokerId {
         self.info.broker
     }
 
-    /// All disks that the identity or a group names.
+    /// Returns all disks that the identity file or any group's membership lists.
     fn nodes(&self) -> Nodes {
         let members = self.groups.values().flat_map(|group| &group.members);
         members.chain(&self.cluster.nodes).map(|(disk, info)| (*disk, info.clone())).collect()
     }
 
-    /// The other disks of the cluster, by broker.
+    /// Returns the cluster's other disks, sorted by broker id.
     pub fn others(&self) -> Vec<Seated> {
         let others = self.nodes().into_iter().filter(|(disk, _)| *disk != self.disk);
         let mut others: Vec<_> =
@@ -116,13 +118,13 @@ impl Survivor {
         others
     }
 
-    /// The other brokers that should have a replica of a shard.
+    /// Returns the other brokers that should have a replica of a shard.
     pub fn placement(&self, shard: ShardId) -> BTreeSet<BrokerId> {
         let disks = place(&self.cluster.nodes, shard.0).into_iter().filter(|disk| *disk != self.disk);
         disks.map(|disk| self.cluster.nodes[&disk].broker).collect()
     }
 
-    /// The shards of which this disk has a journal.
+    /// Returns the shards for which this disk has a journal.
     pub fn shards(&self) -> BTreeSet<ShardId> {
         let has_journal = |state: &State| matches!(state.values.keys().next(), Some(ValueName::Journal(_)));
         self.groups
@@ -132,14 +134,14 @@ impl Survivor {
             .collect()
     }
 
-    /// This disk's replica of a shard; an empty one if it has none.
+    /// Returns this disk's replica of a shard, or an empty replica if it has none.
     pub fn replica(&self, shard: ShardId) -> LocalReplica {
         let state = self.groups.get(&shard.0).map(|group| group.state.clone()).unwrap_or_default();
         LocalReplica { state, log: Arc::clone(&self.log), files: Arc::clone(&self.files) }
     }
 
-    /// Makes this disk the only member of all groups, and appends entries to the journals of shards. A shard that has no replica here gets
-    /// one. The first record goes to slot `first` of the shared log.
+    /// Builds the writes that make this disk the only member of all groups, and that append `journals` to their shards. A shard that has no
+    /// replica here gets one. The first record must go to the slot `first` of the shared log.
     pub fn force(mut self, env: &Env, first: Slot, journals: &BTreeMap<ShardId, Vec<Entry>>) -> Forced {
         let (disk, info) = (env.entropy.u64().max(1), NodeInfo { is_leaving: false, ..self.info.clone() });
         let nodes = Nodes::from([(disk, info.clone())]);
@@ -155,13 +157,14 @@ impl Survivor {
                 values.push((shard.0, ValueName::Journal(Name::Entry(entry.header.key)), entry.encode()));
             }
         }
-        // Without its founders, a joining broker would begin a group anew. With old ones, a new group would never begin.
+        // Rewrite each group's founders. Without them, a joining broker would bootstrap the group again. With the old ones, a new group
+        // would never start.
         for id in self.groups.keys().filter(|id| **id != 0) {
             let name = ValueName::Blob(format!("{FOUNDERS}{id}").into());
             values.push((0, name, vec![bytes(|out| encode_nodes(out, &nodes))]));
         }
         let zero = self.groups.entry(0).or_default();
-        // The controller would discard a shard that is marked as given up, although this disk has it from now on.
+        // Drop the given-up marks too, or the controller would discard shards that this disk now has.
         let is_stale = |name: &str| name.starts_with(FOUNDERS) || name.starts_with(GIVEN_UP);
         zero.state.values.retain(|name, _| !matches!(name, ValueName::Blob(name) if is_stale(name)));
         let version = zero.index + INDEX_MARGIN;
@@ -182,7 +185,7 @@ impl Survivor {
     }
 }
 
-/// The values of one group on a [`Survivor`]. As a journal's driver, it refuses changes.
+/// The values of one group on a [`Survivor`]. It is also a read-only journal driver.
 pub struct LocalReplica {
     state: State,
     log: Arc<dyn LogFiles>,
@@ -190,7 +193,7 @@ pub struct LocalReplica {
 }
 
 impl LocalReplica {
-    /// A segment, an index or a snapshot chunk; None if there is none of this name.
+    /// Reads a segment, an index or a snapshot chunk. Returns None if there is no blob with this name.
     ///
     /// # Errors
     /// If its bytes can't be read.

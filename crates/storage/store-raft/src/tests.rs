@@ -1,4 +1,4 @@
-//! `openraft`'s own suite for logs and state machines.
+//! Tests of the Raft log and state machine, including `openraft`'s own storage test suite.
 
 mod storage;
 
@@ -66,7 +66,7 @@ impl StoreBuilder<Types, GroupLog, Machine, (TempDir, Arc<FileStore>)> for Build
     }
 }
 
-/// A group's log in a folder, with what it had before. `over` may put something between it and the disk.
+/// Opens a group's log in `folder`, and replays its existing records. `wrap` may wrap the underlying journal.
 async fn group(
     folder: &Path,
     start: u8,
@@ -100,7 +100,7 @@ async fn an_older_snapshot_does_not_replace_a_newer_one() {
     assert_eq!(kept(&log), log_id(3, 195));
 }
 
-/// The advice to replace the disk depends on this.
+/// The advice to replace the disk is given only for errors that count as damage.
 #[tokio::test]
 async fn damage_is_recognized_by_the_type_of_the_error() {
     let folder = TempDir::fast();
@@ -125,7 +125,7 @@ async fn what_was_truncated_does_not_come_back() {
     assert_eq!(log.get_log_state().await.expect("it is known").last_log_id, log_id(1, 2));
 }
 
-/// A replica that was given up keeps its vote. It can't judge candidates before it has got entries again.
+/// A deleted replica keeps its vote. It stays blank, and so must not vote, until it has received entries again.
 #[tokio::test]
 async fn a_replica_that_was_given_up_judges_nobody() {
     let folder = TempDir::fast();
@@ -138,7 +138,7 @@ async fn a_replica_that_was_given_up_judges_nobody() {
     let late = SnapshotMeta { last_log_id: Some(entry(2).log_id), ..SnapshotMeta::default() };
     log.save(late, Arc::default()).await.expect("it is dropped");
     assert!(log.index.lock().is_blank, "a snapshot from before does not bring it back");
-    // The replica starts again.
+    // Simulate a restart of the replica.
     log.saving = Arc::default();
     let (slot, empty) = (log.index.lock().needs(), Arc::default());
     log.save(SnapshotMeta::default(), empty).await.expect("it is written");
@@ -158,7 +158,7 @@ async fn a_replica_that_was_given_up_judges_nobody() {
     assert!(!log.index.lock().is_blank);
 }
 
-/// A journal that writes as many entries as it is let.
+/// A journal that writes one entry for each permit of its semaphore.
 struct Held(Arc<dyn Journal>, Arc<Semaphore>);
 
 #[async_trait]
@@ -185,10 +185,10 @@ impl Journal for Held {
     }
 }
 
-/// A replica that forgets its vote may give another one in the same term.
+/// A replica that lost its vote in a crash could vote again in the same term.
 #[tokio::test]
 async fn a_vote_is_durable_before_it_is_given() {
-    // The first entry takes the log over.
+    // The initial permit is for the entry that takes the log over.
     let (folder, let_write) = (TempDir::fast(), Arc::new(Semaphore::new(1)));
     let over = |journal| Arc::new(Held(journal, Arc::clone(&let_write))) as _;
     let (_files, mut log) = group(folder.path(), 1, over).await;

@@ -5,18 +5,18 @@ use std::{ops::Range, time::Duration};
 pub(crate) const HEARTBEAT_MS: u64 = 150;
 /// A follower stands for election this long after the leader's lease has expired.
 pub(crate) const ELECTION_MS: Range<u64> = 500..800;
-/// The leader's lease, which `openraft` sets to the longest election timeout. A later response confirms nothing.
+/// The leader's lease, which `openraft` sets to the longest election timeout. A heartbeat response that takes longer can't renew it.
 const LEASE: Duration = Duration::from_millis(ELECTION_MS.end);
-/// How long a replica may take to write what it is sent.
+/// The timeout of AppendEntries, including the follower's write.
 pub(crate) const APPEND_MAX: Duration = Duration::from_secs(5);
-/// How long a vote may take, with the voter's sync.
+/// The timeout of a vote request, including the voter's sync.
 pub(crate) const VOTE_MAX: Duration = Duration::from_secs(3);
 
-/// The timeout to use where `openraft` asks for `requested`.
+/// Returns the timeout to use in place of the one that `openraft` requested.
 ///
-/// It gives a heartbeat one heartbeat interval and a vote the shortest election timeout, and has no setting for either. With a slower
-/// network or disk no heartbeat would count, and a leader without a lease refuses all reads and writes. Longer intervals would delay
-/// every failover, so these two calls get timeouts of their own.
+/// `openraft` limits a heartbeat to one heartbeat interval and a vote to the shortest election timeout, and has no setting for either. With
+/// a slower network or disk, every heartbeat would time out, and a leader without a lease refuses all reads and writes. Longer intervals
+/// would delay every failover, so these two calls get their own timeouts.
 pub(crate) fn rpc_timeout(requested: Duration) -> Duration {
     match u64::try_from(requested.as_millis()) {
         Ok(HEARTBEAT_MS) => LEASE,

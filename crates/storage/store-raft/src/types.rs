@@ -1,4 +1,4 @@
-//! The types of a group, as `openraft` wants to know them.
+//! The type configuration of a group for `openraft`.
 
 use bytes::Bytes;
 use openraft::{EntryPayload, impls::leader_id_std::LeaderId, type_config::alias};
@@ -10,7 +10,7 @@ use crate::{
 };
 
 openraft::declare_raft_types!(
-    /// The types of a group. A node is a disk, by its random number: a broker with another disk is another node.
+    /// The `openraft` types of a group. A Raft node is a disk, identified by its random number, so a broker with a new disk is a new node.
     pub(crate) Types:
         D = Command,
         R = Outcome,
@@ -27,7 +27,7 @@ pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = alias::SnapshotOf<Types, crate::state::State>;
 
-/// The size of the value that an entry puts, or 0 for any other entry.
+/// Returns the size of the value that an entry puts, or 0 for any other entry.
 pub(crate) fn value_bytes_of(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(command) => command.value().iter().map(Bytes::len).sum(),

@@ -1,6 +1,6 @@
-//! The map of a group's values, with the number of bytes that they have in each file. Pure.
+//! The map of a group's values, with counts of their live bytes in each file. Pure.
 //!
-//! Invariant: the counts are the sums over all values. So garbage collection never visits a value.
+//! Invariant: the counts are the sums over all values, so garbage collection never has to visit a value.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,7 @@ use crate::{
     pieces::{Place, Stored},
 };
 
-/// Live bytes by what holds them. A key without bytes is absent.
+/// Counts of live bytes, keyed by the slot or file that holds them. A key with no bytes is removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LiveBytes<K> {
     by_key: BTreeMap<K, u64>,
@@ -53,14 +53,14 @@ impl<K: Ord + Copy> LiveBytes<K> {
     }
 }
 
-/// What values use of the disk.
+/// The disk space that a set of values uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// By slot of the shared log.
+    /// The live bytes in each slot of the shared log.
     pub(crate) log: LiveBytes<Slot>,
-    /// By kept file.
+    /// The live bytes in each kept file, by its first slot.
     pub(crate) kept: LiveBytes<Slot>,
-    /// By value file. A piece table counts with the bytes that it points to.
+    /// The live bytes in each value file. A piece table is counted with the bytes that it points to.
     pub(crate) files: LiveBytes<u64>,
 }
 

@@ -1,7 +1,7 @@
-//! Before a disk is retired, the other brokers scrub the groups that they share with it. So the cluster does not drop the last intact
+//! Before a disk is retired, the other brokers scrub the groups that they share with it, so that the cluster does not drop the last intact
 //! copy of a value (`docs/adr/0053`).
 //!
-//! Each call does a short step. The broker keeps the position, so a caller that was interrupted goes on from there.
+//! Each call does one short step. The broker remembers the position, so an interrupted caller resumes from there.
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
@@ -12,9 +12,9 @@ use crate::{
     verification_progress::{Job, Verification},
 };
 
-/// A call begins no further value after this time.
+/// The duration of one step: a call starts no further value after this time.
 const STEP: Duration = Duration::from_secs(1);
-/// A verification is forgotten if no call asks for it for this long.
+/// A verification's progress is dropped if it gets no call for this long.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 impl Node {
@@ -47,7 +47,7 @@ impl Node {
         }
         job.progress.pending_replicas = job.groups.len() as u32;
         let response = job.progress.clone();
-        // The next try must see a repair.
+        // Drop a job that found damage, so that the next attempt starts over and sees any repair.
         if job.groups.is_empty() && !job.progress.damaged_shards.is_empty() {
             jobs.remove(&leaving);
         }

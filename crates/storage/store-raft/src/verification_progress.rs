@@ -8,20 +8,20 @@ use std::{
 
 use crate::command::ValueName;
 
-/// How far brokers have verified their replicas.
+/// The progress of one or more brokers in verifying their replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verification {
-    /// The bytes that were read.
+    /// The number of bytes verified so far.
     pub bytes: u64,
-    /// How many replicas are left.
+    /// The number of replicas that remain to be verified.
     pub pending_replicas: u32,
-    /// The shards with values that no responding broker has intact.
+    /// The shards with a value of which no responding broker has an intact copy.
     pub damaged_shards: BTreeSet<u32>,
 }
 
 /// This broker's position in one verification.
 pub(crate) struct Job {
-    /// The groups that are left. The last one is being verified, from `end` down.
+    /// The groups that remain to be verified. The last one is in progress, in descending order of name from `end`.
     pub(crate) groups: Vec<u32>,
     pub(crate) end: Bound<ValueName>,
     pub(crate) progress: Verification,

@@ -1,4 +1,4 @@
-//! [`klamm_env::watch`] as `openraft` uses it: who waits is woken in a fixed order.
+//! Adapts [`klamm_env::watch`] to `openraft`, so that waiters are woken in a deterministic order.
 
 use klamm_env::watch;
 use openraft::{

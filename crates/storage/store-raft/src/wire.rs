@@ -1,4 +1,4 @@
-//! How entries, votes and the messages of Raft look as bytes. The same form is written to the disk.
+//! The binary encoding of Raft's entries, votes and messages. It is used both on the network and on disk.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::{
     types::{Entry, LogId, SnapshotMeta, StoredMembership, Types, Vote},
 };
 
-/// The least that an entry takes.
+/// The smallest encoded size of an entry.
 const ENTRY_BYTES_MIN: usize = 21;
 
 type Read<T> = Result<T, Corrupt>;
@@ -68,7 +68,7 @@ fn read_membership(input: &mut PayloadReader) -> Read<Membership> {
     Membership::new(configs, nodes).map_err(|_| Corrupt::Malformed("members that make no sense"))
 }
 
-/// Writes an entry. A put's value is its end.
+/// Encodes an entry. The value of a put comes last.
 pub(crate) fn write_entry(out: &mut PayloadWriter, entry: &Entry) {
     out.u64(**entry.log_id.committed_leader_id());
     out.u64(entry.log_id.index());
@@ -195,7 +195,7 @@ pub(crate) fn read_transfer(input: &mut PayloadReader) -> Read<TransferLeaderReq
     Ok(TransferLeaderRequest::new(read_vote(input)?, input.u64()?, read_log_id(input)?))
 }
 
-/// The values of a snapshot: their names and how many bytes each has.
+/// The name and size in bytes of each value in a snapshot.
 pub(crate) type Manifest = Vec<(ValueName, u64)>;
 
 pub(crate) fn write_manifest(out: &mut PayloadWriter, manifest: &Manifest) {
@@ -210,7 +210,7 @@ pub(crate) fn read_manifest(input: &mut PayloadReader) -> Read<Manifest> {
     (0..input.count(13)?).map(|_| Ok((ValueName::decode(input)?, input.u64()?))).collect()
 }
 
-/// Bytes that a function writes.
+/// Runs `write` on an empty writer, and returns the result as contiguous bytes.
 pub(crate) fn bytes(write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
     let mut out = PayloadWriter::default();
     write(&mut out);
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
     use crate::placement::{NodeInfo, Nodes};
 
-    /// What is read is what was written, and what was cut short is refused.
+    /// Checks that a value survives a round trip, and that a truncated encoding is rejected.
     fn check<T: Debug>(
         value: &T,
         write: impl Fn(&mut PayloadWriter, &T),

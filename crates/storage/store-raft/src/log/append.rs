@@ -9,8 +9,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Done, End, SharedLog, closed, writer::Job};
 
-/// Capacity in the writer's queue for one entry, and for the roll that may precede it. With it, an append does not wait, so the caller
-/// may hold a lock.
+/// Reserved capacity in the writer's queue for one entry, and for the roll that may precede it. An append with a permit does not wait, so
+/// the caller may hold a lock.
 pub(crate) struct AppendPermit<'a> {
     log: &'a SharedLog,
     jobs: [mpsc::Permit<'a, Job>; 2],
@@ -80,7 +80,7 @@ impl End {
         self.next.slot
     }
 
-    /// Moves the end of the log behind an entry, and returns the entry's slot.
+    /// Advances the end of the log past an entry, and returns the entry's slot.
     fn advance_past(&mut self, header: &Header) -> Slot {
         let (key, hash) = (header.key, header.hash());
         if let Some(first_of_file @ None) = self.files.get_mut(&key.slot) {

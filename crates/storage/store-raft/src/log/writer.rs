@@ -12,7 +12,7 @@ use tokio::{sync::mpsc, time::sleep};
 
 use super::Done;
 
-/// The most jobs that the disk works on at a time.
+/// The most writes and rolls that are in flight at a time.
 const IN_FLIGHT_MAX: usize = 64;
 /// The delay before a write to a full or failing disk is retried.
 const DISK_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
@@ -70,7 +70,8 @@ async fn wait_for_space(store: &ShardStore, bytes: u64) {
     }
 }
 
-/// Writes and syncs an entry. A disk error, such as a full disk, is retried without a limit; later entries wait for their report.
+/// Writes and syncs an entry. A disk error, such as a full disk, is retried indefinitely, and later entries are not reported as durable
+/// meanwhile.
 async fn write_with_retries(
     journal: Arc<dyn Journal>,
     entry: Entry,
@@ -93,7 +94,8 @@ async fn write_with_retries(
     }
 }
 
-/// Makes one attempt, and signals the tokens between the write and the sync. If the write fails, they stay for the retry.
+/// Makes one attempt to write an entry, and signals `tokens` between the write and the sync. If the write fails, the tokens are kept for
+/// the retry.
 async fn write(journal: &dyn Journal, entry: Entry, tokens: &mut Vec<Written>) -> Result<(), AppendError> {
     if tokens.is_empty() {
         return journal.append(entry, Written::ignore()).await;
@@ -101,7 +103,7 @@ async fn write(journal: &dyn Journal, entry: Entry, tokens: &mut Vec<Written>) -
     let (written, signal) = Written::channel();
     let mut append = journal.append(entry, written);
     tokio::select! { biased;
-        // The signal may come together with the sync, or not at all.
+        // The journal may signal the write only together with the sync, or not at all.
         appended = &mut append => appended.map(|()| tokens.drain(..).for_each(Written::tell)),
         Ok(()) = signal => {
             tokens.drain(..).for_each(Written::tell);
@@ -110,14 +112,14 @@ async fn write(journal: &dyn Journal, entry: Entry, tokens: &mut Vec<Written>) -
     }
 }
 
-/// Reports the oldest job's result. Breaks if the log can't go on.
+/// Reports the oldest job's result. Returns `Break` if the log can't continue.
 fn report(completion: Completion, durable: &watch::Sender<Slot>) -> ControlFlow<()> {
     match completion {
         Completion::Appended(slot, Ok(()), done) => {
             durable.send_replace(slot.next());
             done(Ok(()));
         }
-        // Another process has taken the log over, so no later entry would be found again.
+        // Another process has taken the log over, so later entries could never be read back.
         Completion::Appended(_, Err(error), done) => {
             done(Err(io::Error::other(error)));
             return ControlFlow::Break(());

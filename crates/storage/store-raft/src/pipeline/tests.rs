@@ -1,4 +1,4 @@
-//! The pipeline against a follower that responds when the test says so.
+//! Tests of the pipeline with a mock follower whose responses the test controls.
 
 use std::{future::pending, time::Duration};
 
@@ -24,7 +24,7 @@ const DELAY: Duration = Duration::from_millis(5);
 #[derive(Default)]
 struct Follower {
     reorders: bool,
-    /// The leader's log has no entries but those that were sent.
+    /// If true, the leader's log has no entries beyond those already sent.
     is_log_sent: bool,
     calls: Mutex<Vec<Option<oneshot::Sender<AppendEntriesResponse<Types>>>>>,
 }
@@ -59,7 +59,7 @@ impl Transport for Follower {
 }
 
 impl Follower {
-    /// A pipeline that has these requests, and waits for more as long as the sender lives.
+    /// Starts a pipeline with `requests`. It waits for more requests as long as the returned sender lives.
     fn stream(
         &self,
         requests: Vec<Request>,
@@ -84,7 +84,7 @@ fn log_id(index: u64) -> Option<LogId> {
     Some(LogId::new_term_index(1, index))
 }
 
-/// A request without entries after this one.
+/// Builds a request without entries, which commits up to the index `prev`.
 fn commit(prev: u64) -> Request {
     Request {
         vote: Vote::new_committed(1, 1),
@@ -94,7 +94,7 @@ fn commit(prev: u64) -> Request {
     }
 }
 
-/// A request with one entry.
+/// Builds a request with one entry, whose value has `bytes` bytes.
 fn append(index: u64, bytes: usize) -> Request {
     let put = Command::Put { name: ValueName::Blob("a".into()), value: vec![vec![0; bytes].into()] };
     let entry = Entry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Normal(put) };

@@ -28,7 +28,7 @@ use crate::{
 
 type Handled<T> = Result<T, ReplicaError>;
 
-/// Responds to a call whose group header has been read.
+/// Handles a call to a group, after its group header has been read.
 pub(super) async fn dispatch(
     node: Weak<Node>,
     group: Arc<Group>,
@@ -76,7 +76,8 @@ async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> Handled<VoteRes
     Ok(response)
 }
 
-/// A replica that was deleted votes only after it has received entries again, and only for a log as long as the one that it had.
+/// Checks that this replica may vote. A replica that was deleted votes only after it has received entries again, and only for a log at
+/// least as long as the one that it had.
 fn check_may_vote(group: &Group, request: &VoteRequest<Types>) -> Handled<()> {
     let index = group.machine.log.index.lock();
     if index.is_blank || request.last_log_id < index.forgotten_end {
@@ -102,7 +103,7 @@ async fn fetch_value(group: &Group, request: ValueRange) -> Handled<Raw> {
     if let Some(value) = group.read(&name, range.clone()).await? {
         return Ok(Raw(flatten(value)));
     }
-    // The value was deleted after the snapshot was taken.
+    // The value was deleted after the snapshot was taken, so read it through the snapshot.
     let saved = group.machine.log.index.lock().saved.clone();
     let stored = saved.and_then(|saved| saved.state.values.get(&name).cloned());
     let stored = stored.ok_or(ReplicaError::ValueGone)?.slice(range);
@@ -122,7 +123,7 @@ async fn fetch_values(group: &Group, names: Vec<ValueName>) -> Handled<Repeated<
             Err(_) => group.read(&name, 0..u64::MAX).await?.ok_or(ReplicaError::BatchValueGone)?,
         };
         values.push(flatten(value));
-        // The next value is in the same payload, or in the next one.
+        // Cache only the last two payloads, because the next value is in the same payload or in the next one.
         while payloads.len() > 2 {
             payloads.pop_first();
         }
@@ -130,7 +131,7 @@ async fn fetch_values(group: &Group, names: Vec<ValueName>) -> Handled<Repeated<
     Ok(Repeated(values))
 }
 
-/// Transfers leadership to a disk, unless it lags: a group takes no writes until its new leader has caught up.
+/// Transfers leadership to a disk, unless its replica lags: a group accepts no writes until its new leader has caught up.
 async fn grant_leadership(group: &Group, to: u64) -> Handled<()> {
     let lags = group.voters().into_iter().flatten().any(|(disk, replica)| disk == to && !replica.is_in_sync);
     if !lags {
@@ -143,7 +144,7 @@ async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> Handled<Rout
     if !group.is_leader() {
         return Ok(Routed::Redirect(group.raft.current_leader().await));
     }
-    // The change runs in its own task, because one that is interrupted would be finished only later.
+    // The change runs in its own task, because an interrupted one would stay half done until a later change.
     let group = Arc::clone(group);
     let result = tokio::spawn(async move { group.set_node(disk, info).await }).await?;
     // Only a refusal is final. After any other error, such as a lost lease, the caller retries.
@@ -158,7 +159,7 @@ async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> Handled<R
     let ValueRange { name, start, bytes } = request;
     group.ensure_linearizable().await?;
     let end = start.saturating_add(bytes.min(PART_BYTES));
-    // Only a value that is read as a whole is verified.
+    // Request the complete value if the range covers it, because only complete values are verified.
     let is_whole = start == 0 && group.find(&name).is_some_and(|stored| stored.bytes() <= end);
     let range = if is_whole { 0..u64::MAX } else { start..end };
     let node = node.upgrade().ok_or_else(closed)?;

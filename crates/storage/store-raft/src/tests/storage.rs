@@ -1,4 +1,4 @@
-//! What a replica reads and writes for a segment of small batches, counted at its disk.
+//! Measures how much a replica reads and writes on its disk for a segment of small batches.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,7 @@ use crate::{
 const BATCH_BYTES: usize = 100;
 const PARTITIONS: usize = 4;
 
-/// A journal that counts its reads, each of which takes and verifies whole entries.
+/// A journal that counts its reads, each of which loads and verifies complete entries.
 struct Counted(Arc<dyn Journal>, Arc<AtomicUsize>);
 
 #[async_trait]
@@ -71,7 +71,8 @@ fn segment() -> ValueName {
 }
 
 impl Replica {
-    /// The log has the batches with partitions mixed, the segment by partition.
+    /// Creates a replica with `count` batches. In the log the partitions are interleaved, and in the segment the batches are grouped by
+    /// partition.
     async fn with_batches(count: usize) -> Self {
         let (folder, entry_reads) = (TempDir::fast(), Arc::new(AtomicUsize::new(0)));
         let over = |journal| Arc::new(Counted(journal, Arc::clone(&entry_reads))) as _;
@@ -105,7 +106,7 @@ impl Replica {
         self.machine.applied.lock().state.values[&segment()].clone()
     }
 
-    /// Lets the log's oldest file leave it as a kept file, as garbage collection does. Returns its first slot.
+    /// Retires the log's oldest file as a kept file, as garbage collection does. Returns its first slot.
     async fn keep_file(&mut self, level: FormatLevel) -> Slot {
         let log = Arc::clone(&self.machine.disk.log);
         let (slots, _) = log.files().remove(0);
@@ -130,7 +131,7 @@ impl Replica {
         bytes
     }
 
-    /// Reads the segment whole, and in ranges that cut batches.
+    /// Checks the segment's bytes by reading it completely, and in ranges that split batches.
     async fn check_bytes(&self) {
         let (disk, stored, end) = (&self.machine.disk, self.stored(), self.expected.len() as u64);
         assert!(flatten(disk.read(&stored).await.expect("it is read")) == self.expected);
@@ -149,7 +150,7 @@ impl Replica {
 async fn batches_are_read_without_their_entries_and_without_a_copy() {
     let replica = Replica::with_batches(40).await;
     let before = replica.entry_reads.load(Ordering::Relaxed);
-    // The first batches of two partitions are neighbours in the log.
+    // The first batches of two partitions are adjacent in the log.
     let ranges: [Range<u64>; 2] = [0..100, 1000..1100];
     let read = replica.machine.disk.read_ranges(&replica.stored(), &ranges).await.expect("they are read");
     assert_eq!(read, [vec![replica.expected.slice(..100)], vec![replica.expected.slice(1000..1100)]]);
@@ -178,7 +179,7 @@ async fn a_segment_of_small_batches_is_written_once_and_has_few_pieces() {
     assert_eq!((usage.log.first(), usage.files.by_key().len()), (None, 1));
     replica.check_bytes().await;
 
-    // Emptying one kept file copies what it has, and leaves the other one alone.
+    // Emptying one kept file copies its live bytes, and leaves the other kept file alone.
     replica.machine.disk.leaving.lock().files.insert(first);
     replica.machine.build_snapshot().await.expect("it is saved");
     replica.machine.disk.log.delete(first).await.expect("it is deleted");

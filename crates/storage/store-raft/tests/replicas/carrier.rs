@@ -1,4 +1,4 @@
-//! The suites of all carriers, over three brokers.
+//! Runs the test suites for storage backends on a cluster of three brokers.
 
 use std::sync::{
     Arc,
@@ -15,10 +15,10 @@ use tokio::sync::Mutex;
 
 use super::Three;
 
-/// A cluster takes a while to begin, and its shards take time as long as it lives: it serves so many scenarios.
+/// The number of scenarios that share one cluster. A cluster is slow to start, but each of its shards costs time for as long as it runs.
 const SHARDS_MAX: u32 = 10;
 
-/// A shard of its own for each scenario.
+/// The test harness, which gives each scenario a new shard in a shared cluster.
 struct Replicated {
     three: Arc<Mutex<Three>>,
     shard: ShardId,
@@ -44,13 +44,13 @@ impl Harness for Replicated {
         Self { three: Arc::clone(three), shard: ShardId(*shards), handles: AtomicU32::new(0) }
     }
 
-    /// Each client is on another broker.
+    /// Returns a driver on the next broker, in round-robin order.
     async fn handle(&self) -> Arc<Arc<dyn Driver>> {
         let number = self.handles.fetch_add(1, Ordering::Relaxed) as usize % 3;
         Arc::new(self.three.lock().await.backend(number).driver(self.shard))
     }
 
-    /// All brokers stop, and start again.
+    /// Stops all brokers, and then starts them again.
     async fn restart(&self) -> Result<(), String> {
         let mut three = self.three.lock().await;
         for number in 0..3 {

@@ -1,4 +1,4 @@
-//! When a put signals `Written` (`acks=1`) before its commit.
+//! Tests of when a put signals `Written` (`acks=1`) before its commit.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -18,10 +18,10 @@ use tokio::{
 use super::{DEADLINE, Three};
 
 const SHARD: ShardId = ShardId(1);
-/// Longer than a leader's lease.
+/// How long to wait for a signal. It is longer than a leader's lease.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// A journal whose appends do not return while somebody has the write lock.
+/// A journal whose appends do not return while the write lock is held.
 pub(super) struct Gated(pub(super) Arc<dyn Journal>, pub(super) Arc<RwLock<()>>);
 
 #[async_trait]
@@ -49,7 +49,7 @@ impl Journal for Gated {
     }
 }
 
-/// An entry of an owner who knows that the slots below `durable` are.
+/// Builds an entry of an owner that knows that all slots below `durable` are durable.
 fn records(epoch: u32, slot: u64, durable: u64) -> Entry {
     let payload = Bytes::from_static(b"records");
     let header = Header {
@@ -68,7 +68,7 @@ fn records(epoch: u32, slot: u64, durable: u64) -> Entry {
     Entry { header, payload: vec![payload] }
 }
 
-/// The entry that replaces the owner of `epoch`.
+/// Builds the takeover entry that replaces the owner of `epoch`.
 fn takeover(epoch: u32, slot: u64) -> Entry {
     let header = Header {
         kind: EntryKind::Takeover,
@@ -89,8 +89,8 @@ async fn fires(signal: oneshot::Receiver<()>) -> bool {
 }
 
 impl Three {
-    /// Puts entries by the first broker while the others' disks are held back. Says which were signalled meanwhile, and which got their
-    /// slots in the end.
+    /// Puts entries through the first broker while the other brokers' disks are stalled. Returns which puts were signaled during the stall,
+    /// and which succeeded in the end.
     async fn put_without_followers(&self, entries: &[Entry]) -> (Vec<bool>, Vec<bool>) {
         let driver = self.backend(0).driver(SHARD);
         let held = (self.gates[1].write().await, self.gates[2].write().await);
@@ -110,8 +110,8 @@ impl Three {
         (signalled, puts.await)
     }
 
-    /// Repeats a scenario, each time in an epoch of its own, until it returns true. It may not while the first broker has yet to get the
-    /// leadership, or if a stall costs it the lease.
+    /// Repeats a scenario, each time in a new epoch, until it returns true. It may return false while the first broker is not yet the
+    /// leader, or if a stall costs that broker its lease.
     async fn repeat<F: Future<Output = bool>>(&self, scenario: impl Fn(u32) -> F) {
         let driver = self.backend(0).driver(SHARD);
         let repeated = async {
@@ -140,7 +140,7 @@ async fn a_leader_signals_written_before_the_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_owner_gets_no_written_signal() {
     let three = &Three::new().await;
-    // The first entry of each round shows that the leader signals at all.
+    // The first entry of each round shows that the leader is signaling at all.
     let scenario = |epoch| async move {
         let entries = [records(epoch, 1, 1), takeover(epoch, 2), records(epoch, 2, 1), records(epoch, 3, 1)];
         let (before, succeeded) = three.put_without_followers(&entries).await;

@@ -1,4 +1,4 @@
-//! The loss of a broker while it founds a group.
+//! Tests the loss of a broker while it bootstraps a group.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn a_group_begins_although_its_first_candidate_is_lost() {
     let candidate = disk_of(&three, 2).await;
     three.stop(2).await;
 
-    // All that the others have heard of shard 7: a request for their votes in term 1, with the founding entry as its log.
+    // The other brokers get only one message about shard 7: a vote request for term 1, from a log with only the founding entry.
     let member = Member { id: UNASSIGNED_ID, secret: Secret::from_passphrase("a secret"), limits: Limits::default() };
     let peers = Peers::new(Env::os(), member);
     for number in 0..2 {

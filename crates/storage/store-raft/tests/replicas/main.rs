@@ -1,4 +1,4 @@
-//! Three brokers over real sockets and disks.
+//! Tests with three brokers on real sockets and disks.
 
 mod carrier;
 mod early_ack;
@@ -19,18 +19,18 @@ use tokio::sync::RwLock;
 
 use crate::early_ack::Gated;
 
-/// A file is small, so that the log is tidied.
+/// The size of a log file. It is small, so that garbage collection runs during the tests.
 const FILE_BYTES: u64 = 1 << 20;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// The port stays free while its broker is stopped. One that the system chose could go to another test.
+/// Listens on a port that stays free while its broker is stopped. A port chosen by the system could be taken by another test.
 async fn listen() -> Box<dyn Listener> {
     let address = format!("127.0.0.1:{}", free_port());
     Env::os().net.listen(&address).await.expect("a port is free")
 }
 
-/// Repeats an idempotent call, as a broker does: a stall and an election may outlast the call's own deadline.
+/// Retries an idempotent call, as a broker does, because a stall and an election may outlast the call's own deadline.
 async fn retried<T, E: Display, F: Future<Output = Result<T, E>>>(call: impl Fn() -> F) -> T {
     let mut last = String::new();
     let succeeded = async {
@@ -53,21 +53,21 @@ async fn log(folder: &Path) -> Opened {
     FileStore::open(disk, &folder.join("log"), LOG_SHARD, options, fatal).await.expect("the log opens")
 }
 
-/// A broker of a cluster.
+/// A running broker of the test cluster.
 struct Broker {
     backend: Arc<dyn Backend>,
     files: Arc<FileStore>,
     log: Arc<dyn Journal>,
 }
 
-/// Three brokers.
+/// A test cluster of three brokers.
 struct Three {
     folders: [TempDir; 3],
     addresses: Vec<String>,
     brokers: [Option<Broker>; 3],
-    /// Why brokers said that they can't go on.
+    /// The fatal errors that brokers have reported.
     ended: Arc<Mutex<Vec<String>>>,
-    /// A write lock holds a broker's disk back.
+    /// One lock for each broker. Holding it for writing stalls that broker's disk.
     gates: [Arc<RwLock<()>>; 3],
 }
 
@@ -139,7 +139,7 @@ impl Three {
         self.start(number, listener).await;
     }
 
-    /// Gives all brokers other addresses while none of them runs.
+    /// Stops all brokers, and restarts them at new addresses.
     async fn move_all(&mut self) {
         for number in 0..3 {
             self.stop(number).await;
@@ -177,7 +177,7 @@ async fn a_replica_whose_raft_has_failed_ends_its_broker() {
     blobs.put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
     three.backend(2).blobs().get("shard-0000/a").await.expect("it is read");
     assert!(three.ended.lock().is_empty());
-    // Another writer takes the log: the replica's next append fails for good.
+    // Another writer takes the log over, so the replica's next append fails permanently.
     let claim = Claim {
         shard: LOG_SHARD,
         writer: 9,
@@ -202,7 +202,7 @@ async fn an_idle_group_replaces_a_dead_leader() {
     let blobs = three.backend(0).blobs();
     retried(|| blobs.put("shard-0000/a", vec!["before".into()])).await;
     drop(blobs);
-    // Idle for long enough that the followers do not tick.
+    // Stay idle until the followers' ticks are switched off.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let leads = |number: &usize| {
         let replication = three.backend(*number).replication(ShardId::CLUSTER);
@@ -217,7 +217,7 @@ async fn an_idle_group_replaces_a_dead_leader() {
         }
     };
     let leader = tokio::time::timeout(DEADLINE, find).await.expect("there is a leader");
-    // It is not closed, so it transfers nothing.
+    // Drop the leader without closing it, so that it does not transfer its leadership.
     let Broker { backend, files, .. } = three.brokers[leader].take().expect("it runs");
     drop(backend);
     files.close().await;

@@ -1,4 +1,4 @@
-//! Changes of the membership while the metadata's group has no working leader.
+//! Tests of membership changes while the metadata group has no working leader.
 
 use std::time::Duration;
 
@@ -42,11 +42,12 @@ async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
     retried(|| operator.retire(disk, true)).await;
 }
 
-/// `klamm cluster replace-disk` waits until the new disk is listed, and then says by this that another disk may go.
+/// `klamm cluster replace-disk` waits until the new disk is listed, and then relies on `is_settled` to report that another disk may be
+/// removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_not_settled_by_what_held_before_a_change() {
     let mut three = Three::new().await;
-    // A group begins with its first write.
+    // A group is bootstrapped by its first write.
     let blobs = three.backend(0).blobs();
     retried(|| blobs.put("shard-0000/a", vec!["a".into()])).await;
     let operator = &Operator::new(Env::os(), three.addresses.clone(), "a secret");

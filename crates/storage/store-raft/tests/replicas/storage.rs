@@ -1,4 +1,4 @@
-//! What replicas write to their disks, and what they keep there.
+//! Tests of what replicas write to their disks and retain there.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use super::{DEADLINE, Three, retried};
 const BLOB_BYTES: usize = 256 << 10;
 
 impl Three {
-    /// The bytes that a broker wrote a second time, or copied for a snapshot.
+    /// Returns the size of a broker's value files, which hold the bytes that it rewrote or copied for a snapshot.
     async fn value_file_bytes(&self, number: usize) -> u64 {
         let (disk, folder) = (Env::os().disk, self.folders[number].path().join("values"));
         let mut bytes = 0;
         for name in disk.list(&folder).await.expect("the folder is there") {
-            // It may have been renamed or deleted since.
+            // The file may have been renamed or deleted since the listing.
             if let Ok(file) = disk.open(&folder.join(name), OpenMode::Read).await {
                 bytes += file.size().await.expect("it has a size");
             }
@@ -26,7 +26,7 @@ impl Three {
         bytes
     }
 
-    /// Waits until a broker's shared log has lost its first file. All of its groups have a snapshot then.
+    /// Waits until a broker's shared log has been trimmed past its first file. All of its groups then have a snapshot.
     async fn wait_for_trim(&self, number: usize) {
         let log = &self.brokers[number].as_ref().expect("it runs").log;
         let trimmed = async {
@@ -37,7 +37,7 @@ impl Three {
         timeout(DEADLINE, trimmed).await.expect("the log is trimmed");
     }
 
-    /// Puts a blob, and waits until it is on the disks of all brokers that run. So their logs grow alike.
+    /// Puts a blob, and waits until all running brokers have it, so that their logs grow at the same rate.
     async fn put_everywhere(&self, number: u8) {
         let (name, value) = (format!("shard-0001/{number}"), Bytes::from(vec![number; BLOB_BYTES]));
         let blobs = self.backend(0).blobs();
@@ -49,8 +49,8 @@ impl Three {
     }
 }
 
-/// Puts a journal entry, and returns the buffer by which the driver knows it. The first put moves the group's leadership to this broker.
-/// A put that meets a change of leader is proposed again, and may find its own entry; then it is read back.
+/// Puts a journal entry, and returns the buffer that the driver remembers for it. The first put moves the group's leadership to this
+/// broker. A put that coincides with a leader change is proposed again and may find its own entry, which is then read back.
 async fn put_entry(driver: &dyn Driver, name: Name, entry: Bytes) -> Result<Bytes, String> {
     let Err(error) = driver.put(name, vec![entry.clone()], Written::ignore()).await else { return Ok(entry) };
     let found = driver.get(name).await.map_err(|why| why.to_string())?;
@@ -107,7 +107,7 @@ async fn a_sealed_segment_is_not_written_again_and_survives_a_restart() {
     for number in 0..24 {
         three.put_everywhere(number).await;
     }
-    // The segment has left the log when it has a piece table, or a copy.
+    // The segment has left the log once it has a piece table or has been copied.
     let has_left = async {
         while three.value_file_bytes(0).await < 1000 {
             sleep(Duration::from_millis(50)).await;
