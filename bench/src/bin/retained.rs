@@ -26,7 +26,7 @@ use klamm_records::ValidBatch;
 use klamm_shard::{Ack, Keep, Partitions, Shard, ShardConfig, grown_file_bytes};
 use klamm_store::{BlobError, BlobInfo, Blobs, Pace, ShardStore, Value};
 use klamm_store_blobs::BlockCache;
-use klamm_store_file::{Fatal, FileStore, Options};
+use klamm_store_file::{FatalHandler, FileStore, Options};
 use klamm_testing::TempDir;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -198,7 +198,7 @@ impl Cli {
 async fn open(store: Store, folder: &Path, file_bytes: u64) -> Outcome<(ShardStore, Option<Arc<FileStore>>)> {
     match store {
         Store::Disk => {
-            let fatal: Fatal = Arc::new(|why: String| panic!("the disk failed: {why}"));
+            let fatal: FatalHandler = Arc::new(|why: String| panic!("the disk failed: {why}"));
             let options = Options { file_bytes: file_bytes.max(1 << 20), ..Options::default() };
             let opened =
                 Box::pin(FileStore::open(Arc::new(OsDisk::default()), folder, SHARD, options, fatal)).await?;

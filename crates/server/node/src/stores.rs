@@ -24,7 +24,7 @@ use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{Backend, Blobs, ConnectError, ShardStore, Usage, memory::MemoryStore};
 use klamm_store_blobs::{BlobSnapshots, BlockCache};
 use klamm_store_file::{
-    DataFolder, DiskSpace, Fatal, FileStore, FolderError, OpenError, Options, SpaceMonitor,
+    DataFolder, DiskSpace, FatalHandler, FileStore, FolderError, OpenError, Options, SpaceMonitor,
 };
 use klamm_store_raft::Replicas;
 pub(crate) use klamm_store_raft::Seed;
@@ -173,7 +173,7 @@ async fn ready(url: &str, backend: &dyn Backend, patience: Patience) -> Result<(
 }
 
 /// Keeps the first reason why nothing may be believed any more.
-fn fatal(failure: &watch::Sender<Option<String>>) -> Fatal {
+fn fatal(failure: &watch::Sender<Option<String>>) -> FatalHandler {
     let failure = failure.clone();
     Arc::new(move |why: String| {
         failure.send_if_modified(|failure| {

@@ -13,23 +13,23 @@ const LOW_SPACE_DIVISOR: u64 = 8;
 
 /// The adaptive amount of space to preallocate ahead of the writer.
 #[derive(Debug, Clone)]
-pub(crate) struct Ahead {
+pub(crate) struct PreallocationWindow {
     bytes: u64,
-    first_bytes: u64,
+    initial_bytes: u64,
     file_bytes: u64,
     reserve_bytes: u64,
 }
 
-impl Ahead {
+impl PreallocationWindow {
     /// Creates a window of the minimum size, which suits an idle shard.
     pub(crate) fn new(options: &Options) -> Self {
         let reserve_bytes = options.reserve();
-        let first_bytes = options.first_bytes.max(2 * reserve_bytes).min(options.file_bytes);
-        Self { bytes: first_bytes, first_bytes, file_bytes: options.file_bytes, reserve_bytes }
+        let initial_bytes = options.initial_bytes.max(2 * reserve_bytes).min(options.file_bytes);
+        Self { bytes: initial_bytes, initial_bytes, file_bytes: options.file_bytes, reserve_bytes }
     }
 
     /// Returns the length to allocate for a file whose entries end at `end`.
-    pub(crate) fn length(&self, end: u64) -> u64 {
+    pub(crate) fn file_length(&self, end: u64) -> u64 {
         // The journal rolls to the next file at the target length, so little space is needed beyond it.
         let length_max = self.bytes.max(self.file_bytes).max(end + self.bytes.min(self.overshoot_bytes()));
         (end + self.bytes).min(length_max).next_multiple_of(BLOCK_BYTES as u64)
@@ -41,7 +41,7 @@ impl Ahead {
     }
 
     /// Returns true if a file with `left` unused bytes must grow.
-    pub(crate) fn is_short(&self, left: u64) -> bool {
+    pub(crate) fn needs_growth(&self, left: u64) -> bool {
         left < (self.bytes / 2).min(self.file_bytes / LOW_SPACE_DIVISOR).max(self.reserve_bytes)
     }
 
@@ -50,14 +50,14 @@ impl Ahead {
         end + self.bytes >= self.file_bytes
     }
 
-    /// Returns true if a file has so much unused space that it is worth truncating it to [`Ahead::length`].
-    pub(crate) fn is_surplus(&self, end: u64, allocated: u64) -> bool {
-        allocated > self.length(end) + self.bytes
+    /// Returns true if a file has so much unused space that it is worth truncating it to [`PreallocationWindow::file_length`].
+    pub(crate) fn is_oversized(&self, end: u64, allocated: u64) -> bool {
+        allocated > self.file_length(end) + self.bytes
     }
 
     /// Returns true if the window is larger than its minimum size.
     pub(crate) fn is_raised(&self) -> bool {
-        self.bytes > self.first_bytes
+        self.bytes > self.initial_bytes
     }
 
     /// Returns a window of twice the size, or of `requested` bytes if that is more. The result is capped at one file with its overshoot.
@@ -67,13 +67,13 @@ impl Ahead {
     }
 
     /// Returns a window capped at the space that the disk can spare, but not below the minimum size.
-    pub(crate) fn within(&self, headroom_bytes: u64) -> Self {
-        Self { bytes: self.bytes.min(headroom_bytes).max(self.first_bytes), ..self.clone() }
+    pub(crate) fn capped_at(&self, headroom_bytes: u64) -> Self {
+        Self { bytes: self.bytes.min(headroom_bytes).max(self.initial_bytes), ..self.clone() }
     }
 
     /// Shrinks the window to the number of bytes that were `written` recently, but not below the minimum size.
-    pub(crate) fn fall_back(&mut self, written: u64) {
-        self.bytes = self.bytes.min(written).max(self.first_bytes);
+    pub(crate) fn shrink_to(&mut self, written: u64) {
+        self.bytes = self.bytes.min(written).max(self.initial_bytes);
     }
 }
 
@@ -82,18 +82,18 @@ mod tests {
     use super::*;
     use crate::format::trailer::TRAILER_BYTES;
 
-    fn ahead(file_bytes: u64) -> Ahead {
-        Ahead::new(&Options { file_bytes, ..Options::default() })
+    fn ahead(file_bytes: u64) -> PreallocationWindow {
+        PreallocationWindow::new(&Options { file_bytes, ..Options::default() })
     }
 
     /// Returns the successive lengths of a file that is filled up to `end` in appends of `step` bytes.
-    fn lengths(ahead: &mut Ahead, end: u64, step: u64) -> Vec<u64> {
-        let mut lengths = vec![ahead.length(0)];
+    fn lengths(ahead: &mut PreallocationWindow, end: u64, step: u64) -> Vec<u64> {
+        let mut lengths = vec![ahead.file_length(0)];
         for end in (0..=end).step_by(step as usize) {
             let allocated = *lengths.last().unwrap();
-            if ahead.is_short(allocated.saturating_sub(end + TRAILER_BYTES as u64)) {
+            if ahead.needs_growth(allocated.saturating_sub(end + TRAILER_BYTES as u64)) {
                 *ahead = ahead.raised(0);
-                lengths.push(ahead.length(end));
+                lengths.push(ahead.file_length(end));
             }
         }
         lengths
@@ -105,7 +105,7 @@ mod tests {
         let lengths: Vec<_> =
             lengths(&mut ahead, 64 << 20, 4096).into_iter().map(|bytes| bytes >> 10).collect();
         assert_eq!(lengths, [512, 1280, 2816, 5888, 12032, 24320, 48896, 65536, 82176]);
-        assert_eq!(ahead.length(32), (80 << 20) + (256 << 10), "the next one is long enough at once");
+        assert_eq!(ahead.file_length(32), (80 << 20) + (256 << 10), "the next one is long enough at once");
     }
 
     #[test]
@@ -114,8 +114,8 @@ mod tests {
             let mut ahead = ahead(file_bytes);
             for _ in 0..20 {
                 for end in (0..2 * file_bytes).step_by((file_bytes / 97) as usize) {
-                    let left = ahead.length(end) - end - TRAILER_BYTES as u64;
-                    assert!(!ahead.is_short(left), "{ahead:?} at {end}: {left}");
+                    let left = ahead.file_length(end) - end - TRAILER_BYTES as u64;
+                    assert!(!ahead.needs_growth(left), "{ahead:?} at {end}: {left}");
                     assert!(left >= ahead.reserve_bytes);
                 }
                 ahead = ahead.raised(0);
@@ -126,12 +126,12 @@ mod tests {
     #[test]
     fn window_shrinks_to_the_recently_written_bytes() {
         let mut ahead = ahead(64 << 20).raised(100 << 20);
-        assert!(ahead.wants_next_file(0) && ahead.is_raised() && !ahead.is_surplus(0, 64 << 20));
-        ahead.fall_back(5 << 20);
-        assert_eq!(ahead.length(0), 5 << 20);
+        assert!(ahead.wants_next_file(0) && ahead.is_raised() && !ahead.is_oversized(0, 64 << 20));
+        ahead.shrink_to(5 << 20);
+        assert_eq!(ahead.file_length(0), 5 << 20);
         assert!(!ahead.wants_next_file(32 << 20) && ahead.wants_next_file(60 << 20));
-        ahead.fall_back(0);
-        assert_eq!(ahead.length(0), 512 << 10);
-        assert!(!ahead.is_raised() && ahead.is_surplus(0, 64 << 20));
+        ahead.shrink_to(0);
+        assert_eq!(ahead.file_length(0), 512 << 10);
+        assert!(!ahead.is_raised() && ahead.is_oversized(0, 64 << 20));
     }
 }

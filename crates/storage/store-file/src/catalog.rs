@@ -15,7 +15,7 @@ use klamm_store::{Key, SegmentId};
 
 use crate::{
     format::trailer::Trailer,
-    keys::{Found, Keys},
+    keys::{EntryLocation, KeyIndex},
 };
 
 /// One journal file.
@@ -29,7 +29,7 @@ pub(crate) struct JournalFile {
     /// The file's trailer; None until the file is sealed.
     pub(crate) sealed: Option<Trailer>,
     /// The locations of the file's entries that the journal may still need.
-    pub(crate) keys: Keys,
+    pub(crate) keys: KeyIndex,
 }
 
 /// All journal files, keyed by their first slots, and all merged segments.
@@ -70,7 +70,7 @@ impl Catalog {
     }
 
     /// Returns the first slot and the key index of each file that may have indexed entries.
-    pub(crate) fn keys(&self) -> impl DoubleEndedIterator<Item = (Slot, &Keys)> {
+    pub(crate) fn keys(&self) -> impl DoubleEndedIterator<Item = (Slot, &KeyIndex)> {
         self.indexed_files.iter().map(|first| (*first, &self.files[first].keys))
     }
 
@@ -84,7 +84,7 @@ impl Catalog {
     }
 
     /// Returns the first slot of the file that holds the entry, and the entry's location in that file.
-    pub(crate) fn find(&self, key: Key) -> Option<(Slot, Found)> {
+    pub(crate) fn find(&self, key: Key) -> Option<(Slot, EntryLocation)> {
         self.keys().rev().find_map(|(first, keys)| Some((first, keys.get(key)?)))
     }
 
@@ -161,7 +161,7 @@ mod tests {
         let mut catalog = Catalog::default();
         for first in 0..100 {
             let file =
-                JournalFile { slots_end: None, end: 0, handle: None, sealed: None, keys: Keys::default() };
+                JournalFile { slots_end: None, end: 0, handle: None, sealed: None, keys: KeyIndex::default() };
             catalog.insert(Slot(first), file);
             assert!(catalog.get_mut(Slot(first)).unwrap().keys.insert(key(first), 0, 96));
         }

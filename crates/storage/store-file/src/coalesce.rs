@@ -15,12 +15,12 @@ const GAP_BYTES_MAX: u64 = 4 << 10;
 const READ_BYTES_MAX: u64 = 5 << 20;
 
 /// The location of a batch to read.
-pub(crate) struct Want {
+pub(crate) struct BatchLocation {
     pub(crate) id: SegmentId,
     pub(crate) position: u64,
     pub(crate) bytes: u64,
     /// The batch's index in the caller's list.
-    pub(crate) number: usize,
+    pub(crate) request_index: usize,
 }
 
 /// One call of [`klamm_env::File::read_ranges`].
@@ -29,14 +29,14 @@ pub(crate) struct FileRead {
     /// The byte ranges to read. They are sorted, and there is at least one.
     pub(crate) ranges: Vec<Range<u64>>,
     /// The batches, each with the index of its range.
-    pub(crate) locations: Vec<(usize, Want)>,
+    pub(crate) locations: Vec<(usize, BatchLocation)>,
     /// The total length of the ranges.
     bytes: u64,
 }
 
 impl FileRead {
     /// Adds a batch that starts at or after all earlier ones. It may be a duplicate, because a forked topic shares batches with its source.
-    fn push(&mut self, location: Want) {
+    fn push(&mut self, location: BatchLocation) {
         let (end, gap) = (location.position + location.bytes, location.bytes.clamp(GAP_BYTES_MIN, GAP_BYTES_MAX));
         match self.ranges.last_mut() {
             Some(last) if location.position <= last.end + gap => {
@@ -53,7 +53,7 @@ impl FileRead {
 }
 
 /// Groups these batches into read calls.
-pub(crate) fn coalesce(mut locations: Vec<Want>) -> Vec<FileRead> {
+pub(crate) fn coalesce(mut locations: Vec<BatchLocation>) -> Vec<FileRead> {
     locations.sort_unstable_by_key(|location| (location.id, location.position));
     let mut reads: Vec<FileRead> = Vec::new();
     for location in locations {
@@ -73,11 +73,11 @@ mod tests {
 
     /// Coalesces batches given as (file, position, bytes), and returns the number of ranges and the bytes of each call.
     fn calls(batches: impl IntoIterator<Item = (u64, u64, u64)>) -> Vec<(usize, u64)> {
-        let locations = batches.into_iter().enumerate().map(|(number, (file, position, bytes))| Want {
+        let locations = batches.into_iter().enumerate().map(|(request_index, (file, position, bytes))| BatchLocation {
             id: SegmentId::sealed(Slot(file)),
             position,
             bytes,
-            number,
+            request_index,
         });
         let reads = coalesce(locations.collect());
         for read in &reads {

@@ -13,9 +13,9 @@ use tokio::sync::oneshot;
 
 use crate::{
     FileStore,
-    error::is_scarce,
+    error::is_resource_exhausted,
     format::head::{self, Heads},
-    read::Missing,
+    read::ReadError,
     writer::Put,
 };
 
@@ -45,14 +45,14 @@ impl Driver for FileStore {
         let mut location = locate();
         if location.is_some_and(|(_, found, end)| found.position + u64::from(found.bytes) > end) {
             // The entry is staged but not written yet, so wait for the flush.
-            self.shared.durable().await.map_err(|error| DriverError(error.to_string()))?;
+            self.shared.wait_until_durable().await.map_err(|error| DriverError(error.to_string()))?;
             location = locate();
         }
         let Some((first, found, end)) = location else { return Ok(None) };
         match self.read_entry(first, found.position, u64::from(found.bytes), end).await {
             Ok(bytes) => Ok(Some(vec![bytes])),
-            Err(Missing::Gone) => Ok(None),
-            Err(Missing::Scarce(message) | Missing::Io(message)) => Err(DriverError(message)),
+            Err(ReadError::Gone) => Ok(None),
+            Err(ReadError::Exhausted(message) | ReadError::Io(message)) => Err(DriverError(message)),
         }
     }
 
@@ -96,8 +96,8 @@ impl Driver for FileStore {
 impl FileStore {
     async fn put_entry(&self, key: Key, value: Value, written: Written) -> Result<(), PutError> {
         if let Err(error) = validate_entry(self.shared.shard, key, &value) {
-            if self.shared.taken(key) {
-                self.shared.durable().await.map_err(|error| PutError::Refused(error.to_string()))?;
+            if self.shared.is_key_taken(key) {
+                self.shared.wait_until_durable().await.map_err(|error| PutError::Refused(error.to_string()))?;
                 return Err(PutError::Exists);
             }
             return Err(PutError::Refused(format!("these are not the bytes of {key:?}: {error}")));
@@ -109,8 +109,8 @@ impl FileStore {
     }
 
     async fn put_head(&self, slot: Slot, value: Value, written: Written) -> Result<(), PutError> {
-        let _guard = self.head_turn.lock().await;
-        let stop_reason = self.shared.writer.lock().dead.clone();
+        let _guard = self.head_lock.lock().await;
+        let stop_reason = self.shared.writer.lock().stop_reason.clone();
         if let Some(reason) = stop_reason {
             return Err(PutError::Refused(reason));
         }
@@ -123,8 +123,8 @@ impl FileStore {
         let path = self.shared.folder.join("head");
         if let Err(error) = self.shared.disk.replace(&path, &head::encode(&heads)).await {
             let message = format!("cannot write {}: {error}", path.display());
-            if !is_scarce(&error) {
-                self.shared.die(message.clone());
+            if !is_resource_exhausted(&error) {
+                self.shared.stop_with_fatal_error(message.clone());
             }
             return Err(PutError::Refused(message));
         }

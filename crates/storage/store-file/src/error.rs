@@ -116,7 +116,7 @@ impl OpenError {
 const TOO_MANY_FILES_ERRNOS: [i32; 2] = [23, 24];
 
 /// Returns true if the disk is full or a quota is exceeded. This is the only write error that is returned to the caller and is not fatal.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -126,11 +126,11 @@ fn is_out_of_descriptors(error: &io::Error) -> bool {
 }
 
 /// Returns true if an operation failed for lack of disk space or file descriptors. Such an error is reported and retried, and is not fatal.
-pub(crate) fn is_scarce(error: &io::Error) -> bool {
-    is_full(error) || is_out_of_descriptors(error)
+pub(crate) fn is_resource_exhausted(error: &io::Error) -> bool {
+    is_disk_full(error) || is_out_of_descriptors(error)
 }
 
-/// Returns advice for the operator on an error for which [`is_scarce`] is true.
+/// Returns advice for the operator on an error for which [`is_resource_exhausted`] is true.
 pub(crate) fn remedy(error: &io::Error) -> &'static str {
     if is_out_of_descriptors(error) {
         "raise the limit of open files (ulimit -n), or lower max.connections"

@@ -14,7 +14,7 @@ use klamm_store::Written;
 use tokio::time::sleep;
 
 use crate::{
-    error::{is_full, is_scarce},
+    error::{is_disk_full, is_resource_exhausted},
     load::{WriteLoad, WINDOW},
     shared::Shared,
     staged::{self, Staged},
@@ -37,7 +37,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 window.set(sleep(WINDOW));
                 continue;
             }
-            () = shared.dirty.notified() => {}
+            () = shared.flush_needed.notified() => {}
         }
         loop {
             let next = shared.writer.lock().staged.pop_front();
@@ -49,7 +49,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             shared.options.consumed(staged.bytes);
             if let Err(error) = flush_with_retries(&shared, &mut tail, &mut staged, &load).await {
                 let path = shared.path(staged.first);
-                shared.die(format!("cannot make {} durable: {error}", path.display()));
+                shared.stop_with_fatal_error(format!("cannot make {} durable: {error}", path.display()));
                 return;
             }
         }
@@ -71,7 +71,7 @@ async fn flush_with_retries(
                 notify_waiters(shared, staged.ticket);
                 return Ok(());
             }
-            Err(error) if is_full(&error) || (is_scarce(&error) && staged.rename.is_some()) => error,
+            Err(error) if is_disk_full(&error) || (is_resource_exhausted(&error) && staged.rename.is_some()) => error,
             Err(error) => return Err(error),
         };
         // Another program may have filled the disk since the last measurement.
@@ -104,7 +104,7 @@ async fn flush(
 ) -> io::Result<()> {
     let mut blocks = match tail.take() {
         Some((first, blocks)) if first == staged.first => blocks,
-        _ => staged::append_state(shared.gate.clone(), &shared.handle_of(staged.first)?, staged.position).await?,
+        _ => staged::append_state(shared.gate.clone(), &shared.unsealed_handle(staged.first)?, staged.position).await?,
     };
     assert_eq!(blocks.end(), staged.position, "entries lie back to back");
     // Zeros are written ahead only into the space reported here, so reporting none disables them under heavy load.
@@ -131,13 +131,13 @@ async fn flush(
 fn notify_waiters(shared: &Shared, ticket: u64) {
     let ready: Vec<_> = {
         let mut writer = shared.writer.lock();
-        if writer.dead.is_some() {
+        if writer.stop_reason.is_some() {
             return;
         }
-        assert!(writer.synced <= ticket && ticket <= writer.staged_ticket, "the synced ticket never decreases");
-        writer.synced = ticket;
+        assert!(writer.synced_ticket <= ticket && ticket <= writer.staged_ticket, "the synced ticket never decreases");
+        writer.synced_ticket = ticket;
         let count = writer.waiters.partition_point(|waiter| waiter.ticket <= ticket);
         writer.waiters.drain(..count).collect()
     };
-    ready.into_iter().for_each(crate::writer::Waiter::notify);
+    ready.into_iter().for_each(crate::writer::SyncWaiter::notify);
 }

@@ -6,7 +6,7 @@ use klamm_store::Key;
 
 /// The location of an entry in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct EntryLocation {
     slot: u64,
     /// The position of the entry's header.
     pub(crate) position: u64,
@@ -14,20 +14,20 @@ pub(crate) struct Found {
     pub(crate) bytes: u32,
 }
 
-const _: () = assert!(size_of::<Found>() <= 24);
+const _: () = assert!(size_of::<EntryLocation>() <= 24);
 
 /// Maps the keys of one file's entries to their locations.
 #[derive(Debug, Default)]
-pub(crate) struct Keys {
-    runs: Vec<(Epoch, Vec<Found>)>,
+pub(crate) struct KeyIndex {
+    runs: Vec<(Epoch, Vec<EntryLocation>)>,
 }
 
-impl Keys {
-    fn run(&self, epoch: Epoch) -> Option<&Vec<Found>> {
+impl KeyIndex {
+    fn run(&self, epoch: Epoch) -> Option<&Vec<EntryLocation>> {
         self.runs.iter().rev().find(|(other, _)| *other == epoch).map(|(_, run)| run)
     }
 
-    pub(crate) fn get(&self, key: Key) -> Option<Found> {
+    pub(crate) fn get(&self, key: Key) -> Option<EntryLocation> {
         let run = self.run(key.epoch)?;
         if run.last().is_none_or(|last| last.slot < key.slot.0) {
             return None;
@@ -45,7 +45,7 @@ impl Keys {
             }
         };
         let run = &mut self.runs[number].1;
-        let location = Found { slot: key.slot.0, position, bytes };
+        let location = EntryLocation { slot: key.slot.0, position, bytes };
         if run.last().is_none_or(|last| last.slot < location.slot) {
             run.push(location);
             return true;
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn insert_find_and_remove() {
-        let mut keys = Keys::default();
+        let mut keys = KeyIndex::default();
         for (number, (epoch, slot)) in
             [(0, 0), (1, 1), (1, 2), (1, 5), (1, 4), (2, 3)].into_iter().enumerate()
         {

@@ -53,4 +53,4 @@ pub use error::{FolderError, OpenError};
 pub use folder::DataFolder;
 pub use open::{Gap, Opened, OpenReport};
 pub use space::{DiskSpace, SpaceMonitor};
-pub use store::{Fatal, FileStore, Options};
+pub use store::{FatalHandler, FileStore, Options};

@@ -16,7 +16,7 @@ use klamm_store::{
     index::{encode_blocks, encode_directory},
 };
 
-use crate::{FileStore, error::is_full, format::trailer::Trailer, shared::Shared};
+use crate::{FileStore, error::is_disk_full, format::trailer::Trailer, shared::Shared};
 
 /// The name of a merged file while it is being written. Opening the shard removes it, like all temporary files.
 const TEMPORARY_FILE: &str = "merge.tmp";
@@ -29,12 +29,12 @@ const THROTTLE_DELAY: Duration = Duration::from_millis(1);
 
 impl FileStore {
     pub(crate) async fn merge_segments(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        let guard = Arc::clone(&self.merge_turn).lock_owned().await;
-        if let Some(reason) = self.shared.writer.lock().dead.clone() {
+        let guard = Arc::clone(&self.merge_lock).lock_owned().await;
+        if let Some(reason) = self.shared.writer.lock().stop_reason.clone() {
             return Err(SegmentError::Io(reason));
         }
         let inputs = self.inputs(merge).await?;
-        let path = self.shared.journal().join(TEMPORARY_FILE);
+        let path = self.shared.journal_dir().join(TEMPORARY_FILE);
         let mut writer = MergeWriter::create(Arc::clone(&self.shared), path, merge.output()?).await?;
         let copied = match merge.copy(self, &inputs, &mut writer).await {
             Ok(()) => writer.finish_run().await,
@@ -126,12 +126,12 @@ impl MergeWriter {
     /// Converts a write or sync error. A full disk is only reported to the caller; any other error also stops the process.
     fn handle_write_error(&self, error: &io::Error) -> SegmentError {
         let message = format!("cannot write {}: {error}", self.path.display());
-        if is_full(error) {
+        if is_disk_full(error) {
             return SegmentError::Io(format!(
                 "{message}; merging needs space for the retained records, and will be retried"
             ));
         }
-        self.shared.die(message.clone());
+        self.shared.stop_with_fatal_error(message.clone());
         SegmentError::Io(message)
     }
 
@@ -175,7 +175,7 @@ impl MergeWriter {
         if let Err(error) = self.shared.disk.rename(&self.path, &path).await {
             // The rename may have taken effect. Remove the file, because a later merge of some of the same inputs does not expect it.
             if let Err(error) = self.shared.disk.remove(&path).await {
-                self.shared.die(format!("cannot remove {}: {error}", path.display()));
+                self.shared.stop_with_fatal_error(format!("cannot remove {}: {error}", path.display()));
             }
             return Err(self.handle_write_error(&error));
         }

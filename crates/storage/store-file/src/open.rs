@@ -19,16 +19,16 @@ use self::{
     candidates::{DiscoveredFile, candidates, check_slots, segment_ids},
 };
 use crate::{
-    Fatal, FileStore, OpenError, Options,
+    FatalHandler, FileStore, OpenError, Options,
     catalog::{Catalog, JournalFile},
     format::{
         file_header::FILE_HEADER_BYTES,
         head::{self, Heads},
     },
-    keys::Keys,
+    keys::KeyIndex,
     open_merged::open_merged,
     scan::{ScanResult, ScanError, entry_bytes, is_takeover, scan},
-    store::Parts,
+    store::RecoveredState,
 };
 
 /// The result of opening a shard's directory.
@@ -78,7 +78,7 @@ impl FileStore {
         folder: &Path,
         shard: ShardId,
         options: Options,
-        fatal: Fatal,
+        fatal: FatalHandler,
     ) -> Result<Opened, OpenError> {
         let (journal, snapshots) = (folder.join("journal"), folder.join("snapshots"));
         for path in [&journal, &snapshots] {
@@ -125,7 +125,7 @@ impl FileStore {
             let (file, from, to) = (path.display(), bytes.start, bytes.end);
             tracing::warn!(shard = shard.0, %file, from, to, "a journal file has invalid bytes between its entries");
         }
-        let recovered = Parts { catalog, writer, heads };
+        let recovered = RecoveredState { catalog, writer, heads };
         let files = Arc::new(Self::start(disk, folder, shard, options, fatal, recovered));
         let store = ShardStore {
             journal: Arc::new(Carrier::new(Arc::clone(&files), shard)),
@@ -154,7 +154,7 @@ async fn recover_file(
         return Err(OpenError::Damaged { path: file.path.clone(), position: file.size, what });
     }
     let limit = file.trailer.as_ref().map_or(file.data_end, |trailer| trailer.entries_end);
-    let (mut keys, mut end, mut scanned) = (Keys::default(), limit, None);
+    let (mut keys, mut end, mut scanned) = (KeyIndex::default(), limit, None);
     if file.trailer.is_none() || slots_end > head {
         let handle = match &file.handle {
             Some(handle) => Arc::clone(handle),
@@ -210,7 +210,7 @@ async fn scan_file(
     shard: ShardId,
     limit: u64,
     head: Slot,
-    keys: &mut Keys,
+    keys: &mut KeyIndex,
 ) -> Result<ScanResult, OpenError> {
     let path = file.path.clone();
     let range = FILE_HEADER_BYTES as u64..limit;

@@ -16,10 +16,10 @@ use crate::{
         file_header::{FILE_HEADER_BYTES, FileHeader},
         trailer::TRAILER_BYTES,
     },
-    keys::Keys,
+    keys::KeyIndex,
     shared::Shared,
     staged::Staged,
-    writer::{After, Need, Put, Spare, Waiter, Waiting, Writer},
+    writer::{SyncResponse, AllocationNeed, Put, SpareFile, SyncWaiter, QueuedOperation, Writer},
 };
 
 /// The error message for a roll that fails because the disk has no space for the next file.
@@ -29,22 +29,22 @@ impl Shared {
     /// Stages the put immediately, or queues it if other operations are waiting or the file must grow first.
     pub(crate) fn submit(&self, put: Put) {
         let mut writer = self.writer.lock();
-        if let Some(reason) = &writer.dead {
+        if let Some(reason) = &writer.stop_reason {
             let _ = put.done.send(Err(PutError::Refused(reason.clone())));
             return;
         }
         if !writer.queue.is_empty() {
-            writer.queue.push_back(Waiting::Put(put));
+            writer.queue.push_back(QueuedOperation::Put(put));
             return;
         }
         match self.try_stage(&mut writer, put) {
-            Some(put) => writer.queue.push_back(Waiting::Put(put)),
-            None if self.full.load(Ordering::Relaxed) || matches!(writer.need_ahead(), Need::Nothing) => {
+            Some(put) => writer.queue.push_back(QueuedOperation::Put(put)),
+            None if self.full.load(Ordering::Relaxed) || matches!(writer.proactive_need(), AllocationNeed::Nothing) => {
                 return;
             }
             None => {}
         }
-        self.work.notify_one();
+        self.preallocation_needed.notify_one();
     }
 
     /// Requests space for `bytes` of entries, and returns a receiver that completes when the allocation has succeeded or failed. Returns
@@ -52,19 +52,19 @@ impl Shared {
     pub(crate) fn submit_reservation(&self, bytes: u64) -> Option<oneshot::Receiver<()>> {
         let mut writer = self.writer.lock();
         let was_full = self.full.load(Ordering::Relaxed) && writer.spare.is_none();
-        if was_full || writer.dead.is_some() || writer.has_room(bytes, self.options.reserve()) {
+        if was_full || writer.stop_reason.is_some() || writer.has_space_for(bytes, self.options.reserve()) {
             return None;
         }
         let (done, receiver) = oneshot::channel();
-        writer.queue.push_back(Waiting::Room { bytes, done });
-        self.work.notify_one();
+        writer.queue.push_back(QueuedOperation::Reservation { bytes, done });
+        self.preallocation_needed.notify_one();
         Some(receiver)
     }
 
     /// Rolls to a new file that starts at slot `at`, or queues the roll until the next file has been created.
     pub(crate) fn submit_roll(&self, at: Slot, done: oneshot::Sender<Result<(), SegmentError>>) {
         let mut writer = self.writer.lock();
-        if let Some(reason) = &writer.dead {
+        if let Some(reason) = &writer.stop_reason {
             let _ = done.send(Err(SegmentError::Io(reason.clone())));
             return;
         }
@@ -75,52 +75,52 @@ impl Shared {
             self.asked.notify_one();
             return;
         }
-        writer.queue.push_back(Waiting::Roll { at, done });
+        writer.queue.push_back(QueuedOperation::Roll { at, done });
         let is_only_operation = writer.queue.len() == 1;
         drop(writer);
-        if is_only_operation && !matches!(self.process_queue(), Need::Nothing) {
-            self.work.notify_one();
+        if is_only_operation && !matches!(self.process_queue(), AllocationNeed::Nothing) {
+            self.preallocation_needed.notify_one();
         }
     }
 
     /// Processes queued operations until the queue is empty or its first operation is blocked. Returns the allocation that would unblock
     /// it.
-    pub(crate) fn process_queue(&self) -> Need {
+    pub(crate) fn process_queue(&self) -> AllocationNeed {
         loop {
             let mut writer = self.writer.lock();
             match writer.queue.pop_front() {
-                None => return Need::Nothing,
-                Some(Waiting::Put(put)) => {
+                None => return AllocationNeed::Nothing,
+                Some(QueuedOperation::Put(put)) => {
                     if let Some(put) = self.try_stage(&mut writer, put) {
-                        writer.queue.push_front(Waiting::Put(put));
-                        return writer.need_of_puts();
+                        writer.queue.push_front(QueuedOperation::Put(put));
+                        return writer.queued_puts_need();
                     }
                 }
-                Some(Waiting::Room { bytes, done }) => {
+                Some(QueuedOperation::Reservation { bytes, done }) => {
                     let reserve = self.options.reserve();
-                    if !writer.has_room(bytes, reserve) {
-                        writer.queue.push_front(Waiting::Room { bytes, done });
-                        return Need::Space { least: bytes + reserve, all: bytes + reserve };
+                    if !writer.has_space_for(bytes, reserve) {
+                        writer.queue.push_front(QueuedOperation::Reservation { bytes, done });
+                        return AllocationNeed::Space { bytes_min: bytes + reserve, bytes_total: bytes + reserve };
                     }
                     let _ = done.send(());
                 }
-                Some(Waiting::Roll { at, done }) if at <= writer.first => {
+                Some(QueuedOperation::Roll { at, done }) if at <= writer.first => {
                     let message = || format!("slot {at} is below the active file's first, {}", writer.first);
                     let result = if at == writer.first { Ok(()) } else { Err(SegmentError::Io(message())) };
                     let _ = done.send(result);
                 }
-                Some(Waiting::Roll { at, done }) if writer.refused.is_some_and(|slot| slot < at) => {
+                Some(QueuedOperation::Roll { at, done }) if writer.refused_slot_min.is_some_and(|slot| slot < at) => {
                     let message = "an entry before the next file was refused, and is not there yet".to_owned();
                     let _ = done.send(Err(SegmentError::Io(message)));
                 }
-                Some(roll @ Waiting::Roll { .. }) if writer.torn || writer.resizing => {
+                Some(roll @ QueuedOperation::Roll { .. }) if writer.torn || writer.resizing => {
                     writer.queue.push_front(roll);
-                    return Need::Space { least: 0, all: 0 };
+                    return AllocationNeed::Space { bytes_min: 0, bytes_total: 0 };
                 }
-                Some(Waiting::Roll { at, done }) => match writer.spare.take() {
+                Some(QueuedOperation::Roll { at, done }) => match writer.spare.take() {
                     None => {
-                        writer.queue.push_front(Waiting::Roll { at, done });
-                        return Need::NextFile;
+                        writer.queue.push_front(QueuedOperation::Roll { at, done });
+                        return AllocationNeed::NextFile;
                     }
                     Some(spare) => {
                         self.switch_to_spare(&mut writer, spare, at);
@@ -136,23 +136,23 @@ impl Shared {
     pub(crate) fn refuse_next(&self, reason: &str) {
         let mut writer = self.writer.lock();
         match writer.queue.pop_front() {
-            Some(Waiting::Roll { done, .. }) => drop(done.send(Err(SegmentError::Full(reason.to_owned())))),
-            Some(Waiting::Put(put)) => {
-                writer.note_refused(std::iter::once(put.key.slot));
-                Waiting::Put(put).refuse(reason);
+            Some(QueuedOperation::Roll { done, .. }) => drop(done.send(Err(SegmentError::Full(reason.to_owned())))),
+            Some(QueuedOperation::Put(put)) => {
+                writer.record_refused(std::iter::once(put.key.slot));
+                QueuedOperation::Put(put).refuse(reason);
                 writer.refuse_queue(reason);
             }
-            Some(reservation @ Waiting::Room { .. }) => reservation.refuse(reason),
+            Some(reservation @ QueuedOperation::Reservation { .. }) => reservation.refuse(reason),
             None => {}
         }
     }
 
     /// Stages the put, or responds with `Exists` if its key is taken. Returns the put if the file must grow first.
     fn try_stage(&self, writer: &mut Writer, put: Put) -> Option<Put> {
-        if self.taken(put.key) {
+        if self.is_key_taken(put.key) {
             // A caller that put the same bytes before may take `Exists` to mean "durable", so this response also waits for the sync.
-            let waiter = Waiter { ticket: writer.staged_ticket, done: put.done, after: After::Exists };
-            if writer.synced == writer.staged_ticket {
+            let waiter = SyncWaiter { ticket: writer.staged_ticket, done: put.done, response: SyncResponse::Exists };
+            if writer.synced_ticket == writer.staged_ticket {
                 waiter.notify();
             } else {
                 writer.waiters.push_back(waiter);
@@ -162,7 +162,7 @@ impl Shared {
         if u64::from(put.bytes) > writer.space_left() {
             return Some(put);
         }
-        writer.refused = writer.refused.filter(|slot| *slot < put.key.slot);
+        writer.refused_slot_min = writer.refused_slot_min.filter(|slot| *slot < put.key.slot);
         let position = writer.end;
         writer.end += u64::from(put.bytes);
         writer.put_bytes += u64::from(put.bytes);
@@ -176,9 +176,9 @@ impl Shared {
             assert!(file.keys.insert(put.key, position, put.bytes), "the key was free");
         }
         writer.stage(position, put.value, Some((put.key, put.written)), None);
-        writer.waiters.push_back(Waiter { ticket: writer.staged_ticket, done: put.done, after: After::Written });
-        self.publish(writer);
-        self.dirty.notify_one();
+        writer.waiters.push_back(SyncWaiter { ticket: writer.staged_ticket, done: put.done, response: SyncResponse::Written });
+        self.publish_gauges(writer);
+        self.flush_needed.notify_one();
         None
     }
 
@@ -204,7 +204,7 @@ impl Shared {
         let mut keys: Vec<_> =
             std::iter::once(failed).chain(&later).flat_map(|staged| staged.keys.iter().copied()).collect();
         keys.sort_unstable();
-        writer.note_refused(keys.iter().map(|key| key.slot));
+        writer.record_refused(keys.iter().map(|key| key.slot));
         {
             let mut catalog = self.catalog.lock();
             let file = catalog.get_mut(writer.first).expect("the active file is in the catalog");
@@ -215,13 +215,13 @@ impl Shared {
             let _ = waiter.done.send(Err(PutError::Refused(reason.clone())));
         }
         writer.refuse_queue(&reason);
-        (writer.end, writer.torn, writer.synced) = (failed.position, true, writer.staged_ticket);
-        self.publish(&writer);
+        (writer.end, writer.torn, writer.synced_ticket) = (failed.position, true, writer.staged_ticket);
+        self.publish_gauges(&writer);
         true
     }
 
     /// Makes the spare file the active file, starting at slot `at`.
-    fn switch_to_spare(&self, writer: &mut Writer, spare: Spare, at: Slot) {
+    fn switch_to_spare(&self, writer: &mut Writer, spare: SpareFile, at: Slot) {
         assert!(at > writer.first, "files follow each other");
         let header = FileHeader { shard: self.shard, first: at }.encode();
         {
@@ -232,7 +232,7 @@ impl Shared {
             let handle = Some(Arc::clone(&spare.file));
             catalog.insert(
                 at,
-                JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: Keys::default() },
+                JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: KeyIndex::default() },
             );
         }
         writer.first = at;
@@ -241,8 +241,8 @@ impl Shared {
         writer.allocated = spare.bytes;
         writer.torn = false;
         writer.stage(0, vec![Bytes::copy_from_slice(&header)], None, Some((spare.path, self.path(at))));
-        self.publish(writer);
-        self.dirty.notify_one();
-        self.work.notify_one();
+        self.publish_gauges(writer);
+        self.flush_needed.notify_one();
+        self.preallocation_needed.notify_one();
     }
 }

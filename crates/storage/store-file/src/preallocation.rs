@@ -15,7 +15,7 @@ use klamm_env::Backoff;
 use tokio::time::{Sleep, sleep};
 
 pub(crate) use self::next_file::create_spare;
-use crate::{shared::Shared, writer::Need};
+use crate::{shared::Shared, writer::AllocationNeed};
 
 /// The delay before a preallocation that found the disk full is retried.
 const DISK_FULL_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
@@ -30,24 +30,24 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut backoff = pin!(sleep(Duration::ZERO));
     loop {
         let queued = shared.process_queue();
-        let is_queued = !matches!(queued, Need::Nothing);
+        let is_queued = !matches!(queued, AllocationNeed::Nothing);
         let need = match queued {
-            Need::Nothing if !shared.full.load(Ordering::Relaxed) => shared.writer.lock().need_ahead(),
+            AllocationNeed::Nothing if !shared.full.load(Ordering::Relaxed) => shared.writer.lock().proactive_need(),
             queued => queued,
         };
         let (context, result) = match need {
-            Need::Nothing => {
+            AllocationNeed::Nothing => {
                 wait_for_work(&shared, backoff.as_mut()).await;
                 continue;
             }
-            Need::Space { least, all } => (GROW_FAILED, length::grow(&shared, least, all).await),
-            Need::SpaceAhead => (GROW_FAILED, length::grow_ahead(&shared).await),
-            Need::NextFile => (NEXT_FILE_FAILED, next_file::create(&shared).await),
+            AllocationNeed::Space { bytes_min, bytes_total } => (GROW_FAILED, length::grow(&shared, bytes_min, bytes_total).await),
+            AllocationNeed::SpaceAhead => (GROW_FAILED, length::grow_ahead(&shared).await),
+            AllocationNeed::NextFile => (NEXT_FILE_FAILED, next_file::create(&shared).await),
         };
         if let Err(error) = result {
-            shared.has_no_space(context, &error);
+            shared.handle_allocation_error(context, &error);
             if let Err(error) = length::restore_reserve(&shared).await {
-                shared.has_no_space(GROW_FAILED, &error);
+                shared.handle_allocation_error(GROW_FAILED, &error);
             }
             if is_queued {
                 shared.refuse_next(&format!("{context}: {error}"));
@@ -71,11 +71,11 @@ async fn wait_for_work(shared: &Shared, mut backoff: Pin<&mut Sleep>) {
     };
     tokio::select! {
         biased;
-        () = shared.work.notified() => {}
+        () = shared.preallocation_needed.notified() => {}
         () = retry_requested, if shared.full.load(Ordering::Relaxed) => shared.full.store(false, Ordering::Relaxed),
         () = sleep(SHRINK_INTERVAL), if has_surplus => {
             if let Err(error) = length::release_surplus(shared, put_bytes_before).await {
-                shared.has_no_space("cannot give back space", &error);
+                shared.handle_allocation_error("cannot give back space", &error);
             }
         }
     }

@@ -21,8 +21,8 @@ use quick_cache::{
 
 use crate::{
     FileStore, Options,
-    coalesce::{FileRead, Want, coalesce},
-    error::is_scarce,
+    coalesce::{FileRead, BatchLocation, coalesce},
+    error::is_resource_exhausted,
 };
 
 /// Entries are read in chunks of this size.
@@ -58,10 +58,10 @@ struct ReadAhead {
 }
 
 /// An error from opening or reading a journal file or a segment.
-pub(crate) enum Missing {
+pub(crate) enum ReadError {
     Gone,
     /// A temporary failure: the file could not be opened for lack of file descriptors or disk space.
-    Scarce(String),
+    Exhausted(String),
     Io(String),
 }
 
@@ -111,11 +111,11 @@ impl Reader {
 
 impl FileStore {
     /// Returns a handle for a file, and opens the file if no handle is cached.
-    pub(crate) async fn handle(&self, id: SegmentId) -> Result<Arc<dyn File>, Missing> {
+    pub(crate) async fn handle(&self, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
         {
             let catalog = self.shared.catalog.lock();
             if !catalog.contains(id) {
-                return Err(Missing::Gone);
+                return Err(ReadError::Gone);
             }
             let file = catalog.get(id.first).filter(|_| id.generation == 0);
             if let Some(handle) = file.and_then(|file| file.handle.as_ref()) {
@@ -129,9 +129,9 @@ impl FileStore {
         let message = |error: &io::Error| format!("cannot open {}: {error}", path.display());
         let file =
             self.shared.disk.open(&path, OpenMode::Read).await.map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => Missing::Gone,
-                _ if is_scarce(&error) => Missing::Scarce(message(&error)),
-                _ => Missing::Io(message(&error)),
+                io::ErrorKind::NotFound => ReadError::Gone,
+                _ if is_resource_exhausted(&error) => ReadError::Exhausted(message(&error)),
+                _ => ReadError::Io(message(&error)),
             })?;
         self.reader.cache_handle(id, Arc::clone(&file));
         if !self.shared.catalog.lock().contains(id) {
@@ -148,7 +148,7 @@ impl FileStore {
         position: u64,
         bytes: u64,
         end: u64,
-    ) -> Result<Bytes, Missing> {
+    ) -> Result<Bytes, ReadError> {
         if let Some(ahead) = &*self.reader.ahead.lock()
             && ahead.first == first
             && let Some(from) = position.checked_sub(ahead.position)
@@ -160,7 +160,7 @@ impl FileStore {
         let read_bytes = if bytes > READ_AHEAD_BYTES / 2 { bytes } else { READ_AHEAD_BYTES.min(end - position) };
         let read = file.read_at(position, read_bytes as usize).await;
         let read = read.map_err(|error| {
-            Missing::Io(format!(
+            ReadError::Io(format!(
                 "cannot read {} at byte {position}: {error}",
                 self.shared.path(first).display()
             ))
@@ -212,10 +212,10 @@ impl FileStore {
     }
 
     /// Resolves batches to files and positions. Fails on the first batch whose journal entry no longer exists or is too short.
-    fn locate_batches(&self, batches: &[BatchAt]) -> Result<Vec<Want>, SegmentError> {
+    fn locate_batches(&self, batches: &[BatchAt]) -> Result<Vec<BatchLocation>, SegmentError> {
         let catalog = self.shared.catalog.lock();
         let mut locations = Vec::with_capacity(batches.len());
-        for (number, batch) in batches.iter().enumerate() {
+        for (request_index, batch) in batches.iter().enumerate() {
             let bytes = u64::from(batch.bytes);
             let (id, position) = match batch.place {
                 Place::Segment { id, position } => (id, position),
@@ -231,7 +231,7 @@ impl FileStore {
                     (id, found.position + at)
                 }
             };
-            locations.push(Want { id, position, bytes, number });
+            locations.push(BatchLocation { id, position, bytes, request_index });
         }
         Ok(locations)
     }
@@ -250,17 +250,17 @@ impl FileStore {
                 return Err(SegmentError::Damaged { id, what: message });
             }
         }
-        let slice = |(range, location): (usize, Want)| {
+        let slice = |(range, location): (usize, BatchLocation)| {
             let at = (location.position - ranges[range].start) as usize;
-            (location.number, pieces[range].slice(at..at + location.bytes as usize))
+            (location.request_index, pieces[range].slice(at..at + location.bytes as usize))
         };
         Ok(locations.into_iter().map(slice).collect())
     }
 }
 
-pub(crate) fn segment_error(id: SegmentId, error: Missing) -> SegmentError {
+pub(crate) fn segment_error(id: SegmentId, error: ReadError) -> SegmentError {
     match error {
-        Missing::Gone => SegmentError::Gone(id),
-        Missing::Scarce(message) | Missing::Io(message) => SegmentError::Io(message),
+        ReadError::Gone => SegmentError::Gone(id),
+        ReadError::Exhausted(message) | ReadError::Io(message) => SegmentError::Io(message),
     }
 }

@@ -18,9 +18,9 @@ use tokio::sync::oneshot;
 use crate::{
     FileStore,
     catalog::{Catalog, JournalFile},
-    error::is_full,
+    error::is_disk_full,
     format::trailer::Trailer,
-    read::Missing,
+    read::ReadError,
 };
 
 /// The most index bytes that are written before yielding to other tasks.
@@ -70,9 +70,9 @@ impl Segments for FileStore {
         slots: Range<Slot>,
         mut batches: Vec<(PartitionId, BatchAt)>,
     ) -> Result<SegmentInfo, SegmentError> {
-        let _guard = self.seal_turn.lock().await;
+        let _guard = self.seal_lock.lock().await;
         let id = SegmentId::sealed(slots.start);
-        self.shared.durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
+        self.shared.wait_until_durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
         let (file, entries_end) = self.resolve_positions(id, &slots, &mut batches).await?;
         let (mut index, extents) = encode_blocks(entries_end, &batches);
         let directory_at = entries_end + index.len() as u64;
@@ -89,8 +89,8 @@ impl Segments for FileStore {
         };
         if let Err(error) = write_footer(&file, &index, &trailer).await {
             let message = format!("cannot seal {}: {error}", self.shared.path(slots.start).display());
-            if !is_full(&error) {
-                self.shared.die(message.clone());
+            if !is_disk_full(&error) {
+                self.shared.stop_with_fatal_error(message.clone());
             }
             return Err(SegmentError::Io(message));
         }
@@ -108,7 +108,7 @@ impl Segments for FileStore {
 
     async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
         // Wait for a merge that is committing: it holds this lock until its segment is in the catalog, even if its caller was canceled.
-        let _guard = self.merge_turn.lock().await;
+        let _guard = self.merge_lock.lock().await;
         let segments = self.shared.catalog.lock().segments();
         let reads: Vec<_> = segments.into_iter().map(|(id, trailer)| self.read_info(id, trailer)).collect();
         let infos: Vec<Option<SegmentInfo>> =
@@ -122,7 +122,7 @@ impl Segments for FileStore {
 
     async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
         // Wait for a merge that is committing, as `list` does.
-        let _guard = self.merge_turn.lock().await;
+        let _guard = self.merge_lock.lock().await;
         let mut segments = self.shared.catalog.lock().segments();
         segments.retain(|(id, _)| skipped.binary_search(id).is_err());
         let reads: Vec<_> =
@@ -159,8 +159,8 @@ impl Segments for FileStore {
     }
 
     async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
-        let _guard = self.seal_turn.lock().await;
-        self.shared.durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
+        let _guard = self.seal_lock.lock().await;
+        self.shared.wait_until_durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
         if id.generation > 0 {
             return self.delete_merged(id).await;
         }
@@ -249,9 +249,9 @@ impl FileStore {
         let damaged = |what| SegmentError::Damaged { id, what };
         let file = match self.handle(id).await {
             Ok(file) => file,
-            Err(Missing::Gone) => return Ok(None),
-            Err(Missing::Scarce(what)) => return Err(SegmentError::Io(what)),
-            Err(Missing::Io(what)) => return Err(damaged(what)),
+            Err(ReadError::Gone) => return Ok(None),
+            Err(ReadError::Exhausted(what)) => return Err(SegmentError::Io(what)),
+            Err(ReadError::Io(what)) => return Err(damaged(what)),
         };
         let read = file.read_at(trailer.directory_at, trailer.directory_bytes as usize).await;
         let path = self.shared.segment_path(id);

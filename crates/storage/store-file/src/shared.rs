@@ -17,11 +17,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::{
-    Fatal, Options,
+    FatalHandler, Options,
     catalog::Catalog,
-    error::{is_scarce, remedy},
+    error::{is_resource_exhausted, remedy},
     format::{file_header::FILE_HEADER_BYTES, head::Heads, name::file_name},
-    writer::{After, Waiter, Writer},
+    writer::{SyncResponse, SyncWaiter, Writer},
 };
 
 /// The reserve divided by this number is set aside for takeovers and checkpoints only.
@@ -33,24 +33,24 @@ pub(crate) struct Shared {
     pub(crate) folder: PathBuf,
     pub(crate) shard: ShardId,
     pub(crate) options: Options,
-    pub(crate) fatal: Fatal,
+    pub(crate) fatal: FatalHandler,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) catalog: Mutex<Catalog>,
     pub(crate) heads: Mutex<Heads>,
     /// Closed when the store is closed or dropped, which blocks all further appends.
     pub(crate) gate: Gate,
     /// Wakes the flush task when entries are staged.
-    pub(crate) dirty: Notify,
+    pub(crate) flush_needed: Notify,
     /// Wakes the preallocation task when there may be something to allocate.
-    pub(crate) work: Notify,
+    pub(crate) preallocation_needed: Notify,
     /// Asks the preallocation task to retry on a full disk, because space is wanted or was freed.
     pub(crate) asked: Notify,
     /// Held while the active file is being resized.
-    pub(crate) resize_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) resize_lock: Arc<tokio::sync::Mutex<()>>,
     /// True from a failed allocation until the next retry; nothing is allocated proactively meanwhile. Implies `last_allocation_failed`.
     pub(crate) full: AtomicBool,
     /// True if the most recent allocation failed for lack of space or file descriptors.
-    pub(crate) is_scarce: AtomicBool,
+    pub(crate) last_allocation_failed: AtomicBool,
     pub(crate) active_bytes: AtomicU64,
     pub(crate) room: AtomicU64,
     pub(crate) room_owed: AtomicU64,
@@ -65,7 +65,7 @@ pub(crate) struct Shared {
 pub(crate) enum SyncError {
     /// The store had already stopped, with this message.
     #[error("{0}")]
-    Dead(String),
+    Stopped(String),
     #[error(transparent)]
     Write(PutError),
     #[error("the store is closed")]
@@ -73,7 +73,7 @@ pub(crate) enum SyncError {
 }
 
 impl Shared {
-    pub(crate) fn journal(&self) -> PathBuf {
+    pub(crate) fn journal_dir(&self) -> PathBuf {
         self.folder.join("journal")
     }
 
@@ -92,11 +92,11 @@ impl Shared {
 
     /// Returns the path of a segment's file.
     pub(crate) fn segment_path(&self, id: SegmentId) -> PathBuf {
-        self.journal().join(file_name(id))
+        self.journal_dir().join(file_name(id))
     }
 
     /// Returns the open handle of an unsealed file, for reading.
-    pub(crate) fn handle_of(&self, first: Slot) -> io::Result<Arc<dyn File>> {
+    pub(crate) fn unsealed_handle(&self, first: Slot) -> io::Result<Arc<dyn File>> {
         let handle = self.catalog.lock().get(first).and_then(|file| file.handle.clone());
         handle.ok_or_else(|| io::Error::other("the file is not open"))
     }
@@ -107,17 +107,17 @@ impl Shared {
     }
 
     /// Returns true if the key can't be put any more: its entry exists, or its slot was trimmed.
-    pub(crate) fn taken(&self, key: Key) -> bool {
+    pub(crate) fn is_key_taken(&self, key: Key) -> bool {
         key.slot < self.head_slot() || self.catalog.lock().find(key).is_some()
     }
 
     /// Updates `active_bytes`, `room` and `room_owed` from the writer's state, so that they can be read without its lock.
-    pub(crate) fn publish(&self, writer: &Writer) {
+    pub(crate) fn publish_gauges(&self, writer: &Writer) {
         self.active_bytes.store(writer.end - FILE_HEADER_BYTES as u64, Ordering::Relaxed);
         let left = writer.space_left();
         let (room, owed) = match &writer.spare {
             // While allocations succeed, the capacity is unlimited: a put of any size just waits for the file to grow.
-            _ if !self.is_scarce.load(Ordering::Relaxed) => (u64::MAX, u64::MAX),
+            _ if !self.last_allocation_failed.load(Ordering::Relaxed) => (u64::MAX, u64::MAX),
             Some(spare) => {
                 let room = left + spare.bytes - FILE_HEADER_BYTES as u64;
                 (room, room)
@@ -132,13 +132,13 @@ impl Shared {
     }
 
     /// Stops the store after a fatal error. Rejects all pending and future writes, and calls the `fatal` handler to stop the process.
-    pub(crate) fn die(&self, message: String) {
+    pub(crate) fn stop_with_fatal_error(&self, message: String) {
         {
             let mut writer = self.writer.lock();
-            if writer.dead.is_some() {
+            if writer.stop_reason.is_some() {
                 return;
             }
-            writer.dead = Some(message.clone());
+            writer.stop_reason = Some(message.clone());
             writer.refuse_all(&message);
         }
         tracing::error!(shard = self.shard.0, "{message}; the process must end");
@@ -150,23 +150,23 @@ impl Shared {
         let mut writer = self.writer.lock();
         let reason = "the store is closed".to_owned();
         writer.refuse_all(&reason);
-        writer.dead.get_or_insert(reason);
+        writer.stop_reason.get_or_insert(reason);
     }
 
     /// Records a successful allocation, which ends the disk-full state.
-    pub(crate) fn has_space(&self, writer: &Writer) {
+    pub(crate) fn record_allocation_success(&self, writer: &Writer) {
         self.full.store(false, Ordering::Relaxed);
-        if self.is_scarce.swap(false, Ordering::Relaxed) {
+        if self.last_allocation_failed.swap(false, Ordering::Relaxed) {
             tracing::info!(shard = self.shard.0, "the disk has space again");
         }
-        self.publish(writer);
+        self.publish_gauges(writer);
     }
 
     /// Handles a failed allocation. A lack of space or file descriptors pauses preallocation until a retry; any other error stops the
     /// process.
-    pub(crate) fn has_no_space(&self, context: &str, error: &io::Error) {
-        if !is_scarce(error) {
-            self.die(format!("{context} in {}: {error}", self.folder.display()));
+    pub(crate) fn handle_allocation_error(&self, context: &str, error: &io::Error) {
+        if !is_resource_exhausted(error) {
+            self.stop_with_fatal_error(format!("{context} in {}: {error}", self.folder.display()));
             return;
         }
         self.options.measure_soon();
@@ -174,8 +174,8 @@ impl Shared {
             // Hold the writer's lock, so that a submitter that sees the disk-full state also sees the updated capacity.
             let writer = self.writer.lock();
             self.full.store(true, Ordering::Relaxed);
-            let is_first_failure = !self.is_scarce.swap(true, Ordering::Relaxed);
-            self.publish(&writer);
+            let is_first_failure = !self.last_allocation_failed.swap(true, Ordering::Relaxed);
+            self.publish_gauges(&writer);
             is_first_failure
         };
         if is_first_failure {
@@ -190,20 +190,20 @@ impl Shared {
     }
 
     /// Waits until all entries that were staged before this call are durable.
-    pub(crate) async fn durable(&self) -> Result<(), SyncError> {
+    pub(crate) async fn wait_until_durable(&self) -> Result<(), SyncError> {
         let (done, receiver) = oneshot::channel();
         {
             let mut writer = self.writer.lock();
-            if let Some(reason) = &writer.dead {
-                return Err(SyncError::Dead(reason.clone()));
+            if let Some(reason) = &writer.stop_reason {
+                return Err(SyncError::Stopped(reason.clone()));
             }
-            if writer.synced == writer.staged_ticket {
+            if writer.synced_ticket == writer.staged_ticket {
                 return Ok(());
             }
             let ticket = writer.staged_ticket;
-            writer.waiters.push_back(Waiter { ticket, done, after: After::Written });
+            writer.waiters.push_back(SyncWaiter { ticket, done, response: SyncResponse::Written });
         }
-        self.dirty.notify_one();
+        self.flush_needed.notify_one();
         match receiver.await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(SyncError::Write(error)),

@@ -8,7 +8,7 @@ use klamm_store::{SnapshotError, Snapshots};
 
 use crate::{
     FileStore,
-    error::is_scarce,
+    error::is_resource_exhausted,
     format::{
         FormatError,
         chunk::{self, CHUNK_POSITION, chunk_name, file_name},
@@ -19,11 +19,11 @@ use crate::{
 impl Snapshots for FileStore {
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), SnapshotError> {
         let path = self.chunk_path(name)?;
-        let _guard = self.snapshot_turn.lock().await;
+        let _guard = self.snapshot_lock.lock().await;
         self.shared.disk.replace(&path, &chunk::encode(&bytes)).await.map_err(|error| {
             let what = format!("cannot write {}: {error}", path.display());
-            if !is_scarce(&error) {
-                self.shared.die(what.clone());
+            if !is_resource_exhausted(&error) {
+                self.shared.stop_with_fatal_error(what.clone());
             }
             io_error(name, what)
         })
@@ -37,7 +37,7 @@ impl Snapshots for FileStore {
             let what = format!("cannot read {}: {error}", path.display());
             match error.kind() {
                 io::ErrorKind::NotFound => SnapshotError::Missing(name.to_owned()),
-                _ if is_scarce(&error) => io_error(name, what),
+                _ if is_resource_exhausted(&error) => io_error(name, what),
                 // Any other read error is unlikely to go away, so report it as damage.
                 _ => damaged(what),
             }

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The handler that is called with the reason when the process must stop, because the state on disk can no longer be trusted.
-pub type Fatal = Arc<dyn Fn(String) + Send + Sync>;
+pub type FatalHandler = Arc<dyn Fn(String) + Send + Sync>;
 
 /// The settings of a shard's file store.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub struct Options {
     /// The target length of a journal file. A file may grow beyond it.
     pub file_bytes: u64,
     /// The space that is preallocated for a new file; at least twice the reserve is used. The amount grows with the load.
-    pub first_bytes: u64,
+    pub initial_bytes: u64,
     /// The space held back on a full disk for entries that free space. At most a quarter of `file_bytes` is used.
     pub reserve_bytes: u64,
     /// The most sealed files that are kept open.
@@ -42,7 +42,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             file_bytes: 64 << 20,
-            first_bytes: 0,
+            initial_bytes: 0,
             reserve_bytes: 256 << 10,
             handles_max: 64,
             index_cache_bytes: 8 << 20,
@@ -77,15 +77,15 @@ impl Options {
 pub struct FileStore {
     pub(crate) shared: Arc<Shared>,
     pub(crate) reader: Reader,
-    pub(crate) head_turn: tokio::sync::Mutex<()>,
-    pub(crate) seal_turn: tokio::sync::Mutex<()>,
-    pub(crate) snapshot_turn: tokio::sync::Mutex<()>,
-    pub(crate) merge_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) head_lock: tokio::sync::Mutex<()>,
+    pub(crate) seal_lock: tokio::sync::Mutex<()>,
+    pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
+    pub(crate) merge_lock: Arc<tokio::sync::Mutex<()>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// The state that `open` recovered from the directory.
-pub(crate) struct Parts {
+pub(crate) struct RecoveredState {
     pub(crate) catalog: Catalog,
     pub(crate) writer: Writer,
     pub(crate) heads: Heads,
@@ -97,8 +97,8 @@ impl FileStore {
         folder: &Path,
         shard: ShardId,
         options: Options,
-        fatal: Fatal,
-        recovered: Parts,
+        fatal: FatalHandler,
+        recovered: RecoveredState,
     ) -> Self {
         let reader = Reader::new(&options);
         let shared = Arc::new(Shared {
@@ -111,12 +111,12 @@ impl FileStore {
             catalog: Mutex::new(recovered.catalog),
             heads: Mutex::new(recovered.heads),
             gate: Gate::default(),
-            dirty: Notify::new(),
-            work: Notify::new(),
+            flush_needed: Notify::new(),
+            preallocation_needed: Notify::new(),
             asked: Notify::new(),
-            resize_turn: Arc::default(),
+            resize_lock: Arc::default(),
             full: AtomicBool::new(false),
-            is_scarce: AtomicBool::new(false),
+            last_allocation_failed: AtomicBool::new(false),
             active_bytes: AtomicU64::new(0),
             room: AtomicU64::new(0),
             room_owed: AtomicU64::new(0),
@@ -124,8 +124,8 @@ impl FileStore {
             newer_segments: klamm_store::NewerSet::default(),
             newer_chunks: klamm_store::NewerSet::default(),
         });
-        shared.publish(&shared.writer.lock());
-        shared.dirty.notify_one();
+        shared.publish_gauges(&shared.writer.lock());
+        shared.flush_needed.notify_one();
         let tasks = vec![
             tokio::spawn(flush::run(Arc::clone(&shared))),
             tokio::spawn(preallocation::run(Arc::clone(&shared))),
@@ -133,10 +133,10 @@ impl FileStore {
         Self {
             shared,
             reader,
-            head_turn: tokio::sync::Mutex::default(),
-            seal_turn: tokio::sync::Mutex::default(),
-            snapshot_turn: tokio::sync::Mutex::default(),
-            merge_turn: Arc::default(),
+            head_lock: tokio::sync::Mutex::default(),
+            seal_lock: tokio::sync::Mutex::default(),
+            snapshot_lock: tokio::sync::Mutex::default(),
+            merge_lock: Arc::default(),
             tasks: Mutex::new(tasks),
         }
     }
@@ -155,8 +155,8 @@ impl FileStore {
             task.abort();
             let _ = task.await;
         }
-        drop(self.merge_turn.lock().await); // waits for a merge that is committing
-        drop(self.shared.resize_turn.lock().await); // waits for a resize in progress
+        drop(self.merge_lock.lock().await); // waits for a merge that is committing
+        drop(self.shared.resize_lock.lock().await); // waits for a resize in progress
         self.shared.gate.close();
     }
 }

@@ -15,7 +15,7 @@ use klamm_store::{Key, PutError, SegmentError, Value, Written};
 use tokio::sync::oneshot;
 
 use crate::{
-    ahead::Ahead,
+    ahead::PreallocationWindow,
     format::trailer::TRAILER_BYTES,
     staged::{STAGED_BYTES, Staged},
 };
@@ -34,30 +34,30 @@ pub(crate) struct Writer {
     /// The position up to which the active file is preallocated.
     pub(crate) allocated: u64,
     /// Decides how much space is preallocated beyond `end`.
-    pub(crate) ahead: Ahead,
+    pub(crate) ahead: PreallocationWindow,
     /// True while the active file is being resized. A roll waits for the resize, because a sealed file must keep its length.
     pub(crate) resizing: bool,
     /// True after a write failed on a full disk, which may have left garbage after `end`.
     pub(crate) torn: bool,
     /// The preallocated file that becomes active at the next roll.
-    pub(crate) spare: Option<Spare>,
-    pub(crate) queue: VecDeque<Waiting>,
+    pub(crate) spare: Option<SpareFile>,
+    pub(crate) queue: VecDeque<QueuedOperation>,
     /// The lowest slot whose put was rejected; cleared when that slot or a lower one is put again. The caller may not have seen the
     /// rejection yet, and may request a roll that assumes the entry exists.
-    pub(crate) refused: Option<Slot>,
+    pub(crate) refused_slot_min: Option<Slot>,
     /// The ticket of the latest staged write. Tickets count up from 1, and all writes up to `synced_ticket` are durable.
     pub(crate) staged_ticket: u64,
-    pub(crate) synced: u64,
+    pub(crate) synced_ticket: u64,
     /// The groups of entries that wait for the flush task, in order.
     pub(crate) staged: VecDeque<Staged>,
     /// The callers that wait for a sync, sorted by ticket.
-    pub(crate) waiters: VecDeque<Waiter>,
+    pub(crate) waiters: VecDeque<SyncWaiter>,
     /// The reason why the store has stopped accepting writes; None while it is running.
-    pub(crate) dead: Option<String>,
+    pub(crate) stop_reason: Option<String>,
 }
 
 /// A preallocated file with a temporary name, which gets its first slot at the next roll.
-pub(crate) struct Spare {
+pub(crate) struct SpareFile {
     pub(crate) file: Arc<dyn File>,
     /// The same file, opened for appending.
     pub(crate) appender: Arc<dyn File>,
@@ -75,51 +75,51 @@ pub(crate) struct Put {
 }
 
 /// An operation that is queued until the preallocation task has allocated space for it or for an earlier operation.
-pub(crate) enum Waiting {
+pub(crate) enum QueuedOperation {
     Put(Put),
     Roll {
         at: Slot,
         done: oneshot::Sender<Result<(), SegmentError>>,
     },
     /// A request for space for `bytes` of entries. `done` is signaled when the allocation has succeeded or failed.
-    Room {
+    Reservation {
         bytes: u64,
         done: oneshot::Sender<()>,
     },
 }
 
 /// The response that a waiter gets once all writes up to its ticket are durable.
-pub(crate) enum After {
+pub(crate) enum SyncResponse {
     Written,
     Exists,
 }
 
 /// A caller that waits until all writes up to `ticket` are durable.
-pub(crate) struct Waiter {
+pub(crate) struct SyncWaiter {
     pub(crate) ticket: u64,
     pub(crate) done: oneshot::Sender<Result<(), PutError>>,
-    pub(crate) after: After,
+    pub(crate) response: SyncResponse,
 }
 
 /// The next allocation that the preallocation task should perform.
-pub(crate) enum Need {
+pub(crate) enum AllocationNeed {
     Nothing,
     /// The first queued operation needs `bytes_min` in the active file, and `bytes_total` together with the puts behind it. A roll needs no
     /// bytes, only a file that is neither torn nor being resized.
     Space {
-        least: u64,
-        all: u64,
+        bytes_min: u64,
+        bytes_total: u64,
     },
     /// No operation is waiting, but the active file should grow proactively.
     SpaceAhead,
     NextFile,
 }
 
-impl Waiter {
+impl SyncWaiter {
     pub(crate) fn notify(self) {
-        let _ = self.done.send(match self.after {
-            After::Written => Ok(()),
-            After::Exists => Err(PutError::Exists),
+        let _ = self.done.send(match self.response {
+            SyncResponse::Written => Ok(()),
+            SyncResponse::Exists => Err(PutError::Exists),
         });
     }
 }
@@ -134,13 +134,13 @@ impl Writer {
     }
 
     /// Returns true if `bytes` of entries fit without using the reserve. If there is a spare file, it provides the reserve.
-    pub(crate) fn has_room(&self, bytes: u64, reserve: u64) -> bool {
+    pub(crate) fn has_space_for(&self, bytes: u64, reserve: u64) -> bool {
         bytes + if self.spare.is_none() { reserve } else { 0 } <= self.space_left()
     }
 
     /// Returns true if all puts are durable, nothing is queued, and no failed write has left garbage.
-    pub(crate) fn is_settled(&self) -> bool {
-        !self.torn && self.queue.is_empty() && self.synced == self.staged_ticket
+    pub(crate) fn is_quiescent(&self) -> bool {
+        !self.torn && self.queue.is_empty() && self.synced_ticket == self.staged_ticket
     }
 
     /// Returns true if more space is preallocated than an idle shard needs, or than the recent load needed.
@@ -150,37 +150,37 @@ impl Writer {
 
     /// Returns true if the active file has much more preallocated space than it needs.
     pub(crate) fn is_too_long(&self) -> bool {
-        self.ahead.is_surplus(self.end, self.allocated)
+        self.ahead.is_oversized(self.end, self.allocated)
     }
 
     /// Returns true if there is a spare file that is too large, or is not needed soon.
     pub(crate) fn has_surplus_spare(&self) -> bool {
         let is_surplus =
-            |spare: &Spare| self.ahead.is_surplus(0, spare.bytes) || !self.ahead.wants_next_file(self.end);
+            |spare: &SpareFile| self.ahead.is_oversized(0, spare.bytes) || !self.ahead.wants_next_file(self.end);
         self.spare.as_ref().is_some_and(is_surplus)
     }
 
     /// Returns the allocation to perform proactively, before an operation has to wait for it.
-    pub(crate) fn need_ahead(&self) -> Need {
-        if self.dead.is_some() {
-            Need::Nothing
-        } else if self.ahead.is_short(self.space_left()) {
-            Need::SpaceAhead
+    pub(crate) fn proactive_need(&self) -> AllocationNeed {
+        if self.stop_reason.is_some() {
+            AllocationNeed::Nothing
+        } else if self.ahead.needs_growth(self.space_left()) {
+            AllocationNeed::SpaceAhead
         } else if self.spare.is_none() && self.ahead.wants_next_file(self.end) {
-            Need::NextFile
+            AllocationNeed::NextFile
         } else {
-            Need::Nothing
+            AllocationNeed::Nothing
         }
     }
 
     /// Returns the space that the puts at the front of the queue need.
-    pub(crate) fn need_of_puts(&self) -> Need {
+    pub(crate) fn queued_puts_need(&self) -> AllocationNeed {
         let mut bytes = self.queue.iter().map_while(|waiting| match waiting {
-            Waiting::Put(put) => Some(u64::from(put.bytes)),
+            QueuedOperation::Put(put) => Some(u64::from(put.bytes)),
             _ => None,
         });
-        let least = bytes.next().unwrap_or_default();
-        Need::Space { least, all: least + bytes.sum::<u64>() }
+        let bytes_min = bytes.next().unwrap_or_default();
+        AllocationNeed::Space { bytes_min, bytes_total: bytes_min + bytes.sum::<u64>() }
     }
 
     /// Stages `pieces` at `position` in the active file. `entry` has their key and write notification, unless they are a file header.
@@ -236,17 +236,17 @@ impl Writer {
     }
 
     /// Records that the puts of these slots were rejected or aborted.
-    pub(crate) fn note_refused(&mut self, slots: impl Iterator<Item = Slot>) {
-        self.refused = self.refused.into_iter().chain(slots).min();
+    pub(crate) fn record_refused(&mut self, slots: impl Iterator<Item = Slot>) {
+        self.refused_slot_min = self.refused_slot_min.into_iter().chain(slots).min();
     }
 }
 
-impl Waiting {
+impl QueuedOperation {
     pub(crate) fn refuse(self, reason: &str) {
         match self {
             Self::Put(put) => drop(put.done.send(Err(PutError::Refused(reason.to_owned())))),
             Self::Roll { done, .. } => drop(done.send(Err(SegmentError::Io(reason.to_owned())))),
-            Self::Room { done, .. } => drop(done.send(())),
+            Self::Reservation { done, .. } => drop(done.send(())),
         }
     }
 }

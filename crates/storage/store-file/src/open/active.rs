@@ -9,14 +9,14 @@ use klamm_model::{ShardId, Slot};
 use super::candidates::DiscoveredFile;
 use crate::{
     OpenError, Options,
-    ahead::Ahead,
+    ahead::PreallocationWindow,
     catalog::{Catalog, JournalFile},
-    error::is_full,
+    error::is_disk_full,
     format::{
         file_header::{FILE_HEADER_BYTES, FileHeader},
         trailer::TRAILER_BYTES,
     },
-    keys::Keys,
+    keys::KeyIndex,
     preallocation::create_spare,
     scan::ScanResult,
     writer::Writer,
@@ -35,12 +35,12 @@ pub(super) async fn resume_active_file(
         handle.truncate(scan.end).await.map_err(OpenError::io("cut the torn end of", &file.path))?;
         allocated = scan.end;
     }
-    let ahead = Ahead::new(options);
-    if ahead.is_short(allocated.saturating_sub(scan.end + TRAILER_BYTES as u64)) {
-        let length = ahead.length(scan.end);
+    let ahead = PreallocationWindow::new(options);
+    if ahead.needs_growth(allocated.saturating_sub(scan.end + TRAILER_BYTES as u64)) {
+        let length = ahead.file_length(scan.end);
         match handle.allocate(length).await {
             Ok(()) => allocated = length,
-            Err(error) if is_full(&error) => {}
+            Err(error) if is_disk_full(&error) => {}
             Err(error) => return Err(OpenError::io("allocate", &file.path)(error)),
         }
     }
@@ -60,14 +60,14 @@ pub(super) async fn create_active_file(
     options: &Options,
     catalog: &mut Catalog,
 ) -> Result<Writer, OpenError> {
-    let ahead = Ahead::new(options);
-    let spare = create_spare(disk, journal, ahead.length(0)).await;
+    let ahead = PreallocationWindow::new(options);
+    let spare = create_spare(disk, journal, ahead.file_length(0)).await;
     let spare = spare.map_err(OpenError::io("make the first file in", journal))?;
     let header = FileHeader { shard, first }.encode();
     let end = FILE_HEADER_BYTES as u64;
     let handle = Some(Arc::clone(&spare.file));
     catalog
-        .insert(first, JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: Keys::default() });
+        .insert(first, JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: KeyIndex::default() });
     let mut writer = new_writer(first, (spare.file, spare.appender), end, spare.bytes, ahead);
     let rename = Some((spare.path, journal.join(format!("{:020}.log", first.0))));
     writer.stage(0, vec![Bytes::copy_from_slice(&header)], None, rename);
@@ -79,7 +79,7 @@ fn new_writer(
     (file, appender): (Arc<dyn File>, Arc<dyn File>),
     end: u64,
     allocated: u64,
-    ahead: Ahead,
+    ahead: PreallocationWindow,
 ) -> Writer {
     Writer {
         first,
@@ -93,11 +93,11 @@ fn new_writer(
         torn: false,
         spare: None,
         queue: Default::default(),
-        refused: None,
+        refused_slot_min: None,
         staged_ticket: 0,
-        synced: 0,
+        synced_ticket: 0,
         staged: Default::default(),
         waiters: Default::default(),
-        dead: None,
+        stop_reason: None,
     }
 }

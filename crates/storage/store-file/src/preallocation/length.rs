@@ -6,29 +6,29 @@ use std::{io, sync::Arc};
 use klamm_env::{BLOCK_BYTES, File};
 
 use super::{GROW_FAILED, next_file};
-use crate::{error::is_full, format::trailer::TRAILER_BYTES, shared::Shared, writer::Writer};
+use crate::{error::is_disk_full, format::trailer::TRAILER_BYTES, shared::Shared, writer::Writer};
 
 /// Grows the file for at least `bytes_min` of entries and, if the disk has the space, for the `bytes_total` that are queued plus the
 /// preallocation window. On a full disk, the spare file is deleted to free space.
-pub(super) async fn grow(shared: &Shared, least: u64, all: u64) -> io::Result<()> {
+pub(super) async fn grow(shared: &Shared, bytes_min: u64, bytes_total: u64) -> io::Result<()> {
     truncate_torn_tail(shared).await?;
-    if least == 0 {
+    if bytes_min == 0 {
         return Ok(());
     }
-    let mut grown = grow_with_larger_window(shared, all).await;
+    let mut grown = grow_with_larger_window(shared, bytes_total).await;
     if let Err(error) = &grown
-        && is_full(error)
+        && is_disk_full(error)
     {
-        shared.has_no_space(GROW_FAILED, error);
+        shared.handle_allocation_error(GROW_FAILED, error);
         next_file::discard(shared).await?;
-        grown = ensure_space(shared, least + shared.options.reserve()).await;
+        grown = ensure_space(shared, bytes_min + shared.options.reserve()).await;
     }
-    if grown.as_ref().is_err_and(is_full) {
-        grown = ensure_space(shared, least).await;
+    if grown.as_ref().is_err_and(is_disk_full) {
+        grown = ensure_space(shared, bytes_min).await;
     }
-    if grown.as_ref().is_err_and(is_full) {
+    if grown.as_ref().is_err_and(is_disk_full) {
         // The disk may still have enough space for smaller puts.
-        let _ = extend_file(shared, |writer| writer.ahead.length(writer.end)).await;
+        let _ = extend_file(shared, |writer| writer.ahead.file_length(writer.end)).await;
     }
     grown
 }
@@ -44,14 +44,14 @@ pub(super) async fn grow_ahead(shared: &Shared) -> io::Result<()> {
 pub(super) async fn restore_reserve(shared: &Shared) -> io::Result<()> {
     let is_needed = {
         let writer = shared.writer.lock();
-        writer.dead.is_none() && writer.spare.is_none()
+        writer.stop_reason.is_none() && writer.spare.is_none()
     };
     if !is_needed {
         return Ok(());
     }
     truncate_torn_tail(shared).await?;
     match ensure_space(shared, shared.options.reserve()).await {
-        Err(error) if is_full(&error) => Ok(()),
+        Err(error) if is_disk_full(&error) => Ok(()),
         done => done,
     }
 }
@@ -62,14 +62,14 @@ pub(super) async fn release_surplus(shared: &Shared, put_bytes_before: u64) -> i
     let (next_file, cut) = {
         let mut writer = shared.writer.lock();
         let put_bytes = writer.put_bytes - put_bytes_before;
-        writer.ahead.fall_back(put_bytes);
+        writer.ahead.shrink_to(put_bytes);
         let next_file = if writer.has_surplus_spare() { writer.spare.take() } else { None };
         // Truncate only when no write is in flight, because a write may put zeros ahead of its entries, up to the old length.
-        let cut = (writer.is_settled() && writer.is_too_long()).then(|| {
-            writer.allocated = writer.ahead.length(writer.end);
+        let cut = (writer.is_quiescent() && writer.is_too_long()).then(|| {
+            writer.allocated = writer.ahead.file_length(writer.end);
             (start_resize(&mut writer), writer.allocated)
         });
-        shared.publish(&writer);
+        shared.publish_gauges(&writer);
         (next_file, cut)
     };
     if let Some(next_file) = next_file {
@@ -97,10 +97,10 @@ async fn truncate_torn_tail(shared: &Shared) -> io::Result<()> {
 /// Enlarges the preallocation window, and allocates space for `bytes` of entries plus that window.
 async fn grow_with_larger_window(shared: &Shared, bytes: u64) -> io::Result<()> {
     let headroom = shared.options.headroom_bytes();
-    extend_file(shared, |writer| writer.ahead.raised(bytes).within(headroom).length(writer.end + bytes)).await?;
+    extend_file(shared, |writer| writer.ahead.raised(bytes).capped_at(headroom).file_length(writer.end + bytes)).await?;
     let mut writer = shared.writer.lock();
-    writer.ahead = writer.ahead.raised(bytes).within(headroom);
-    shared.has_space(&writer);
+    writer.ahead = writer.ahead.raised(bytes).capped_at(headroom);
+    shared.record_allocation_success(&writer);
     Ok(())
 }
 
@@ -123,7 +123,7 @@ async fn extend_file(shared: &Shared, length: impl FnOnce(&Writer) -> u64) -> io
         if !writer.torn {
             shared.options.consumed(length.saturating_sub(writer.allocated));
             writer.allocated = length;
-            shared.publish(writer);
+            shared.publish_gauges(writer);
         }
     };
     finish_resize(shared, async move { file.allocate(length).await }, grown).await
@@ -140,7 +140,7 @@ async fn finish_resize(
     change: impl Future<Output = io::Result<()>> + Send + 'static,
     on_success: impl FnOnce(&mut Writer),
 ) -> io::Result<()> {
-    let guard = Arc::clone(&shared.resize_turn).lock_owned().await;
+    let guard = Arc::clone(&shared.resize_lock).lock_owned().await;
     let change = tokio::spawn(async move {
         let _guard = guard;
         change.await

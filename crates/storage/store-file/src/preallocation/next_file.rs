@@ -5,13 +5,13 @@ use std::{io, path::Path, sync::Arc};
 
 use klamm_env::{Disk, OpenMode};
 
-use crate::{ahead::Ahead, error::is_full, shared::Shared, writer::Spare};
+use crate::{ahead::PreallocationWindow, error::is_disk_full, shared::Shared, writer::SpareFile};
 
 /// The number of temporary names to skip before giving up, if files from an earlier run still occupy them.
 const NAME_RETRIES_MAX: u64 = 1000;
 
 /// Creates a spare file under a temporary name, and preallocates `bytes` for it.
-pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u64) -> io::Result<Spare> {
+pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u64) -> io::Result<SpareFile> {
     let mut number = 0;
     let (path, file) = loop {
         let path = journal.join(format!("next-{number}.tmp"));
@@ -26,7 +26,7 @@ pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u6
         Err(error) => Err(error),
     };
     match allocated {
-        Ok(appender) => Ok(Spare { file, appender, path, bytes }),
+        Ok(appender) => Ok(SpareFile { file, appender, path, bytes }),
         Err(error) => {
             drop(file);
             let _ = disk.remove(&path).await;
@@ -37,17 +37,17 @@ pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u6
 
 /// Creates the writer's spare file, sized for the current load, or at the minimum size if the disk is short of space.
 pub(super) async fn create(shared: &Shared) -> io::Result<()> {
-    let bytes = shared.writer.lock().ahead.within(shared.options.headroom_bytes()).length(0);
-    let bytes_min = Ahead::new(&shared.options).length(0);
-    let mut spare = create_spare(&shared.disk, &shared.journal(), bytes).await;
-    if bytes > bytes_min && spare.as_ref().is_err_and(is_full) {
-        spare = create_spare(&shared.disk, &shared.journal(), bytes_min).await;
+    let bytes = shared.writer.lock().ahead.capped_at(shared.options.headroom_bytes()).file_length(0);
+    let bytes_min = PreallocationWindow::new(&shared.options).file_length(0);
+    let mut spare = create_spare(&shared.disk, &shared.journal_dir(), bytes).await;
+    if bytes > bytes_min && spare.as_ref().is_err_and(is_disk_full) {
+        spare = create_spare(&shared.disk, &shared.journal_dir(), bytes_min).await;
     }
     let spare = spare?;
     shared.options.consumed(spare.bytes);
     let mut writer = shared.writer.lock();
     writer.spare = Some(spare);
-    shared.has_space(&writer);
+    shared.record_allocation_success(&writer);
     Ok(())
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn discard(shared: &Shared) -> io::Result<()> {
     let spare = {
         let mut writer = shared.writer.lock();
         let spare = writer.spare.take();
-        shared.publish(&writer);
+        shared.publish_gauges(&writer);
         spare
     };
     match spare {
@@ -66,8 +66,8 @@ pub(super) async fn discard(shared: &Shared) -> io::Result<()> {
 }
 
 /// Deletes a spare file that was already taken out of the writer.
-pub(super) async fn remove(shared: &Shared, spare: Spare) -> io::Result<()> {
-    let Spare { file, appender, path, .. } = spare;
+pub(super) async fn remove(shared: &Shared, spare: SpareFile) -> io::Result<()> {
+    let SpareFile { file, appender, path, .. } = spare;
     drop((file, appender));
     shared.disk.remove(&path).await
 }

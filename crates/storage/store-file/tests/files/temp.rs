@@ -11,7 +11,7 @@ use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
     Driver, Entry, EntryHash, EntryKind, Header, Key, Listing, Name, Nonce, PutError, Written, entry::crc32c,
 };
-use klamm_store_file::{Fatal, FileStore, OpenError, Opened, Options};
+use klamm_store_file::{FatalHandler, FileStore, OpenError, Opened, Options};
 use klamm_testing::TempDir;
 
 pub(crate) const SHARD: ShardId = klamm_store::suite::SHARD;
@@ -72,10 +72,10 @@ pub(crate) fn disk() -> Arc<dyn Disk> {
 
 /// Returns options for files of 64 KiB that are fully preallocated, so that the spare file is created immediately.
 pub(crate) fn small_files() -> Options {
-    Options { file_bytes: 64 << 10, first_bytes: 64 << 10, ..Options::default() }
+    Options { file_bytes: 64 << 10, initial_bytes: 64 << 10, ..Options::default() }
 }
 
-pub(crate) fn no_fatal() -> Fatal {
+pub(crate) fn no_fatal() -> FatalHandler {
     Arc::new(|message| panic!("nothing is fatal here: {message}"))
 }
 
