@@ -1,28 +1,28 @@
-//! The URL. Invariant: what is printed of it names host and database, never what stands before the `@`.
+//! Parses a Redis URL. Invariant: messages name only the host and the database, never the credentials before the `@`.
 
 use std::time::Duration;
 
 use klamm_store::ConnectError;
 use redis::{Client, ConnectionAddr, IntoConnectionInfo as _, io::tcp::TcpSettings};
 
-const PREFIX: &str = "klamm";
-/// A connection ends if the server's system is silent for so long.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const PREFIX_DEFAULT: &str = "klamm";
+/// The TCP user timeout: a connection is closed if the server's host acknowledges nothing for this long.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where the store is, and how to get there.
+/// The location of a Redis store and the settings for connecting to it.
 pub(crate) struct Address {
     pub(crate) client: Client,
     pub(crate) prefix: String,
-    /// Whether acknowledged records may be lost.
+    /// Whether to accept a server that may lose acknowledged records.
     pub(crate) relaxed: bool,
-    /// How many replicas must have a write before it counts.
+    /// The number of Redis replicas that must have a write before it is acknowledged.
     pub(crate) replicas: u16,
-    /// `redis://host:port/db`, for people.
-    pub(crate) place: String,
+    /// `redis://host:port/db` without credentials, for use in messages.
+    pub(crate) display_url: String,
 }
 
-fn refused(what: &str) -> ConnectError {
-    ConnectError::Refused(format!("the URL of Redis: {what}"))
+fn refused(reason: &str) -> ConnectError {
+    ConnectError::Refused(format!("the URL of Redis: {reason}"))
 }
 
 impl Address {
@@ -36,10 +36,10 @@ impl Address {
         let parsed = redis::parse_redis_url(url).ok_or_else(malformed)?;
         let (_, after_host) = url.split_once("://").unwrap_or_default();
         if after_host.find(['/', '?', '#']).is_some_and(|end| after_host[end..].contains('@')) {
-            // A part of the password would be taken for something else.
+            // Part of the password would be parsed as another component of the URL.
             return Err(malformed());
         }
-        let (mut prefix, mut relaxed, mut replicas) = (PREFIX.to_owned(), false, 0);
+        let (mut prefix, mut relaxed, mut replicas) = (PREFIX_DEFAULT.to_owned(), false, 0);
         for (name, value) in parsed.query_pairs() {
             match &*name {
                 "prefix" => prefix = value.into_owned(),
@@ -62,16 +62,17 @@ impl Address {
             ConnectionAddr::TcpTls { host, port, .. } => ("rediss", host, port),
             _ => return Err(refused("it must name a host")),
         };
-        let place = format!("{scheme}://{host}:{port}/{}", info.redis_settings().db());
-        let tcp = TcpSettings::default().set_nodelay(true).set_user_timeout(SILENCE_MAX);
-        // The library takes the process's cryptography, and panics if a binary has two and none is chosen. One with SQL has.
+        let display_url = format!("{scheme}://{host}:{port}/{}", info.redis_settings().db());
+        let tcp = TcpSettings::default().set_nodelay(true).set_user_timeout(TCP_USER_TIMEOUT);
+        // The library uses the process's default crypto provider, and panics if the binary contains two and none is installed. A binary
+        // with SQL contains two.
         #[allow(
             deprecated,
             reason = "ring knows no post-quantum algorithms; the other choice is a large C library"
         )]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::open(info.set_tcp_settings(tcp)).map_err(|_| malformed())?;
-        Ok(Self { client, prefix, relaxed, replicas, place })
+        Ok(Self { client, prefix, relaxed, replicas, display_url })
     }
 }
 
@@ -81,13 +82,13 @@ mod tests {
 
     fn parsed(url: &str) -> String {
         match Address::parse(url) {
-            Ok(address) => format!("{} {} {}", address.place, address.prefix, address.relaxed),
+            Ok(address) => format!("{} {} {}", address.display_url, address.prefix, address.relaxed),
             Err(error) => error.to_string(),
         }
     }
 
     #[test]
-    fn urls() {
+    fn parses_urls() {
         for (url, expected) in [
             ("redis://u:geheim@db", "redis://db:6379/0 klamm false"),
             ("rediss://:gehe%40im@db:1/3?prefix=a:b&relaxed=true", "rediss://db:1/3 a:b true"),
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_problem_without_secrets() {
-        for (url, told) in [
+        for (url, expected) in [
             ("redis://u:gehe/im@db", "%2F"),
             ("redis://u:12/im@db", "%2F"),
             ("redis://u:12?gehe@db/0", "%3F"),
@@ -112,7 +113,7 @@ mod tests {
             ("unix:///run/redis.sock", "host"),
         ] {
             let text = parsed(url);
-            assert!(text.contains(told), "{url}: {text}");
+            assert!(text.contains(expected), "{url}: {text}");
             assert!(!text.contains("gehe") && !text.contains("im@") && !text.contains('\n'), "{text}");
         }
     }

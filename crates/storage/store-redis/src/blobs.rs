@@ -1,7 +1,7 @@
-//! Named values as strings. Invariant: a value gets its name when all of its bytes are there, together with its place in the
-//! listing; what a put that failed left behind goes by itself.
+//! Stores blobs as Redis strings. Invariant: a blob gets its final key and its entry in the listing atomically, once all of its bytes are
+//! written. The leftovers of a failed put expire by themselves.
 //!
-//! Large values are written and read in pieces, so that no append waits long: the server does one thing after the other.
+//! Large blobs are written and read in pieces, so that no append waits long, because the server runs one command at a time.
 
 use std::{ops::Range, sync::Arc};
 
@@ -11,57 +11,58 @@ use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
 use klamm_store_remote::{Failure, SharedConnection, retry, with_deadline};
 use redis::{Cmd, FromRedisValue, Pipeline, aio::MultiplexedConnection, cmd, pipe};
 
-use crate::server::{Server, Use};
+use crate::server::{Server, Traffic};
 
 const PIECE_BYTES: usize = 1 << 20;
-/// After so long the pieces of a value that never got its name are dropped.
-const UNFINISHED_SECONDS: u32 = 3600;
-const DELETED_AT_ONCE: usize = 100;
+/// The time to live of a partly written blob that never got its final key.
+const UNFINISHED_TTL_SECONDS: u32 = 3600;
+const DELETE_BATCH_MAX: usize = 100;
 
-/// Gives a value its name, and lists it. Returns 0 if its pieces are gone.
+/// A script that renames a completely written blob to its final key, and adds it to the listing. It returns 0 if the pieces are gone.
 const FINISH: &str = "if redis.call('EXISTS', KEYS[1]) == 0 then return 0 end \
     redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('PERSIST', KEYS[2]) \
     redis.call('ZADD', KEYS[3], 0, ARGV[1]) return 1";
 
-/// The named values of a prefix.
+/// The blob store under one key prefix.
 pub(crate) struct RedisBlobs(pub(crate) Arc<Server>);
 
 impl RedisBlobs {
-    async fn ask<T: FromRedisValue>(&self, question: &Cmd) -> Result<T, Failure> {
-        let mut line = self.0.line(Use::Others).await?;
-        let answer = with_deadline(PIECE_BYTES as u64, question.query_async(&mut line.connection)).await;
-        self.0.done(&line, answer)
+    async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Failure> {
+        let mut line = self.0.connection_for(Traffic::Other).await?;
+        let response = with_deadline(PIECE_BYTES as u64, command.query_async(&mut line.connection)).await;
+        self.0.finish_call(&line, response)
     }
 
-    /// Several commands, of which none or all take effect, with nothing between them.
-    async fn ask_all<T: FromRedisValue>(&self, questions: &mut Pipeline) -> Result<T, Failure> {
-        let mut line = self.0.line(Use::Others).await?;
-        self.ask_on(&mut line, questions.atomic()).await
+    /// Runs several commands as one atomic transaction.
+    async fn query_atomic<T: FromRedisValue>(&self, commands: &mut Pipeline) -> Result<T, Failure> {
+        let mut line = self.0.connection_for(Traffic::Other).await?;
+        self.query_on(&mut line, commands.atomic()).await
     }
 
-    async fn ask_on<T: FromRedisValue>(
+    async fn query_on<T: FromRedisValue>(
         &self,
         line: &mut SharedConnection<MultiplexedConnection>,
-        questions: &Pipeline,
+        commands: &Pipeline,
     ) -> Result<T, Failure> {
-        let answer = with_deadline(PIECE_BYTES as u64, questions.query_async(&mut line.connection)).await;
-        self.0.done(line, answer)
+        let response = with_deadline(PIECE_BYTES as u64, commands.query_async(&mut line.connection)).await;
+        self.0.finish_call(line, response)
     }
 
-    /// The sorted set of the values whose names begin with the same word.
-    fn index(&self, name: &str) -> String {
-        format!("{}:{{{}}}", self.0.prefix, first_word(name))
+    /// Returns the key of the sorted set that lists all blobs with the same first path component as `name`.
+    fn listing_key(&self, name: &str) -> String {
+        format!("{}:{{{}}}", self.0.prefix, first_component(name))
     }
 
     fn key(&self, name: &str) -> String {
-        format!("{}:{name}", self.index(name))
+        format!("{}:{name}", self.listing_key(name))
     }
 
-    /// One connection carries the whole put. Another one might lead to a promoted replica that lacks some of the pieces.
+    /// Makes one attempt to put a blob, on a single connection. Another connection might lead to a promoted replica that lacks some of the
+    /// pieces.
     async fn put_once(&self, name: &str, value: &[u8]) -> Result<(), Failure> {
-        let mut line = self.0.line(Use::Others).await?;
+        let mut line = self.0.connection_for(Traffic::Other).await?;
         self.write(&mut line, name, value).await?;
-        self.0.replicated(&mut line).await
+        self.0.wait_for_replicas(&mut line).await
     }
 
     async fn write(
@@ -70,27 +71,27 @@ impl RedisBlobs {
         name: &str,
         value: &[u8],
     ) -> Result<(), Failure> {
-        let (index, key, listed) = (self.index(name), self.key(name), format!("{name} {}", value.len()));
+        let (index, key, listed) = (self.listing_key(name), self.key(name), format!("{name} {}", value.len()));
         if value.len() <= PIECE_BYTES {
             return self
-                .ask_on(line, pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore())
+                .query_on(line, pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore())
                 .await;
         }
         let text = format!("{index}: an unfinished blob was dropped; the server needs more memory");
         let dropped = Failure { text, refused: false };
-        let (number,): (u64,) = self.ask_on(line, pipe().cmd("INCR").arg(format!("{index}#"))).await?;
+        let (number,): (u64,) = self.query_on(line, pipe().cmd("INCR").arg(format!("{index}#"))).await?;
         let unfinished = format!("{index}#{number}");
-        // The last piece first: the server makes room for the whole value once, and a string that was dropped meanwhile is
-        // noticed, because it is shorter when it begins anew.
-        for at in (0..value.len()).step_by(PIECE_BYTES).rev() {
-            let piece = &value[at..value.len().min(at + PIECE_BYTES)];
+        // Write the last piece first, so that the server allocates the complete string once. This also detects a string that was evicted
+        // meanwhile, because it is shorter when it is recreated.
+        for offset in (0..value.len()).step_by(PIECE_BYTES).rev() {
+            let piece = &value[offset..value.len().min(offset + PIECE_BYTES)];
             let (bytes,): (usize,) = self
-                .ask_on(
+                .query_on(
                     line,
                     pipe()
                         .atomic()
-                        .setrange(&unfinished, at as isize, piece)
-                        .expire(&unfinished, UNFINISHED_SECONDS.into())
+                        .setrange(&unfinished, offset as isize, piece)
+                        .expire(&unfinished, UNFINISHED_TTL_SECONDS.into())
                         .ignore(),
                 )
                 .await?;
@@ -100,34 +101,34 @@ impl RedisBlobs {
         }
         let mut finish = pipe();
         finish.cmd("EVAL").arg(FINISH).arg(3).arg(unfinished).arg(key).arg(index).arg(listed);
-        let (is_finished,): (bool,) = self.ask_on(line, &finish).await?;
+        let (is_finished,): (bool,) = self.query_on(line, &finish).await?;
         if is_finished { Ok(()) } else { Err(dropped) }
     }
 
     async fn get_once(&self, name: &str, range: &Range<u64>) -> Result<Option<Bytes>, Failure> {
-        let (key, mut value, mut at) = (self.key(name), BytesMut::new(), range.start);
+        let (key, mut value, mut offset) = (self.key(name), BytesMut::new(), range.start);
         loop {
-            let end = range.end.min(at + PIECE_BYTES as u64);
-            // Its last byte is part of a range; the end before the beginning is an empty one.
-            let (first, last) = if at < end { (at, end - 1) } else { (1, 0) };
+            let end = range.end.min(offset + PIECE_BYTES as u64);
+            // GETRANGE includes its end. An end before the start selects an empty range.
+            let (first, last) = if offset < end { (offset, end - 1) } else { (1, 0) };
             let (exists, piece): (bool, Vec<u8>) =
-                self.ask_all(pipe().exists(&key).getrange(&key, first as isize, last as isize)).await?;
+                self.query_atomic(pipe().exists(&key).getrange(&key, first as isize, last as isize)).await?;
             if !exists {
                 return Ok(None);
             }
             value.extend_from_slice(&piece);
-            if at + (piece.len() as u64) < end || end >= range.end {
+            if offset + (piece.len() as u64) < end || end >= range.end {
                 return Ok(Some(value.freeze()));
             }
-            at = end;
+            offset = end;
         }
     }
 
     async fn list_once(&self, folder: &str) -> Result<Vec<BlobInfo>, Failure> {
         let mut list = cmd("ZRANGE");
         // '0' is the character after '/'.
-        list.arg(self.index(folder)).arg(format!("[{folder}/")).arg(format!("({folder}0")).arg("BYLEX");
-        let listed: Vec<String> = self.ask(&list).await?;
+        list.arg(self.listing_key(folder)).arg(format!("[{folder}/")).arg(format!("({folder}0")).arg("BYLEX");
+        let listed: Vec<String> = self.query(&list).await?;
         let infos = listed.iter().filter_map(|listed| {
             let (name, bytes) = listed.split_once(' ')?;
             Some(BlobInfo { name: name.to_owned(), bytes: bytes.parse().ok()? })
@@ -140,14 +141,14 @@ impl RedisBlobs {
         for name in names {
             // '!' is the character after the space before the size.
             let (from, to) = (format!("[{name} "), format!("({name}!"));
-            delete.cmd("ZREMRANGEBYLEX").arg(self.index(name)).arg(from).arg(to).ignore();
+            delete.cmd("ZREMRANGEBYLEX").arg(self.listing_key(name)).arg(from).arg(to).ignore();
             delete.unlink(self.key(name)).ignore();
         }
-        self.ask_all(&mut delete).await
+        self.query_atomic(&mut delete).await
     }
 }
 
-fn first_word(name: &str) -> &str {
+fn first_component(name: &str) -> &str {
     name.split('/').next().unwrap_or_default()
 }
 
@@ -171,10 +172,10 @@ impl Blobs for RedisBlobs {
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
-        // The nodes of a cluster have the values of some first words each.
-        for alike in names.chunk_by(|one, other| first_word(one) == first_word(other)) {
-            for some in alike.chunks(DELETED_AT_ONCE) {
-                retry(|| self.delete_once(some)).await?;
+        // In a Redis cluster, blobs with different first path components may be on different nodes, so they are deleted separately.
+        for same_node in names.chunk_by(|one, other| first_component(one) == first_component(other)) {
+            for batch in same_node.chunks(DELETE_BATCH_MAX) {
+                retry(|| self.delete_once(batch)).await?;
             }
         }
         Ok(())

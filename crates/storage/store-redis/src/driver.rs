@@ -1,4 +1,5 @@
-//! The journal of a shard as the fields of a hash. Invariant: Ok only after the server's own answer, which comes after its sync.
+//! Stores a shard's journal as the fields of a hash. Invariant: a put succeeds only after the server has acknowledged it, which it does
+//! after syncing.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,19 +9,19 @@ use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Valu
 use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry, with_deadline};
 use redis::{Cmd, FromRedisValue, cmd};
 
-use crate::server::{Server, Use};
+use crate::server::{Server, Traffic};
 
-/// The server does nothing else while it frees their memory.
-const DELETED_AT_ONCE: usize = 100;
+/// The most fields that one command deletes. The server is blocked while it frees their memory.
+const DELETE_BATCH_MAX: usize = 100;
 
-/// Compares the beginning of a field's value, and then makes a write that leaves nothing behind. The server syncs and replicates
-/// that write with all before it. Deleting first lets the script run when `maxmemory` is reached.
+/// A script that compares the start of a field's value, and then makes a write with no lasting effect. The server syncs and replicates that
+/// write together with all earlier ones. Deleting first lets the script run when `maxmemory` is reached.
 const CONFIRM: &str = "local value = redis.call('HGET', KEYS[1], ARGV[1]) \
     if not value or string.sub(value, 1, #ARGV[2]) ~= ARGV[2] then return 0 end \
     redis.call('HDEL', KEYS[1], 'confirm') redis.call('HSET', KEYS[1], 'confirm', '') \
     return redis.call('HDEL', KEYS[1], 'confirm')";
 
-/// A shard's two hashes.
+/// The journal driver of one shard, with the keys of its two hashes: one for entries and one for head markers.
 pub(crate) struct RedisDriver {
     server: Arc<Server>,
     entries: String,
@@ -33,19 +34,19 @@ impl RedisDriver {
         Self { server, entries: format!("{shard}:entries"), heads: format!("{shard}:heads") }
     }
 
-    async fn ask<T: FromRedisValue>(&self, bytes: u64, question: &Cmd) -> Result<T, Failure> {
-        let mut line = self.server.line(Use::Others).await?;
-        let answer = with_deadline(bytes, question.query_async(&mut line.connection)).await;
-        self.server.done(&line, answer)
+    async fn query<T: FromRedisValue>(&self, bytes: u64, command: &Cmd) -> Result<T, Failure> {
+        let mut line = self.server.connection_for(Traffic::Other).await?;
+        let response = with_deadline(bytes, command.query_async(&mut line.connection)).await;
+        self.server.finish_call(&line, response)
     }
 
     /// Runs a command that returns whether it wrote, and waits until the write is durable.
     async fn write(&self, bytes: u64, command: &Cmd) -> Result<bool, Failure> {
-        let mut line = self.server.line(Use::Appends).await?;
-        let answer = with_deadline(bytes, command.query_async(&mut line.connection)).await;
-        let wrote: bool = self.server.done(&line, answer)?;
+        let mut line = self.server.connection_for(Traffic::Appends).await?;
+        let response = with_deadline(bytes, command.query_async(&mut line.connection)).await;
+        let wrote: bool = self.server.finish_call(&line, response)?;
         if wrote {
-            self.server.replicated(&mut line).await?;
+            self.server.wait_for_replicas(&mut line).await?;
         }
         Ok(wrote)
     }
@@ -58,23 +59,23 @@ impl RedisDriver {
     }
 
     async fn get_once(&self, name: Name, bytes_max: u64) -> Result<Small, Failure> {
-        let about = |command| {
-            let mut question = cmd(command);
-            question.arg(self.hash(name)).arg(field(name));
-            question
+        let field_command = |command| {
+            let mut request = cmd(command);
+            request.arg(self.hash(name)).arg(field(name));
+            request
         };
-        // Its size is also needed to know how long to wait for it.
-        let bytes: u64 = self.ask(0, &about("HSTRLEN")).await?;
+        // Get the size first. It also determines the deadline for fetching the value.
+        let bytes: u64 = self.query(0, &field_command("HSTRLEN")).await?;
         if bytes > bytes_max {
             return Ok(Small::Larger);
         }
-        let value: Option<Vec<u8>> = self.ask(bytes, &about("HGET")).await?;
+        let value: Option<Vec<u8>> = self.query(bytes, &field_command("HGET")).await?;
         Ok(Small::Value(value.map(|value| vec![value.into()])))
     }
 
     async fn list_once(&self, listing: Listing) -> Result<Vec<Name>, Failure> {
         let hash = if listing == Listing::Heads { &self.heads } else { &self.entries };
-        let fields: Vec<String> = self.ask(0, cmd("HKEYS").arg(hash)).await?;
+        let fields: Vec<String> = self.query(0, cmd("HKEYS").arg(hash)).await?;
         let mut names: Vec<Name> = fields.iter().filter_map(|field| name(field)).collect();
         names.retain(|name| match (listing, name) {
             (Listing::EntriesBelow(slot), Name::Entry(key)) => key.slot < slot,
@@ -87,7 +88,7 @@ impl RedisDriver {
 
     async fn delete_once(&self, names: &[Name]) -> Result<(), Failure> {
         let fields: Vec<String> = names.iter().map(|name| field(*name)).collect();
-        self.ask(0, cmd("HDEL").arg(self.hash(names[0])).arg(&fields)).await
+        self.query(0, cmd("HDEL").arg(self.hash(names[0])).arg(&fields)).await
     }
 }
 
@@ -139,9 +140,9 @@ impl Driver for RedisDriver {
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        for kind in names.chunk_by(|one, other| self.hash(*one) == self.hash(*other)) {
-            for some in kind.chunks(DELETED_AT_ONCE) {
-                retry(|| self.delete_once(some)).await?;
+        for same_hash in names.chunk_by(|one, other| self.hash(*one) == self.hash(*other)) {
+            for batch in same_hash.chunks(DELETE_BATCH_MAX) {
+                retry(|| self.delete_once(batch)).await?;
             }
         }
         Ok(())

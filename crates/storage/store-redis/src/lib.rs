@@ -1,20 +1,19 @@
-//! The Redis carrier: a shard's journal entries are the fields of one hash, named values are strings.
+//! The Redis backend: a shard's journal entries are the fields of one hash, and blobs are strings.
 //!
-//! Contract: Redis 7 or later, or Valkey. `HSETNX` puts an entry if its key is free. The server runs one command after the other
-//! and answers all of them after one sync. A restarted server also shows what it wrote but did not sync, and replicas lag, so only
-//! a write proves durability. Any number of brokers may use one prefix; what they do to each other is settled by the rules of
-//! `docs/adr/0002` alone.
+//! Contract: Redis 7 or later, or Valkey. `HSETNX` puts an entry if its key is free. The server runs commands one at a time, and responds
+//! to a whole round of them after one sync. A restarted server also shows what it wrote but did not sync, and replicas lag, so only a write
+//! proves durability. Any number of brokers may use one prefix; only the rules of `docs/adr/0002` arbitrate between them.
 //!
 //! ```text
 //! <prefix>:{<shard>}:entries      hash: "<key-epoch>/<slot>" -> journal entry
 //! <prefix>:{<shard>}:heads        hash: "<slot>" -> head marker
-//! <prefix>:{<folder>}:<name>      string: a named value; the folder is the first word of its name
-//! <prefix>:{<folder>}             sorted set: "<name> <size>" of each value
+//! <prefix>:{<folder>}:<name>      string: a blob; the folder is the first path component of its name
+//! <prefix>:{<folder>}             sorted set: "<name> <size>" of each blob
 //! ```
-//! What stands in braces decides on the node of a cluster: all commands stay within one.
+//! The braces are hash tags, which select the node of a Redis cluster. Each command stays within one node.
 //!
-//! Code map: `address` reads the URL; `server` keeps the connections and makes the calls; `safety` is what each connection asks
-//! before its first use.
+//! Code map: `address` reads the URL; `server` manages the connections and makes the calls; `safety` has the checks that each connection
+//! runs before its first use.
 
 mod address;
 mod blobs;
@@ -30,9 +29,9 @@ use klamm_store::{Backend, Blobs, ConnectError, Driver};
 
 use crate::{address::Address, blobs::RedisBlobs, driver::RedisDriver, server::Server};
 
-/// The store that a URL names: `redis://user:password@host:port/db?prefix=klamm`, or `rediss://` for TLS. With `relaxed=true` a
-/// server is taken, too, that may lose acknowledged records in a crash. With `replicas=N`, a write counts when so many replicas
-/// have it. Connects when it is first used.
+/// Opens the store at a URL such as `redis://user:password@host:port/db?prefix=klamm`, or `rediss://` for TLS. With `relaxed=true`, a
+/// server that may lose acknowledged records in a crash is accepted too. With `replicas=N`, a write succeeds only when N replicas have it.
+/// The store connects when it is first used.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
     Ok(Arc::new(Redis(Arc::new(Server::new(Address::parse(url)?)))))
 }

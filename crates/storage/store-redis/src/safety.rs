@@ -1,11 +1,11 @@
-//! What a server must be like: of a known version, no replica, and one that keeps what it acknowledged.
+//! The requirements on a server: it must have a supported version, must not be a replica, and must not lose acknowledged writes.
 
 use std::collections::HashMap;
 
 const VERSION_MIN: u32 = 7;
 
-/// Settings on which it depends whether acknowledged writes are kept, and the value that each must have. While the file of
-/// commands is rewritten, `no-appendfsync-on-rewrite` would suspend syncs; other policies than `noeviction` drop keys.
+/// The settings that determine whether acknowledged writes are durable, each with its required value. `no-appendfsync-on-rewrite` would
+/// suspend syncs while the append-only file is rewritten, and policies other than `noeviction` drop keys.
 pub(crate) const SETTINGS: [(&str, &str); 4] = [
     ("appendonly", "yes"),
     ("appendfsync", "always"),
@@ -13,10 +13,11 @@ pub(crate) const SETTINGS: [(&str, &str); 4] = [
     ("maxmemory-policy", "noeviction"),
 ];
 
-/// Why a server is not used, by its answers to INFO, to CLUSTER INFO, and to CONFIG GET, which some servers refuse.
+/// Returns the reason why a server can't be used, or None. `info` is its response to INFO and CLUSTER INFO, and `config` its response to
+/// CONFIG GET, which some servers refuse.
 pub(crate) fn refusal(info: &str, config: Option<&HashMap<String, String>>, relaxed: bool) -> Option<String> {
-    let told = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    let version = told("redis_version").unwrap_or("unknown");
+    let info_field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let version = info_field("redis_version").unwrap_or("unknown");
     if version
         .split('.')
         .next()
@@ -27,23 +28,23 @@ pub(crate) fn refusal(info: &str, config: Option<&HashMap<String, String>>, rela
             "its version is {version}; Klamm needs Redis {VERSION_MIN} or later, or Valkey"
         ));
     }
-    if told("role") != Some("master") {
-        let master = told("master_host").unwrap_or("another server");
+    if info_field("role") != Some("master") {
+        let master = info_field("master_host").unwrap_or("another server");
         return Some(format!(
             "it is a replica, which takes no writes of its own; name its master, {master}, in the URL"
         ));
     }
-    // None at first, until a new cluster knows itself.
-    if let Some(nodes) = told("cluster_size").filter(|nodes| !["0", "1"].contains(nodes)) {
+    // The size is 0 at first, until a new cluster has formed.
+    if let Some(nodes) = info_field("cluster_size").filter(|nodes| !["0", "1"].contains(nodes)) {
         return Some(format!(
             "it is one of {nodes} servers of a cluster, which have some of the keys each; name a server that has all, or a \
              proxy that finds them"
         ));
     }
     let configured = config.and_then(|config| config.get("maxmemory-policy")).map(String::as_str);
-    // `volatile-` policies evict only keys that expire. Those are unfinished values, whose loss a put notices.
+    // `volatile-` policies evict only keys that expire. Those are unfinished blobs, whose loss a put detects.
     if let Some(policy) =
-        told("maxmemory_policy").or(configured).filter(|policy| policy.starts_with("allkeys"))
+        info_field("maxmemory_policy").or(configured).filter(|policy| policy.starts_with("allkeys"))
     {
         return Some(format!(
             "its policy {policy} evicts whole journals when memory is short; run CONFIG SET maxmemory-policy noeviction and \
@@ -61,8 +62,8 @@ pub(crate) fn refusal(info: &str, config: Option<&HashMap<String, String>>, rela
                 .to_owned(),
         );
     };
-    let wrong = SETTINGS.iter().filter(|(name, value)| config.get(*name).is_none_or(|found| found != value));
-    let remedy: Vec<_> = wrong.map(|(name, value)| format!("CONFIG SET {name} {value}")).collect();
+    let unsafe_settings = SETTINGS.iter().filter(|(name, value)| config.get(*name).is_none_or(|found| found != value));
+    let remedy: Vec<_> = unsafe_settings.map(|(name, value)| format!("CONFIG SET {name} {value}")).collect();
     (!remedy.is_empty()).then(|| {
         let remedy = remedy.join(", ");
         format!(
@@ -89,44 +90,44 @@ mod tests {
     #[test]
     fn each_way_to_lose_records_is_refused() {
         assert_eq!(refusal(INFO, Some(&config(&[])), false), None);
-        for (name, value, wanted) in [
+        for (name, value, expected) in [
             ("appendonly", "no", "SET appendonly yes and"),
             ("appendfsync", "everysec", "SET appendfsync always and"),
             ("no-appendfsync-on-rewrite", "yes", "SET no-appendfsync-on-rewrite no and"),
             ("maxmemory-policy", "volatile-lru", "SET maxmemory-policy noeviction and"),
         ] {
             let config = config(&[(name, value)]);
-            let why = refusal(INFO, Some(&config), false).expect(name);
-            assert!(why.contains(wanted), "{why}");
+            let reason = refusal(INFO, Some(&config), false).expect(name);
+            assert!(reason.contains(expected), "{reason}");
             assert_eq!(refusal(INFO, Some(&config), true), None, "relaxed takes {name} {value}");
         }
         let both = refusal(INFO, Some(&config(&[("appendonly", "no"), ("appendfsync", "no")])), false);
         assert!(
-            both.is_some_and(|why| why.contains("SET appendonly yes, CONFIG SET appendfsync always and"))
+            both.is_some_and(|reason| reason.contains("SET appendonly yes, CONFIG SET appendfsync always and"))
         );
     }
 
     #[test]
     fn eviction_is_refused_even_when_relaxed() {
         let info = format!("{INFO}maxmemory_policy:allkeys-lfu\r\n");
-        assert!(refusal(&info, None, true).is_some_and(|why| why.contains("allkeys-lfu")));
+        assert!(refusal(&info, None, true).is_some_and(|reason| reason.contains("allkeys-lfu")));
         assert!(refusal(INFO, Some(&config(&[("maxmemory-policy", "allkeys-lru")])), true).is_some());
         assert_eq!(refusal(&info.replace("allkeys", "volatile"), None, true), None);
     }
 
     #[test]
-    fn what_is_not_told_is_not_taken() {
-        assert!(refusal(INFO, None, false).is_some_and(|why| why.contains("CONFIG GET")));
+    fn refuses_a_server_that_hides_its_settings() {
+        assert!(refusal(INFO, None, false).is_some_and(|reason| reason.contains("CONFIG GET")));
         assert_eq!(refusal(INFO, None, true), None);
     }
 
     #[test]
-    fn relaxed_takes_no_server_that_can_not_work() {
+    fn relaxed_still_refuses_unusable_servers() {
         let replica = INFO.replace("master", "slave") + "master_host:10.0.0.5\r\n";
-        assert!(refusal(&replica, None, true).is_some_and(|why| why.contains("10.0.0.5")));
+        assert!(refusal(&replica, None, true).is_some_and(|reason| reason.contains("10.0.0.5")));
         let one_of_three = format!("{INFO}cluster_state:ok\r\ncluster_size:3\r\n");
-        assert!(refusal(&one_of_three, None, true).is_some_and(|why| why.contains("one of 3")));
+        assert!(refusal(&one_of_three, None, true).is_some_and(|reason| reason.contains("one of 3")));
         let old = INFO.replace("7.0.15", "6.2.1");
-        assert!(refusal(&old, None, true).is_some_and(|why| why.contains("6.2.1")));
+        assert!(refusal(&old, None, true).is_some_and(|reason| reason.contains("6.2.1")));
     }
 }

@@ -1,5 +1,5 @@
-//! The connections. Invariant: a connection on which no answer came is not used again, and each new one is asked first whether
-//! the server keeps what it acknowledges.
+//! The connections to a Redis server. Invariant: a connection on which a call got no response is never reused, and each new connection
+//! first checks that the server makes acknowledged writes durable.
 
 use std::{collections::HashMap, error::Error, io, sync::Arc};
 
@@ -11,49 +11,51 @@ use redis::{
 
 use crate::{address::Address, safety};
 
-/// The server reads 16 KB of a connection at a time and syncs after a round over all: small appends need several.
-const APPEND_LINES: usize = 4;
-const OTHER_LINES: usize = 2;
-/// How long WAIT may block a connection.
+/// The number of connections for appends. The server reads 16 KB from each connection per round and syncs after each round, so small
+/// appends need several connections.
+const APPEND_CONNECTIONS: usize = 4;
+const OTHER_CONNECTIONS: usize = 2;
+/// The longest time that WAIT may block a connection.
 const WAIT_MS_MAX: u32 = 1000;
 
-/// One server. Answers come in the order of the questions, and appends must not wait behind large reads: they have their own lines.
+/// The connections to one server. Responses arrive in request order, so appends have dedicated connections and never wait behind large
+/// reads.
 pub(crate) struct Server {
     client: Client,
     relaxed: bool,
     replicas: u16,
-    place: String,
+    display_url: String,
     pub(crate) prefix: String,
     appends: RoundRobinPool<MultiplexedConnection>,
     others: RoundRobinPool<MultiplexedConnection>,
 }
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Use {
+pub(crate) enum Traffic {
     Appends,
-    Others,
+    Other,
 }
 
 impl Server {
     pub(crate) fn new(address: Address) -> Self {
-        let Address { client, prefix, relaxed, replicas, place } = address;
-        let [appends, others] = [APPEND_LINES, OTHER_LINES].map(RoundRobinPool::new);
-        Self { client, relaxed, replicas, place, prefix, appends, others }
+        let Address { client, prefix, relaxed, replicas, display_url } = address;
+        let [appends, others] = [APPEND_CONNECTIONS, OTHER_CONNECTIONS].map(RoundRobinPool::new);
+        Self { client, relaxed, replicas, display_url, prefix, appends, others }
     }
 
-    /// Whether the server can be used now.
+    /// Checks that the server is reachable and safe to use.
     pub(crate) async fn check(&self) -> Result<(), Failure> {
         self.connect().await.map(drop)
     }
 
     async fn connect(&self) -> Result<MultiplexedConnection, Failure> {
-        // Deadlines are ours.
+        // Disable the library's timeouts, because Klamm applies its own deadlines.
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        let asked = with_deadline(0, async {
+        let handshake = with_deadline(0, async {
             let mut connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
             let mut info: String = cmd("INFO").query_async(&mut connection).await?;
-            // An error where there is no cluster.
+            // CLUSTER INFO fails if the server is not in cluster mode.
             let cluster = cmd("CLUSTER").arg("INFO").query_async::<String>(&mut connection).await;
             info += &cluster.unwrap_or_default();
             let names = safety::SETTINGS.map(|(name, _)| name);
@@ -64,58 +66,58 @@ impl Server {
             };
             Ok((connection, safety::refusal(&info, settings.as_ref(), self.relaxed)))
         });
-        match asked.await {
+        match handshake.await {
             Some(Ok((connection, None))) => Ok(connection),
-            Some(Ok((_, Some(why)))) => {
-                Err(Failure { text: format!("{}: {why}", self.place), refused: true })
+            Some(Ok((_, Some(reason)))) => {
+                Err(Failure { text: format!("{}: {reason}", self.display_url), refused: true })
             }
             Some(Err(error)) => Err(self.failure(&error)),
-            None => Err(self.late()),
+            None => Err(self.timeout_error()),
         }
     }
 
-    /// A connection for a use.
-    pub(crate) async fn line(&self, of: Use) -> Result<SharedConnection<MultiplexedConnection>, Failure> {
-        let lines = match of {
-            Use::Appends => &self.appends,
-            Use::Others => &self.others,
+    /// Returns a connection for the given kind of traffic.
+    pub(crate) async fn connection_for(&self, traffic: Traffic) -> Result<SharedConnection<MultiplexedConnection>, Failure> {
+        let lines = match traffic {
+            Traffic::Appends => &self.appends,
+            Traffic::Other => &self.others,
         };
-        lines.next(|| self.late(), || self.connect()).await
+        lines.next(|| self.timeout_error(), || self.connect()).await
     }
 
-    /// Waits until the replicas have the writes that were made on this connection: WAIT knows no others.
-    pub(crate) async fn replicated(&self, line: &mut SharedConnection<MultiplexedConnection>) -> Result<(), Failure> {
+    /// Waits until the replicas have the writes that were made on this connection. WAIT does not cover other connections' writes.
+    pub(crate) async fn wait_for_replicas(&self, line: &mut SharedConnection<MultiplexedConnection>) -> Result<(), Failure> {
         if self.replicas == 0 {
             return Ok(());
         }
         let mut wait = cmd("WAIT");
         wait.arg(self.replicas).arg(WAIT_MS_MAX);
-        let answer = with_deadline(0, wait.query_async(&mut line.connection)).await;
-        let reached: u16 = self.done(line, answer)?;
+        let response = with_deadline(0, wait.query_async(&mut line.connection)).await;
+        let reached: u16 = self.finish_call(line, response)?;
         if reached >= self.replicas {
             return Ok(());
         }
-        // The replicas may follow a new master, to which the name in the URL leads.
+        // Reconnect, because the replicas may be following a new master, to which the URL's host name now resolves.
         line.mark_broken();
-        let (place, wanted) = (&self.place, self.replicas);
+        let (place, wanted) = (&self.display_url, self.replicas);
         let text = format!(
             "{place}: {reached} of {wanted} replicas have the write; start them, or lower replicas in the URL"
         );
         Err(Failure { text, refused: false })
     }
 
-    /// What came of a call.
-    pub(crate) fn done<T>(
+    /// Converts the result of a call, which is None after a timeout. Discards the connection if it is no longer usable.
+    pub(crate) fn finish_call<T>(
         &self,
         line: &SharedConnection<MultiplexedConnection>,
-        answer: Option<RedisResult<T>>,
+        response: Option<RedisResult<T>>,
     ) -> Result<T, Failure> {
-        let Some(answer) = answer else {
+        let Some(response) = response else {
             line.mark_broken();
-            return Err(self.late());
+            return Err(self.timeout_error());
         };
-        answer.map_err(|error| {
-            // A server that became a replica has a successor, to which the name in the URL may lead.
+        response.map_err(|error| {
+            // Reconnect if the server has become a replica, because the URL's host name may now resolve to the new master.
             if error.is_io_error() || error.kind() == ErrorKind::Server(ServerErrorKind::ReadOnly) {
                 line.mark_broken();
             }
@@ -125,23 +127,23 @@ impl Server {
 
     fn failure(&self, error: &RedisError) -> Failure {
         let (refused, advice) = explain(error);
-        let what = error.to_string().replace(['\r', '\n'], " ");
-        let stop = if advice.is_empty() { "" } else { "; " };
-        Failure { text: format!("{}: {}{stop}{advice}", self.place, what.trim_end_matches('.')), refused }
+        let message = error.to_string().replace(['\r', '\n'], " ");
+        let separator = if advice.is_empty() { "" } else { "; " };
+        Failure { text: format!("{}: {}{separator}{advice}", self.display_url, message.trim_end_matches('.')), refused }
     }
 
-    fn late(&self) -> Failure {
-        let text = format!("{}: no response in time; check the server's load and the network", self.place);
+    fn timeout_error(&self) -> Failure {
+        let text = format!("{}: no response in time; check the server's load and the network", self.display_url);
         Failure { text, refused: false }
     }
 }
 
-/// Whether the server has reached `maxclients`. Redis reports this with the generic code `ERR`, so only the text identifies it.
+/// Returns whether the server has reached `maxclients`. Redis reports this with the generic code `ERR`, so only the text identifies it.
 fn is_at_client_limit(error: &RedisError) -> bool {
     error.to_string().contains("max number of clients")
 }
 
-/// Whether the server will say the same again, and what to do.
+/// Returns whether an error is permanent, and advice for the user.
 fn explain(error: &RedisError) -> (bool, &'static str) {
     match (error.kind(), error.code()) {
         _ if is_at_client_limit(error) => (false, "raise maxclients"),
@@ -156,7 +158,7 @@ fn explain(error: &RedisError) -> (bool, &'static str) {
         }
         (_, Some("ERR" | "WRONGTYPE")) => (true, ""),
         (ErrorKind::InvalidClientConfig, _) => (true, "correct the URL"),
-        _ if is_distrust(error) => {
+        _ if is_untrusted_certificate(error) => {
             (true, "name the server's CA file as SSL_CERT_FILE, or correct its certificate")
         }
         _ if error.is_connection_refusal() => (false, "start the server, or correct the URL"),
@@ -164,8 +166,8 @@ fn explain(error: &RedisError) -> (bool, &'static str) {
     }
 }
 
-/// Whether the server's certificate was not accepted.
-fn is_distrust(error: &RedisError) -> bool {
+/// Returns whether the TLS handshake rejected the server's certificate.
+fn is_untrusted_certificate(error: &RedisError) -> bool {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<Arc<dyn Error + Send + Sync>>());
     let cause = cause.and_then(|cause| cause.downcast_ref::<io::Error>());
     cause.is_some_and(|cause| cause.kind() == io::ErrorKind::InvalidData)

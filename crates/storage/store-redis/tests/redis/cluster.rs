@@ -1,4 +1,4 @@
-//! Keys are chosen so that a node of a cluster can serve a shard, or a folder of named values, alone.
+//! Tests that one node of a Redis cluster can serve a shard, or a folder of blobs, on its own.
 
 use std::{process::Command, sync::Arc};
 
@@ -9,14 +9,14 @@ use crate::{server, shared::open_ready};
 
 #[tokio::test]
 async fn all_commands_stay_within_a_node_of_a_cluster() {
-    // By default the cluster's bus takes the port 10,000 above the server's, which another test may have.
+    // By default the cluster bus uses the server's port plus 10,000, which another test may be using.
     let bus = format!("--cluster-port={}", klamm_testing::servers::free_port());
     let Some(server) = server(&["--cluster-enabled=yes", &bus]) else { return };
     let all = ["CLUSTER", "ADDSLOTSRANGE", "0", "16383"];
     let run = Command::new("redis-cli").args(["-e", "-u", &server.url()]).args(all).output();
     assert!(run.unwrap().status.success());
     let store = open_ready(&server.url()).await;
-    // It takes it a moment to know that it is complete.
+    // The cluster takes a moment to notice that all hash slots are assigned.
     while store.blobs().list("any").await.is_err() {}
     suite::blobs(|| async { store.blobs() }).await;
     let driver = Arc::new(store.driver(suite::SHARD));

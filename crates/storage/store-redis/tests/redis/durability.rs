@@ -1,4 +1,5 @@
-//! Visible is not durable: a confirmation is a write, and writes wait for the replicas that the URL asks for.
+//! Tests that a visible write is not assumed to be durable: a confirmation is itself a write, and writes wait for the number of replicas in
+//! the URL.
 
 use klamm_model::{Epoch, Slot};
 use klamm_store::{Key, Name, PutError, Written, suite};
@@ -30,7 +31,7 @@ async fn writes_wait_for_replicas() {
     let store = open_ready(&format!("{}?replicas=1", master.url())).await;
     let (driver, blobs) = (store.driver(suite::SHARD), store.blobs());
     let put = driver.put(NAME, vec!["entry".into()], Written::ignore()).await;
-    assert!(matches!(&put, Err(PutError::Unknown(why)) if why.contains("0 of 1 replicas")), "{put:?}");
+    assert!(matches!(&put, Err(PutError::Unknown(reason)) if reason.contains("0 of 1 replicas")), "{put:?}");
     assert!(driver.get(NAME).await.unwrap().is_some(), "it is visible");
     let (confirmed, put) =
         tokio::join!(driver.confirm(NAME, b"entry"), blobs.put("a/b", vec!["blob".into()]));

@@ -1,4 +1,4 @@
-//! The Redis carrier over real servers.
+//! Tests of the Redis backend against real servers.
 
 mod cluster;
 #[path = "../../../store-remote/tests/shared/confirmation.rs"]
@@ -18,7 +18,7 @@ use klamm_testing::{not_run, servers::Server};
 
 const SURVIVES_KILL: bool = true;
 
-/// A server, or None if there can't be one: then the test is told as not run.
+/// Starts a server. If that is not possible, reports the test as not run and returns None.
 fn server(settings: &[&str]) -> Option<Server> {
-    Server::redis(settings).inspect_err(|why| not_run(why)).ok()
+    Server::redis(settings).inspect_err(|reason| not_run(reason)).ok()
 }

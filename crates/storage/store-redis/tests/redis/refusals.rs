@@ -1,4 +1,4 @@
-//! What is refused, and how it is told: one line that names the server and says what to do, without secrets.
+//! Tests of the errors for an unusable server: each is one line that names the server and says what to do, without secrets.
 
 use std::process::Command;
 
@@ -11,8 +11,8 @@ use klamm_testing::{
 
 use crate::{server, shared::open_ready};
 
-/// What `check` says of a URL.
-async fn told(url: &str) -> Result<(), ConnectError> {
+/// Opens the store at `url` and returns the result of its check. Asserts that an error is one line with the host and without the password.
+async fn check_url(url: &str) -> Result<(), ConnectError> {
     let checked = open(url).unwrap().check().await;
     if let Err(error) = &checked {
         let text = error.to_string();
@@ -23,9 +23,9 @@ async fn told(url: &str) -> Result<(), ConnectError> {
     checked
 }
 
-async fn refused(url: &str, told_too: &str) {
-    let checked = told(url).await;
-    assert!(matches!(&checked, Err(ConnectError::Refused(text)) if text.contains(told_too)), "{checked:?}");
+async fn assert_refused(url: &str, expected: &str) {
+    let checked = check_url(url).await;
+    assert!(matches!(&checked, Err(ConnectError::Refused(text)) if text.contains(expected)), "{checked:?}");
 }
 
 pub(crate) fn run(server: &Server, words: &[&str]) -> String {
@@ -37,14 +37,14 @@ pub(crate) fn run(server: &Server, words: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn mistakes_are_told() {
+async fn configuration_mistakes_are_explained() {
     let Some(mut server) = server(&[]) else { return };
     let url = server.url();
-    refused(&url.replace(PASSWORD, "Wrong-4711"), "user and password").await;
-    refused(&url.replace(&format!("default:{PASSWORD}@"), ""), "user and password").await;
-    refused(&url.replace("/0", "/99"), "99").await;
+    assert_refused(&url.replace(PASSWORD, "Wrong-4711"), "user and password").await;
+    assert_refused(&url.replace(&format!("default:{PASSWORD}@"), ""), "user and password").await;
+    assert_refused(&url.replace("/0", "/99"), "99").await;
     server.kill();
-    let gone = told(&url).await;
+    let gone = check_url(&url).await;
     assert!(
         matches!(&gone, Err(ConnectError::Unreachable(text)) if text.contains("start the server")),
         "{gone:?}"
@@ -55,52 +55,52 @@ async fn mistakes_are_told() {
 async fn a_server_that_may_lose_records_is_refused() {
     let Some(server) = server(&["--appendfsync=everysec"]) else { return };
     let relaxed = format!("{}?relaxed=true", server.url());
-    refused(&server.url(), "CONFIG SET appendfsync always").await;
-    told(&relaxed).await.unwrap();
-    // What the message says helps.
+    assert_refused(&server.url(), "CONFIG SET appendfsync always").await;
+    check_url(&relaxed).await.unwrap();
+    // Following the message's advice fixes the problem.
     run(&server, &["CONFIG", "SET", "appendfsync", "always"]);
-    told(&server.url()).await.unwrap();
+    check_url(&server.url()).await.unwrap();
     run(&server, &["ACL", "SETUSER", "guest", "on", &format!(">{PASSWORD}"), "~*", "+@all", "-config"]);
-    refused(&server.url().replace("default:", "guest:"), "does not report its settings").await;
-    told(&relaxed.replace("default:", "guest:")).await.unwrap();
+    assert_refused(&server.url().replace("default:", "guest:"), "does not report its settings").await;
+    check_url(&relaxed.replace("default:", "guest:")).await.unwrap();
     run(&server, &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
-    refused(&relaxed.replace("default:", "guest:"), "allkeys-lru evicts").await;
+    assert_refused(&relaxed.replace("default:", "guest:"), "allkeys-lru evicts").await;
     run(&server, &["REPLICAOF", "127.0.0.1", "1"]);
-    refused(&relaxed, "replica").await;
+    assert_refused(&relaxed, "replica").await;
 }
 
 #[tokio::test]
-async fn each_connection_looks_at_the_settings() {
+async fn each_connection_checks_the_settings() {
     let Some(server) = server(&[]) else { return };
     let store = open_ready(&server.url()).await;
     store.blobs().list("a").await.unwrap();
     run(&server, &["CONFIG", "SET", "appendfsync", "no"]);
     run(&server, &["CLIENT", "KILL", "TYPE", "normal"]);
-    let refused = store.blobs().list("a").await.unwrap_err();
-    assert!(refused.0.contains("appendfsync"), "{refused}");
+    let error = store.blobs().list("a").await.unwrap_err();
+    assert!(error.0.contains("appendfsync"), "{error}");
 }
 
 #[tokio::test]
-async fn too_many_clients_is_no_refusal() {
+async fn client_limit_is_a_transient_error() {
     let Some(server) = server(&[]) else { return };
     let store = open_ready(&server.url()).await;
     store.blobs().list("a").await.unwrap();
     run(&server, &["CONFIG", "SET", "maxclients", "1"]);
-    let checked = told(&server.url()).await;
+    let checked = check_url(&server.url()).await;
     assert!(matches!(checked, Err(ConnectError::Unreachable(_))), "{checked:?}");
 }
 
 const URL: &str = "KLAMM_TEST_URL";
 
-/// The system's authorities are read once for a process, so this test starts itself again.
+/// The system's root certificates are read once per process, so this test runs itself again as a child process.
 #[tokio::test]
-async fn tls_by_the_authorities_of_the_system() {
+async fn tls_uses_the_system_root_certificates() {
     let Some(mut server) = server(&[]) else { return };
     let certificate = match server.secure() {
         Ok(certificate) => certificate,
-        Err(why) => return not_run(&why),
+        Err(reason) => return not_run(&reason),
     };
-    refused(&server.url(), "SSL_CERT_FILE").await;
+    assert_refused(&server.url(), "SSL_CERT_FILE").await;
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", "refusals::child", "--ignored"]).env(URL, server.url());
     let output = child.env("SSL_CERT_FILE", certificate).output().unwrap();
@@ -111,5 +111,5 @@ async fn tls_by_the_authorities_of_the_system() {
 #[ignore = "the other test starts it"]
 async fn child() {
     let Ok(url) = std::env::var(URL) else { return };
-    told(&url).await.unwrap();
+    check_url(&url).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! How fast appends of 4 KiB are on a disk, beside a bare client that does the same writes. A measurement, by hand:
+//! Measures the speed of 4 KiB appends on a disk, compared with a bare client that does the same writes. Run it manually:
 //! `cargo test --release -p klamm-store-redis speed -- --ignored --nocapture`
 
 use klamm_model::{Epoch, Slot};
