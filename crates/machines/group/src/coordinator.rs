@@ -30,10 +30,10 @@ use std::collections::BTreeMap;
 use klamm_model::Epoch;
 
 use crate::{GroupError, GroupId, Groups, MemberId, ShareOperation, Topics, consumer::Operation};
-use consumers::Consumers;
-use context::{Context, Turn};
-use group::Group;
-use shares::Shares;
+use consumers::ConsumerGroupEntry;
+use context::{Context, GroupHandle};
+use group::ClassicGroup;
+use shares::ShareGroupEntry;
 use timers::Timer;
 
 pub use config::GroupConfig;
@@ -49,13 +49,13 @@ pub use output::{Answer, JoinRefused, Joined, JoinedMember, Left, Output, Synced
 #[derive(Debug)]
 pub struct Coordinator {
     /// The classic groups.
-    groups: BTreeMap<GroupId, Group>,
-    consumers: BTreeMap<GroupId, Consumers>,
-    shares: BTreeMap<GroupId, Shares>,
+    groups: BTreeMap<GroupId, ClassicGroup>,
+    consumers: BTreeMap<GroupId, ConsumerGroupEntry>,
+    shares: BTreeMap<GroupId, ShareGroupEntry>,
     topics: Topics,
     context: Context,
     /// The group after which the running scan for expired offsets continues; None between scans.
-    expiring: Option<GroupId>,
+    expiry_cursor: Option<GroupId>,
 }
 
 impl Coordinator {
@@ -63,30 +63,30 @@ impl Coordinator {
     pub fn load(epoch: Epoch, config: GroupConfig, groups: &Groups, now_ms: u64) -> (Self, Vec<Output>) {
         let (classic, consumers, shares, topics) = <_>::default();
         let context = Context::new(epoch, config, now_ms);
-        let mut coordinator = Self { groups: classic, consumers, shares, topics, context, expiring: None };
-        groups.iter().for_each(|(id, group)| coordinator.follow(id, Some(group)));
+        let mut coordinator = Self { groups: classic, consumers, shares, topics, context, expiry_cursor: None };
+        groups.iter().for_each(|(id, group)| coordinator.refresh_group(id, Some(group)));
         groups.share_groups().for_each(|(id, group)| coordinator.load_share(id, group));
         // A group that has only pending transactional offsets must be listed, deleted and expired like any other.
         for id in groups.transactional.groups_with_pending_offsets().filter(|id| groups.get(id.as_str()).is_none()) {
             coordinator.groups.entry(id.clone()).or_default();
         }
         coordinator.schedule_expiry();
-        let outputs = coordinator.context.take();
+        let outputs = coordinator.context.take_outputs();
         (coordinator, outputs)
     }
 
-    fn load_classic(&mut self, id: &GroupId, group: Group, must_rebalance: bool) {
+    fn load_classic(&mut self, id: &GroupId, group: ClassicGroup, must_rebalance: bool) {
         let group = self.groups.entry(id.clone()).or_insert(group);
-        let mut turn = Turn { id, group, context: &mut self.context };
-        let members: Vec<MemberId> = turn.group.members.keys().cloned().collect();
-        members.iter().for_each(|member| turn.expect_heartbeat(member));
+        let mut handle = GroupHandle { id, group, context: &mut self.context };
+        let members: Vec<MemberId> = handle.group.members.keys().cloned().collect();
+        members.iter().for_each(|member| handle.renew_session(member));
         if must_rebalance {
             // After a downgrade, a member's SyncGroup may still name the protocol that it had in the consumer group, so accept any.
-            turn.group.protocol = None;
+            handle.group.protocol = None;
         }
         // An oversized group rebalances instead of evicting members at once, so that all members can commit their offsets first.
-        if must_rebalance || members.len() > turn.context.config.members_max {
-            turn.prepare_rebalance();
+        if must_rebalance || members.len() > handle.context.config.members_max {
+            handle.prepare_rebalance();
         }
     }
 
@@ -111,37 +111,37 @@ impl Coordinator {
             Event::Leave(token, leave) if self.consumers.contains_key(&leave.group) => {
                 self.forward(&leave.group, token, Operation::Leave(leave.members));
             }
-            Event::Sync(token, sync) => match self.turn_of(&sync.group) {
-                Err(error) => self.context.answer(token, Answer::Sync(Err(error))),
-                Ok(mut turn) => turn.sync(token, sync),
+            Event::Sync(token, sync) => match self.group_handle(&sync.group) {
+                Err(error) => self.context.respond(token, Answer::Sync(Err(error))),
+                Ok(mut handle) => handle.sync(token, sync),
             },
             Event::Heartbeat(token, heartbeat) => {
-                let result = self.turn_of(&heartbeat.group).and_then(|mut turn| turn.heartbeat(&heartbeat));
-                self.context.answer(token, Answer::Heartbeat(result));
+                let result = self.group_handle(&heartbeat.group).and_then(|mut handle| handle.heartbeat(&heartbeat));
+                self.context.respond(token, Answer::Heartbeat(result));
             }
             Event::Leave(token, leave) => {
-                let result = match self.turn_of(&leave.group) {
-                    Ok(mut turn) => Ok(turn.leave(&leave.members)),
+                let result = match self.group_handle(&leave.group) {
+                    Ok(mut handle) => Ok(handle.leave(&leave.members)),
                     // For an unknown group, the error is reported for each member, not as the top-level error.
                     Err(GroupError::UnknownMemberId) => {
                         Ok(vec![Err(GroupError::UnknownMemberId); leave.members.len()])
                     }
                     Err(error) => Err(error),
                 };
-                self.context.answer(token, Answer::Leave(result));
+                self.context.respond(token, Answer::Leave(result));
             }
             Event::Commit(token, commit) => self.commit(token, commit),
             Event::DeleteOffsets(token, delete) => self.delete_offsets(token, delete),
             Event::DeleteGroup(token, group) => self.delete_group(token, group),
-            Event::Written(ticket, reply) => self.written(ticket, reply),
+            Event::Written(ticket, reply) => self.on_reply(ticket, reply),
             Event::Tick => self.tick(),
         }
-        self.context.take()
+        self.context.take_outputs()
     }
 
     /// Returns the time at which the next [`Event::Tick`] is due, on the clock of [`Coordinator::step`].
     pub fn deadline_ms(&self) -> Option<u64> {
-        self.context.timers.next()
+        self.context.timers.next_deadline_ms()
     }
 
     /// Shuts the coordinator down at the end of its epoch. All waiting requests fail with NOT_COORDINATOR.
@@ -149,59 +149,59 @@ impl Coordinator {
         let Self { groups, context, .. } = &mut self;
         for (id, group) in groups {
             let members: Vec<MemberId> = group.members.keys().cloned().collect();
-            let mut turn = Turn { id, group, context };
-            members.iter().for_each(|member| turn.release(member, GroupError::NotCoordinator));
+            let mut handle = GroupHandle { id, group, context };
+            members.iter().for_each(|member| handle.fail_parked_requests(member, GroupError::NotCoordinator));
         }
-        self.context.abandon_writes();
-        self.context.take()
+        self.context.abandon_pending();
+        self.context.take_outputs()
     }
 
     /// Borrows a classic group together with the shared context. The errors are the ones to return for a member's request.
-    fn turn_of(&mut self, id: &GroupId) -> Result<Turn<'_>, GroupError> {
+    fn group_handle(&mut self, id: &GroupId) -> Result<GroupHandle<'_>, GroupError> {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
         let (id, group) = match self.groups.range_mut::<GroupId, _>(id..=id).next() {
-            Some(known) => known,
+            Some(entry) => entry,
             None => return Err(GroupError::UnknownMemberId),
         };
-        Ok(Turn { id, group, context: &mut self.context })
+        Ok(GroupHandle { id, group, context: &mut self.context })
     }
 
     fn tick(&mut self) {
         while let Some(timer) = self.context.timers.pop(self.context.now_ms) {
             match &timer {
                 Timer::Session(group, member) => {
-                    if let Ok(mut turn) = self.turn_of(group) {
-                        turn.session_ended(member);
+                    if let Ok(mut handle) = self.group_handle(group) {
+                        handle.on_session_timeout(member);
                     }
-                    self.forget_if_new(group);
+                    self.drop_if_unused(group);
                 }
                 Timer::Join(group) => {
-                    if let Ok(mut turn) = self.turn_of(group) {
-                        turn.join_due();
+                    if let Ok(mut handle) = self.group_handle(group) {
+                        handle.on_join_timeout();
                     }
                 }
                 Timer::Sync(group) => {
-                    if let Ok(mut turn) = self.turn_of(group) {
-                        turn.sync_due();
+                    if let Ok(mut handle) = self.group_handle(group) {
+                        handle.on_sync_timeout();
                     }
                 }
                 Timer::Emptied(group) => {
-                    if let Ok(mut turn) = self.turn_of(group)
-                        && turn.group.is(GroupState::Empty)
+                    if let Ok(mut handle) = self.group_handle(group)
+                        && handle.group.is(GroupState::Empty)
                     {
-                        turn.record_empty();
+                        handle.record_empty();
                     }
                 }
-                Timer::Evict(group, member, deadline) => self.deadline_passed(group, member, *deadline),
+                Timer::Evict(group, member, deadline) => self.on_member_deadline(group, member, *deadline),
                 Timer::ShareSession(group, member) => {
                     self.share(None, group.clone(), ShareOperation::Evict(member.clone()))
                 }
                 Timer::Expire => {
                     self.schedule_expiry();
-                    if self.expiring.is_none() {
-                        self.expire_from(None);
+                    if self.expiry_cursor.is_none() {
+                        self.expire_offsets_after(None);
                     }
                 }
             }
@@ -209,14 +209,14 @@ impl Coordinator {
     }
 
     fn schedule_expiry(&mut self) {
-        let every_ms = self.context.config.offsets_check_ms;
+        let every_ms = self.context.config.offsets_check_interval_ms;
         self.context.set_timer(Timer::Expire, every_ms);
     }
 
     /// Drops a classic group that has no members or pending members and was never written to the journal.
-    fn forget_if_new(&mut self, id: &GroupId) {
-        let new = |group: &Group| group.is_deserted() && !group.was_written;
-        if self.groups.get(id).is_some_and(new) {
+    fn drop_if_unused(&mut self, id: &GroupId) {
+        let is_unused = |group: &ClassicGroup| group.is_vacant() && !group.was_written;
+        if self.groups.get(id).is_some_and(is_unused) {
             self.groups.remove(id);
         }
     }
@@ -224,14 +224,14 @@ impl Coordinator {
     /// Panics if an invariant does not hold.
     #[cfg(test)]
     pub(crate) fn check(&self) {
-        self.groups.values().for_each(Group::check);
+        self.groups.values().for_each(ClassicGroup::check);
         let mut others = self.consumers.keys().chain(self.shares.keys());
         assert!(others.all(|id| !self.groups.contains_key(id)), "a group has one type");
     }
 
     /// Returns a classic group's state, generation and leader.
     #[cfg(test)]
-    pub(crate) fn look(&self, group: &str) -> Option<(GroupState, i32, Option<MemberId>)> {
+    pub(crate) fn state_summary(&self, group: &str) -> Option<(GroupState, i32, Option<MemberId>)> {
         let group = self.groups.get(group)?;
         Some((group.state, group.generation, group.leader.clone()))
     }

@@ -21,7 +21,7 @@ pub struct GroupConfig {
     /// How long committed offsets are retained (`offsets.retention.minutes`).
     pub offsets_retention_ms: i64,
     /// The interval between scans for expired offsets (`offsets.retention.check.interval.ms`).
-    pub offsets_check_ms: u64,
+    pub offsets_check_interval_ms: u64,
     /// The settings of consumer groups.
     pub consumer: ConsumerConfig,
 }
@@ -36,7 +36,7 @@ impl Default for GroupConfig {
             new_member_join_timeout_ms: 5 * 60_000,
             offset_metadata_max: 4_096,
             offsets_retention_ms: 7 * 24 * 60 * 60_000,
-            offsets_check_ms: 10 * 60_000,
+            offsets_check_interval_ms: 10 * 60_000,
             consumer: ConsumerConfig::default(),
         }
     }

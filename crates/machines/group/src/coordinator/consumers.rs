@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use super::{
     Coordinator,
-    context::{Forwarded, Pending},
+    context::{ConsumerPending, Pending},
     event::{Ticket, Token},
-    group::{Group, GroupState},
+    group::{ClassicGroup, GroupState},
     output::{Answer, Output},
-    rebalance::EMPTIED_RETRY_MS,
+    rebalance::WRITE_RETRY_MS,
     timers::{Deadline, Timer},
 };
 use crate::{
     CONSUMER, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest,
-    Group as HardGroup, GroupError, GroupId, MemberId, MemberState, Notice, Refusal, Removal, Request,
+    HardGroup, GroupError, GroupId, MemberId, MemberState, Notice, Refusal, Removal, Request,
     consumer::{
         Operation, Outcome, Upgrade,
         migration::{Incompatible, upgraded},
@@ -25,11 +25,11 @@ use crate::{
 
 /// The coordinator's copy of a consumer group, as of the state machine's latest reply.
 #[derive(Debug, Default)]
-pub(crate) struct Consumers {
+pub(crate) struct ConsumerGroupEntry {
     /// The group's state; None until the reply to the upgrade request arrives.
     pub(crate) group: Option<Arc<ConsumerGroup>>,
     /// The ticket of the request that upgraded the group. Replies with earlier tickets concern an earlier group with the same id.
-    pub(crate) since: Ticket,
+    pub(crate) upgrade_ticket: Ticket,
 }
 
 impl Coordinator {
@@ -39,12 +39,12 @@ impl Coordinator {
             return self.forward(&id, token, Operation::Heartbeat(heartbeat));
         }
         match self.plan_upgrade(&heartbeat) {
-            Err(refusal) => self.context.answer(token, Answer::ConsumerHeartbeat(Err(refusal))),
+            Err(refusal) => self.context.respond(token, Answer::ConsumerHeartbeat(Err(refusal))),
             Ok(upgrade) => {
-                self.dissolve(&id);
-                let since =
+                self.drop_classic_group(&id);
+                let upgrade_ticket =
                     self.submit_consumer(&id, Some(token), Operation::Heartbeat(heartbeat), Some(upgrade));
-                self.consumers.insert(id, Consumers { group: None, since });
+                self.consumers.insert(id, ConsumerGroupEntry { group: None, upgrade_ticket });
             }
         }
     }
@@ -95,16 +95,16 @@ impl Coordinator {
     }
 
     /// Drops a classic group and its timers for an upgrade. Its waiting requests fail with REBALANCE_IN_PROGRESS, so the members rejoin.
-    fn dissolve(&mut self, id: &GroupId) {
-        let Ok(mut turn) = self.turn_of(id) else { return };
+    fn drop_classic_group(&mut self, id: &GroupId) {
+        let Ok(mut handle) = self.group_handle(id) else { return };
         let members: Vec<MemberId> =
-            turn.group.members.keys().chain(&turn.group.pending_join).cloned().collect();
+            handle.group.members.keys().chain(&handle.group.pending_join).cloned().collect();
         for member in members {
-            turn.release(&member, GroupError::RebalanceInProgress);
-            turn.context.timers.cancel(&Timer::Session(id.clone(), member));
+            handle.fail_parked_requests(&member, GroupError::RebalanceInProgress);
+            handle.context.timers.cancel(&Timer::Session(id.clone(), member));
         }
         for timer in [Timer::Join, Timer::Sync, Timer::Emptied] {
-            turn.context.timers.cancel(&timer(id.clone()));
+            handle.context.timers.cancel(&timer(id.clone()));
         }
         self.groups.remove(id);
     }
@@ -131,16 +131,16 @@ impl Coordinator {
         let (operation, topics, config) =
             (Arc::new(operation), self.topics.clone(), Arc::clone(&self.context.config));
         let pending =
-            Pending::Consumer(Forwarded { group: id.clone(), token, operation: Arc::clone(&operation) });
+            Pending::Consumer(ConsumerPending { group: id.clone(), token, operation: Arc::clone(&operation) });
         let request = ConsumerRequest { group: id.clone(), operation, upgrade, topics, config };
         self.context.submit(Request::Consumer(Box::new(request)), pending)
     }
 
-    pub(super) fn consumer_replied(&mut self, ticket: Ticket, forwarded: Forwarded, reply: ConsumerReply) {
-        let Forwarded { group: id, token, operation } = forwarded;
+    pub(super) fn on_consumer_reply(&mut self, ticket: Ticket, forwarded: ConsumerPending, reply: ConsumerReply) {
+        let ConsumerPending { group: id, token, operation } = forwarded;
         let ConsumerReply { outcome, before, after } = reply;
-        if self.consumers.get(&id).is_some_and(|entry| entry.since <= ticket) {
-            self.follow(&id, after.as_deref());
+        if self.consumers.get(&id).is_some_and(|entry| entry.upgrade_ticket <= ticket) {
+            self.refresh_group(&id, after.as_deref());
         }
         let response = match (outcome, &*operation, token) {
             (Outcome::NotConsumerGroup, Operation::ClassicJoin(join), Some(token)) => {
@@ -153,17 +153,17 @@ impl Coordinator {
         let before = before.as_ref().and_then(|group| group.consumer.as_deref());
         self.update_timers(&id, &operation, &response, before);
         if let Some(token) = token {
-            self.context.answer(token, response);
+            self.context.respond(token, response);
         }
     }
 
     /// Updates the coordinator's copy of a group from the state machine's state, whether it is a classic group or a consumer group.
-    pub(super) fn follow(&mut self, id: &GroupId, stored: Option<&HardGroup>) {
+    pub(super) fn refresh_group(&mut self, id: &GroupId, stored: Option<&HardGroup>) {
         let Some(group) = stored.and_then(|stored| stored.consumer.clone()) else {
             self.consumers.remove(id);
             return stored
                 .into_iter()
-                .for_each(|stored| self.load_classic(id, Group::of(stored), stored.must_rebalance));
+                .for_each(|stored| self.load_classic(id, ClassicGroup::from_stored(stored), stored.must_rebalance));
         };
         let entry = self.consumers.entry(id.clone()).or_default();
         let Some(before) = entry.group.replace(Arc::clone(&group)) else {
@@ -171,9 +171,9 @@ impl Coordinator {
         };
         let (generation, members) = (group.epoch(), group.members().len());
         if members == 0 && before.members().len() > 0 {
-            self.context.give(Output::Notice(Notice::Empty { group: id.clone(), generation }));
+            self.context.emit(Output::Notice(Notice::Empty { group: id.clone(), generation }));
         } else if before.assignment_epoch() != group.assignment_epoch() {
-            self.context.give(Output::Notice(Notice::Rebalanced { group: id.clone(), generation, members }));
+            self.context.emit(Output::Notice(Notice::Rebalanced { group: id.clone(), generation, members }));
         }
     }
 
@@ -223,7 +223,7 @@ impl Coordinator {
     ) {
         let member = match (operation, response) {
             (Operation::Evict(member, reason), Answer::Leave(result)) => {
-                return self.evicted(id, member, *reason, result.as_ref().err().copied(), before);
+                return self.on_eviction_reply(id, member, *reason, result.as_ref().err().copied(), before);
             }
             (_, Answer::Join(Ok(joined))) => &joined.member,
             _ => match sender(operation) {
@@ -255,7 +255,7 @@ impl Coordinator {
         restart.into_iter().for_each(|is_enabled| self.set_rebalance_timer(id, member, &state, is_enabled));
     }
 
-    pub(super) fn deadline_passed(&mut self, id: &GroupId, member: &MemberId, deadline: Deadline) {
+    pub(super) fn on_member_deadline(&mut self, id: &GroupId, member: &MemberId, deadline: Deadline) {
         let Some(state) = self.consumer_member(id, member) else { return };
         let reason = match deadline {
             Deadline::Session => Removal::SessionTimeout,
@@ -265,7 +265,7 @@ impl Coordinator {
         self.submit_consumer(id, None, Operation::Evict(member.clone(), reason), None);
     }
 
-    fn evicted(
+    fn on_eviction_reply(
         &mut self,
         id: &GroupId,
         member: &MemberId,
@@ -279,7 +279,7 @@ impl Coordinator {
                 let (client_id, client_host) =
                     (state.profile.client_id.clone(), state.profile.client_host.clone());
                 let (group, member) = (id.clone(), member.clone());
-                self.context.give(Output::Notice(Notice::MemberRemoved {
+                self.context.emit(Output::Notice(Notice::MemberRemoved {
                     group,
                     member,
                     client_id,
@@ -290,7 +290,7 @@ impl Coordinator {
             Some(GroupError::CoordinatorNotAvailable | GroupError::TooLarge) => {
                 let deadline =
                     if reason == Removal::SessionTimeout { Deadline::Session } else { Deadline::Rebalance };
-                self.context.set_timer(Timer::Evict(id.clone(), member.clone(), deadline), EMPTIED_RETRY_MS);
+                self.context.set_timer(Timer::Evict(id.clone(), member.clone(), deadline), WRITE_RETRY_MS);
             }
             Some(_) => {}
         }

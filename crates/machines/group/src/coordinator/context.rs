@@ -9,7 +9,7 @@ use klamm_model::Epoch;
 use super::{
     config::GroupConfig,
     event::{Ticket, Token},
-    group::{Group, Member},
+    group::{ClassicGroup, Member},
     output::{Answer, JoinRefused, Output},
     timers::{Timer, Timers},
 };
@@ -23,7 +23,7 @@ pub(crate) enum Pending {
     /// The command records a generation. The members then receive the leader's assignments.
     Assign { group: GroupId, generation: i32, assignments: BTreeMap<MemberId, Bytes> },
     /// The command records a static member's new member id. The member then receives its JoinGroup response.
-    Renamed(Box<Renamed>),
+    StaticReplacement(Box<StaticReplacement>),
     /// The command commits or deletes offsets. The client then receives these per-partition results.
     Offsets(Token, Vec<Result<(), GroupError>>),
     /// The command deletes a group. The coordinator then drops its own state of the group, and responds.
@@ -31,7 +31,7 @@ pub(crate) enum Pending {
     /// The command expires offsets. The scan then continues with the next groups.
     Expire,
     /// The command is a request about a consumer group, which the state machine decides.
-    Consumer(Forwarded),
+    Consumer(ConsumerPending),
     /// The command is a request about a share group, which the state machine decides.
     Share(SharePending),
 }
@@ -47,7 +47,7 @@ pub(crate) struct SharePending {
 
 /// A consumer group request that is waiting for the state machine's reply.
 #[derive(Debug)]
-pub(crate) struct Forwarded {
+pub(crate) struct ConsumerPending {
     pub(crate) group: GroupId,
     /// The client request to respond to; None if a timer triggered the operation.
     pub(crate) token: Option<Token>,
@@ -55,7 +55,7 @@ pub(crate) struct Forwarded {
 }
 
 #[derive(Debug)]
-pub(crate) struct Renamed {
+pub(crate) struct StaticReplacement {
     pub(crate) group: GroupId,
     pub(crate) member: MemberId,
     pub(crate) token: Token,
@@ -73,37 +73,37 @@ pub(crate) struct Context {
     pub(crate) now_ms: u64,
     epoch: Epoch,
     outputs: Vec<Output>,
-    writes: BTreeMap<Ticket, Pending>,
-    next: Ticket,
+    in_flight: BTreeMap<Ticket, Pending>,
+    next_ticket: Ticket,
 }
 
 impl Context {
     pub(crate) fn new(epoch: Epoch, config: GroupConfig, now_ms: u64) -> Self {
-        let (timers, outputs, writes) = <_>::default();
-        Self { config: Arc::new(config), timers, now_ms, epoch, outputs, writes, next: Ticket(1) }
+        let (timers, outputs, in_flight) = <_>::default();
+        Self { config: Arc::new(config), timers, now_ms, epoch, outputs, in_flight, next_ticket: Ticket(1) }
     }
 
-    pub(crate) fn give(&mut self, output: Output) {
+    pub(crate) fn emit(&mut self, output: Output) {
         self.outputs.push(output);
     }
 
-    pub(crate) fn answer(&mut self, token: Token, response: Answer) {
-        self.give(Output::Answer(token, response));
+    pub(crate) fn respond(&mut self, token: Token, response: Answer) {
+        self.emit(Output::Answer(token, response));
     }
 
     pub(crate) fn refuse_join(&mut self, token: Token, error: GroupError, member: &MemberId) {
-        self.answer(token, Answer::Join(Err(JoinRefused { error, member: member.clone() })));
+        self.respond(token, Answer::Join(Err(JoinRefused { error, member: member.clone() })));
     }
 
-    pub(crate) fn refuse(&mut self, forwarded: &Forwarded, error: GroupError) {
+    pub(crate) fn refuse(&mut self, forwarded: &ConsumerPending, error: GroupError) {
         if let Some(token) = forwarded.token {
-            self.answer(token, forwarded.operation.refused(error));
+            self.respond(token, forwarded.operation.refused(error));
         }
     }
 
     pub(crate) fn abandon_share(&mut self, pending: &SharePending) {
         if let Some(token) = pending.token {
-            self.answer(
+            self.respond(
                 token,
                 Answer::Share(Err(Refusal { error: GroupError::NotCoordinator, message: None })),
             );
@@ -111,22 +111,22 @@ impl Context {
     }
 
     pub(crate) fn submit(&mut self, request: Request, pending: Pending) -> Ticket {
-        let ticket = self.next;
-        self.next.0 += 1;
-        self.writes.insert(ticket, pending);
-        self.give(Output::Submit(ticket, request.with_epoch(self.epoch)));
+        let ticket = self.next_ticket;
+        self.next_ticket.0 += 1;
+        self.in_flight.insert(ticket, pending);
+        self.emit(Output::Submit(ticket, request.with_epoch(self.epoch)));
         ticket
     }
 
-    pub(crate) fn take_write(&mut self, ticket: Ticket) -> Option<Pending> {
-        self.writes.remove(&ticket)
+    pub(crate) fn take_pending(&mut self, ticket: Ticket) -> Option<Pending> {
+        self.in_flight.remove(&ticket)
     }
 
     /// Handles a refused replacement whose member has itself been replaced since. The later replacement inherits the predecessor, so that
     /// it rolls back to the member that the journal has.
-    pub(crate) fn hand_down(&mut self, refused: Renamed) {
-        let next = self.writes.values_mut().find_map(|pending| match pending {
-            Pending::Renamed(next) if next.group == refused.group && next.before.id == refused.member => {
+    pub(crate) fn transfer_predecessor(&mut self, refused: StaticReplacement) {
+        let next = self.in_flight.values_mut().find_map(|pending| match pending {
+            Pending::StaticReplacement(next) if next.group == refused.group && next.before.id == refused.member => {
                 Some(next)
             }
             _ => None,
@@ -137,19 +137,19 @@ impl Context {
     }
 
     /// Fails the requests of all commands in flight with NOT_COORDINATOR, because their replies will never be handled.
-    pub(crate) fn abandon_writes(&mut self) {
-        for pending in std::mem::take(&mut self.writes).into_values() {
+    pub(crate) fn abandon_pending(&mut self) {
+        for pending in std::mem::take(&mut self.in_flight).into_values() {
             match pending {
                 Pending::Offsets(token, _) => {
-                    self.answer(token, Answer::Offsets(Err(GroupError::NotCoordinator)))
+                    self.respond(token, Answer::Offsets(Err(GroupError::NotCoordinator)))
                 }
                 Pending::DeleteGroup(token, _) => {
-                    self.answer(token, Answer::DeleteGroup(Err(GroupError::NotCoordinator)))
+                    self.respond(token, Answer::DeleteGroup(Err(GroupError::NotCoordinator)))
                 }
                 Pending::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
                 Pending::Share(pending) => self.abandon_share(&pending),
                 // The requests that wait for these commands are parked in their groups, and are failed there.
-                Pending::Emptied { .. } | Pending::Assign { .. } | Pending::Renamed(_) | Pending::Expire => {}
+                Pending::Emptied { .. } | Pending::Assign { .. } | Pending::StaticReplacement(_) | Pending::Expire => {}
             }
         }
     }
@@ -159,19 +159,19 @@ impl Context {
         self.timers.set(timer, self.now_ms + in_ms.max(1));
     }
 
-    pub(crate) fn take(&mut self) -> Vec<Output> {
+    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 }
 
 /// Mutable access to one classic group and to the coordinator's shared context, while an event is handled.
-pub(crate) struct Turn<'a> {
+pub(crate) struct GroupHandle<'a> {
     pub(crate) id: &'a GroupId,
-    pub(crate) group: &'a mut Group,
+    pub(crate) group: &'a mut ClassicGroup,
     pub(crate) context: &'a mut Context,
 }
 
-impl Turn<'_> {
+impl GroupHandle<'_> {
     /// Submits a command that creates or updates the group's durable state, and remembers it as the group's last write.
     pub(crate) fn write(&mut self, request: Request, pending: Pending) -> Ticket {
         self.group.last_write = self.context.submit(request, pending);
@@ -180,26 +180,26 @@ impl Turn<'_> {
     }
 
     /// Restarts a member's session timer.
-    pub(crate) fn expect_heartbeat(&mut self, member: &MemberId) {
+    pub(crate) fn renew_session(&mut self, member: &MemberId) {
         let known = &self.group.members[member];
         let session_ms = u64::try_from(known.session_timeout_ms).unwrap_or(0);
         self.context.set_timer(Timer::Session(self.id.clone(), member.clone()), session_ms);
     }
 
     /// Fails a member's parked JoinGroup and SyncGroup requests with `error`.
-    pub(crate) fn release(&mut self, member: &MemberId, error: GroupError) {
+    pub(crate) fn fail_parked_requests(&mut self, member: &MemberId, error: GroupError) {
         if let Some(token) = self.group.take_join(member) {
             let response_member = if error == GroupError::UnknownMemberId { &MemberId::from("") } else { member };
             self.context.refuse_join(token, error, response_member);
         }
         if let Some(token) = self.group.members.get_mut(member).and_then(|member| member.sync.take()) {
-            self.context.answer(token, Answer::Sync(Err(error)));
+            self.context.respond(token, Answer::Sync(Err(error)));
         }
     }
 
     /// Removes a member or a pending member, fails its parked requests and cancels its session timer.
     pub(crate) fn remove(&mut self, member: &MemberId) {
-        self.release(member, GroupError::UnknownMemberId);
+        self.fail_parked_requests(member, GroupError::UnknownMemberId);
         self.context.timers.cancel(&Timer::Session(self.id.clone(), member.clone()));
         self.group.remove(member);
     }

@@ -128,7 +128,7 @@ pub struct Commit {
     /// The retention time for the offsets, if the client specifies one (v2-4).
     pub retention_ms: Option<i64>,
     /// Whether the request's version supports member epochs and the error GROUP_ID_NOT_FOUND (OffsetCommit v9, TxnOffsetCommit v6).
-    pub knows_missing_group: bool,
+    pub supports_member_epochs: bool,
     /// The transaction whose commit makes the offsets take effect; None if they take effect immediately.
     pub transaction: Option<Transaction>,
     /// The offsets to commit.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use klamm_model::{Bug, planted};
 
 use super::event::{Join, Protocol, Ticket, Token};
-use crate::{Group as HardGroup, GroupError, InstanceId, MemberId};
+use crate::{HardGroup, GroupError, InstanceId, MemberId};
 
 /// A group's state, as DescribeGroups and ListGroups report it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,13 +41,13 @@ pub(crate) struct Member {
     pub(crate) session_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
-    /// The parked JoinGroup request. Only [`Group::park_join`] and [`Group::take_join`] may change it.
+    /// The parked JoinGroup request. Only [`ClassicGroup::park_join`] and [`ClassicGroup::take_join`] may change it.
     pub(crate) join: Option<Token>,
     pub(crate) sync: Option<Token>,
     /// True until the member's first JoinGroup response. Before that, it does not know its id and can't heartbeat.
     pub(crate) is_new: bool,
     /// The member's position in the order of joining. The member with the lowest value is preferred as the next leader.
-    pub(crate) arrival: u64,
+    pub(crate) join_order: u64,
 }
 
 impl Member {
@@ -64,7 +64,7 @@ impl Member {
             join: None,
             sync: None,
             is_new: true,
-            arrival: 0,
+            join_order: 0,
         }
     }
 
@@ -76,7 +76,7 @@ impl Member {
 
     /// Returns whether the member is exempt from the session timeout, because it is waiting for a JoinGroup or SyncGroup response. New
     /// members are never exempt.
-    pub(crate) fn is_excused(&self) -> bool {
+    pub(crate) fn is_exempt_from_timeout(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
 }
@@ -92,7 +92,7 @@ pub(crate) enum JoinTimer {
 }
 
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct ClassicGroup {
     pub(crate) state: GroupState,
     /// The state before the last transition.
     pub(crate) previous: GroupState,
@@ -115,12 +115,12 @@ pub(crate) struct Group {
     pub(crate) last_write: Ticket,
     /// Whether the group was loaded from durable state, or a write was ever submitted for it.
     pub(crate) was_written: bool,
-    pub(super) support: BTreeMap<Arc<str>, usize>,
-    pub(super) awaiting: usize,
-    arrivals: u64,
+    pub(super) protocol_counts: BTreeMap<Arc<str>, usize>,
+    pub(super) parked_joins: usize,
+    next_join_order: u64,
 }
 
-impl Default for Group {
+impl Default for ClassicGroup {
     fn default() -> Self {
         Self {
             state: GroupState::Empty,
@@ -139,16 +139,16 @@ impl Default for Group {
             assigning: None,
             last_write: Ticket::default(),
             was_written: false,
-            support: BTreeMap::new(),
-            awaiting: 0,
-            arrivals: 0,
+            protocol_counts: BTreeMap::new(),
+            parked_joins: 0,
+            next_join_order: 0,
         }
     }
 }
 
-impl Group {
+impl ClassicGroup {
     /// Builds the in-memory state from the state machine's group. The result is stable if it has members, and otherwise empty.
-    pub(crate) fn of(stored: &HardGroup) -> Self {
+    pub(crate) fn from_stored(stored: &HardGroup) -> Self {
         let mut group = Self { was_written: true, ..Self::default() };
         let Some(generation) = stored.generation() else { return group };
         group.generation = generation.id;
@@ -167,7 +167,7 @@ impl Group {
                 join: None,
                 sync: None,
                 is_new: false,
-                arrival: 0,
+                join_order: 0,
             });
         }
         group.protocol = generation.protocol.clone();
@@ -182,12 +182,12 @@ impl Group {
         self.state == state
     }
 
-    pub(crate) fn turn_to(&mut self, state: GroupState) {
+    pub(crate) fn transition_to(&mut self, state: GroupState) {
         (self.previous, self.state) = (self.state, state);
     }
 
     /// Returns whether the group has neither members nor pending members.
-    pub(crate) fn is_deserted(&self) -> bool {
+    pub(crate) fn is_vacant(&self) -> bool {
         self.is(GroupState::Empty) && self.pending_join.is_empty()
     }
 
@@ -197,33 +197,33 @@ impl Group {
 
     /// Returns the number of members that are waiting for a JoinGroup response.
     pub(crate) fn awaiting_join(&self) -> usize {
-        self.awaiting
+        self.parked_joins
     }
 
     /// Returns whether every member has a parked join and no pending members remain.
     pub(crate) fn all_joined(&self) -> bool {
-        self.members.len() == self.awaiting && self.pending_join.is_empty()
+        self.members.len() == self.parked_joins && self.pending_join.is_empty()
     }
 
     /// Parks a member's JoinGroup request. Returns the earlier request that it supersedes, if any.
     pub(crate) fn park_join(&mut self, member: &MemberId, token: Token) -> Option<Token> {
         let before = self.members.get_mut(member).and_then(|member| member.join.replace(token));
-        self.awaiting += usize::from(before.is_none());
+        self.parked_joins += usize::from(before.is_none());
         before
     }
 
     /// Takes a member's parked JoinGroup request. The caller must respond to it.
     pub(crate) fn take_join(&mut self, member: &MemberId) -> Option<Token> {
         let token = self.members.get_mut(member).and_then(|member| member.join.take());
-        self.awaiting -= usize::from(token.is_some());
+        self.parked_joins -= usize::from(token.is_some());
         token
     }
 
     /// Adds a new member. The caller parks the member's JoinGroup request afterward.
     pub(crate) fn insert(&mut self, mut member: Member) {
         assert!(member.join.is_none() && !self.members.contains_key(&member.id), "a member comes once");
-        member.arrival = self.arrivals;
-        self.arrivals += 1;
+        member.join_order = self.next_join_order;
+        self.next_join_order += 1;
         self.pending_join.remove(&member.id);
         self.leader.get_or_insert_with(|| member.id.clone());
         self.put(member);
@@ -234,17 +234,17 @@ impl Group {
             self.statics.insert(instance.clone(), member.id.clone());
         }
         for protocol in &member.protocols {
-            *self.support.entry(Arc::clone(&protocol.name)).or_default() += 1;
+            *self.protocol_counts.entry(Arc::clone(&protocol.name)).or_default() += 1;
         }
         self.members.insert(member.id.clone(), member);
     }
 
-    fn forget_protocols(&mut self, protocols: &[Protocol]) {
+    fn uncount_protocols(&mut self, protocols: &[Protocol]) {
         for protocol in protocols {
-            let count = self.support.get_mut(&protocol.name).expect("each member's protocols are counted");
+            let count = self.protocol_counts.get_mut(&protocol.name).expect("each member's protocols are counted");
             *count -= 1;
             if *count == 0 {
-                self.support.remove(&protocol.name);
+                self.protocol_counts.remove(&protocol.name);
             }
         }
     }
@@ -255,23 +255,23 @@ impl Group {
         self.pending_join.remove(id);
         self.pending_sync.remove(id);
         let member = self.members.remove(id)?;
-        self.awaiting -= usize::from(member.join.is_some());
-        self.forget_protocols(&member.protocols);
+        self.parked_joins -= usize::from(member.join.is_some());
+        self.uncount_protocols(&member.protocols);
         member.instance.iter().for_each(|instance| drop(self.statics.remove(instance)));
         if self.is_leader(id) {
-            self.leader = self.eldest(|_| true);
+            self.leader = self.oldest_member(|_| true);
         }
         Some(member)
     }
 
     /// Replaces a static member with one that has a new member id and the same assignment. Returns the old member; the caller must respond
     /// to its parked requests.
-    pub(crate) fn rename(&mut self, old: &MemberId, new: MemberId, join: &Join) -> Member {
+    pub(crate) fn replace_static_member(&mut self, old: &MemberId, new: MemberId, join: &Join) -> Member {
         let was_leader = self.is_leader(old);
         let before = self.remove(old).expect("a static member is a member");
         let member = Member {
             assignment: before.assignment.clone(),
-            arrival: before.arrival,
+            join_order: before.join_order,
             is_new: false,
             ..Member::new(new.clone(), join)
         };
@@ -282,8 +282,8 @@ impl Group {
         before
     }
 
-    /// Undoes [`Group::rename`].
-    pub(crate) fn rename_back(&mut self, new: &MemberId, mut before: Member) {
+    /// Undoes [`ClassicGroup::replace_static_member`].
+    pub(crate) fn restore_static_member(&mut self, new: &MemberId, mut before: Member) {
         let was_leader = self.is_leader(new);
         self.remove(new);
         (before.join, before.sync) = (None, None);
@@ -303,9 +303,9 @@ impl Group {
         }
         let before = std::mem::replace(&mut member.protocols, join.protocols.clone());
         for protocol in &join.protocols {
-            *self.support.entry(Arc::clone(&protocol.name)).or_default() += 1;
+            *self.protocol_counts.entry(Arc::clone(&protocol.name)).or_default() += 1;
         }
-        self.forget_protocols(&before);
+        self.uncount_protocols(&before);
     }
 
     /// Returns the group's rebalance timeout, which is the longest of its members' timeouts.

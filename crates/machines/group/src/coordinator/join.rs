@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::{
     Coordinator,
-    context::Turn,
+    context::GroupHandle,
     event::{Join, Token},
-    group::{Group, GroupState, Member},
+    group::{ClassicGroup, GroupState, Member},
     output::{Answer, Joined, JoinedMember},
     timers::Timer,
 };
@@ -34,18 +34,18 @@ impl Coordinator {
             self.groups.entry(join.group.clone()).or_default();
         }
         let id = join.group.clone();
-        match self.turn_of(&id) {
+        match self.group_handle(&id) {
             Err(error) => self.context.refuse_join(token, error, &join.member),
             Ok(mut turn) => turn.join(token, join),
         }
-        self.forget_if_new(&id);
+        self.drop_if_unused(&id);
     }
 }
 
-impl Group {
+impl ClassicGroup {
     /// Returns whether the group's size limit admits the joining member (KIP-389). During a rebalance, only members that have already
     /// rejoined count. So the last to arrive are rejected, which also shrinks a group whose limit was lowered.
-    fn has_room(&self, member: &MemberId, members_max: usize) -> bool {
+    fn has_capacity_for(&self, member: &MemberId, members_max: usize) -> bool {
         let existing = self.members.get(member);
         match self.state {
             GroupState::Empty => true,
@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// Builds a member's JoinGroup response for the current generation. Only the leader receives the member list.
-    pub(crate) fn joined(&self, member: &MemberId) -> Joined {
+    pub(crate) fn join_response(&self, member: &MemberId) -> Joined {
         let to_joined_member = |member: &Member| JoinedMember {
             id: member.id.clone(),
             instance: member.instance.clone(),
@@ -76,9 +76,9 @@ impl Group {
     }
 }
 
-impl Turn<'_> {
+impl GroupHandle<'_> {
     fn join(&mut self, token: Token, join: Join) {
-        let refusal = if !self.group.has_room(&join.member, self.context.config.members_max) {
+        let refusal = if !self.group.has_capacity_for(&join.member, self.context.config.members_max) {
             self.remove(&join.member);
             GroupError::GroupMaxSizeReached
         } else if !self.group.supports(&join) {
@@ -101,7 +101,7 @@ impl Turn<'_> {
         let member = join.new_member_id();
         let predecessor = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
         if let Some(before) = predecessor {
-            self.rename(token, &before, member, join);
+            self.replace_static_member(token, &before, member, join);
         } else if join.instance.is_none() && join.needs_member_id {
             let session_ms = u64::try_from(join.session_timeout_ms).unwrap_or(0);
             self.context.set_timer(Timer::Session(self.id.clone(), member.clone()), session_ms);
@@ -135,7 +135,7 @@ impl Turn<'_> {
             GroupState::Stable if !unchanged || self.group.is_leader(&join.member) => {}
             // The member missed its response, or only wants the current generation, so no rebalance is needed.
             GroupState::CompletingRebalance | GroupState::Stable if unchanged => {
-                return self.context.answer(token, Answer::Join(Ok(self.group.joined(&join.member))));
+                return self.context.respond(token, Answer::Join(Ok(self.group.join_response(&join.member))));
             }
             GroupState::Empty => unreachable!("an empty group has no members"),
             _ => {}

@@ -1,20 +1,20 @@
 //! Heartbeat, LeaveGroup and session expiry in classic groups.
 
 use super::{
-    context::Turn,
+    context::GroupHandle,
     event::{Heartbeat, Leaving},
     group::GroupState,
     output::Left,
 };
 use crate::{GroupError, MemberId, Removal};
 
-impl Turn<'_> {
+impl GroupHandle<'_> {
     pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> Result<(), GroupError> {
         self.group.check_member(&heartbeat.member, heartbeat.instance.as_ref())?;
         if heartbeat.generation != self.group.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        self.expect_heartbeat(&heartbeat.member);
+        self.renew_session(&heartbeat.member);
         match self.group.state {
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
             _ => Ok(()),
@@ -50,15 +50,15 @@ impl Turn<'_> {
     }
 
     /// Handles an expired session timer: a member sent no heartbeat in time, or a pending member never rejoined with its id.
-    pub(crate) fn session_ended(&mut self, member: &MemberId) {
+    pub(crate) fn on_session_timeout(&mut self, member: &MemberId) {
         let known = self.group.members.get(member);
-        if known.is_some_and(|known| known.is_excused())
+        if known.is_some_and(|known| known.is_exempt_from_timeout())
             || (known.is_none() && !self.group.pending_join.contains(member))
         {
             return;
         }
         let was_member = known.is_some();
-        self.note_removal(member, Removal::SessionTimeout);
+        self.report_removal(member, Removal::SessionTimeout);
         self.remove(member);
         match self.group.state {
             GroupState::Stable | GroupState::CompletingRebalance if was_member => self.prepare_rebalance(),

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::context::Turn;
+use super::context::GroupHandle;
 use crate::{GroupId, MemberId, Output};
 
 /// A group event to log.
@@ -64,20 +64,20 @@ impl fmt::Display for Removal {
         f.write_str(match self {
             Self::SessionTimeout => "no heartbeat within the session timeout",
             Self::JoinTimeout => "it did not join the rebalance in time",
-            Self::SyncTimeout => "it did not ask for its assignment in time",
+            Self::SyncTimeout => "it did not request its assignment in time",
             Self::RevocationTimeout => "it did not revoke its partitions in time",
             Self::Fenced => "fenced: another client joined with its group.instance.id",
         })
     }
 }
 
-impl Turn<'_> {
+impl GroupHandle<'_> {
     /// Emits the notice for a member's removal. Call it before the member is removed.
-    pub(crate) fn note_removal(&mut self, member: &MemberId, why: Removal) {
-        let Some(known) = self.group.members.get(member) else { return };
-        let (client_id, client_host) = (Arc::clone(&known.client_id), Arc::clone(&known.client_host));
+    pub(crate) fn report_removal(&mut self, member: &MemberId, reason: Removal) {
+        let Some(state) = self.group.members.get(member) else { return };
+        let (client_id, client_host) = (Arc::clone(&state.client_id), Arc::clone(&state.client_host));
         let (group, member) = (self.id.clone(), member.clone());
-        let notice = Notice::MemberRemoved { group, member, client_id, client_host, why };
-        self.context.give(Output::Notice(notice));
+        let notice = Notice::MemberRemoved { group, member, client_id, client_host, why: reason };
+        self.context.emit(Output::Notice(notice));
     }
 }

@@ -5,9 +5,9 @@ use std::{ops::Bound, sync::Arc};
 
 use super::{
     Coordinator,
-    context::{Pending, Turn},
+    context::{Pending, GroupHandle},
     event::{Commit, DeleteOffsets, Token},
-    group::{Group, GroupState},
+    group::{ClassicGroup, GroupState},
     output::Answer,
 };
 use klamm_model::{Bug, planted};
@@ -15,9 +15,9 @@ use klamm_model::{Bug, planted};
 use crate::{CONSUMER, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId, Request};
 
 /// The maximum number of groups that one command checks for expired offsets.
-const EXPIRY_GROUPS: usize = 256;
+const EXPIRY_GROUPS_MAX: usize = 256;
 
-impl Group {
+impl ClassicGroup {
     /// Validates a commit against the group's members (KIP-345), and returns on whose behalf it is made. Errors are returned to the client.
     fn committer(&self, commit: &Commit) -> Result<Committer, GroupError> {
         if commit.generation < 0 && self.is(GroupState::Empty) {
@@ -41,7 +41,7 @@ impl Group {
 
     /// Returns which of the group's offsets may expire; None if all are in use, or if the subscriptions are unknown.
     fn expiry(&self) -> Option<ExpiryScope> {
-        if self.is_deserted() {
+        if self.is_vacant() {
             return Some(ExpiryScope::Empty);
         }
         let readable = self.is(GroupState::Stable) && self.protocol_type.as_deref() == Some(CONSUMER);
@@ -68,17 +68,17 @@ impl Coordinator {
                 member: commit.member.clone(),
                 instance: commit.instance.clone(),
                 epoch: commit.generation,
-                supports_member_epochs: commit.knows_missing_group,
+                supports_member_epochs: commit.supports_member_epochs,
             })),
             Some(group) => group.committer(&commit),
             None if self.shares.contains_key(&commit.group) => Err(GroupError::GroupIdNotFound),
             None if commit.generation < 0 => Ok(Committer::Simple),
-            None if commit.knows_missing_group => Err(GroupError::GroupIdNotFound),
+            None if commit.supports_member_epochs => Err(GroupError::GroupIdNotFound),
             None => Err(GroupError::IllegalGeneration),
         };
         let committer = match committer {
             Ok(committer) => committer,
-            Err(error) => return self.context.answer(token, Answer::Offsets(Err(error))),
+            Err(error) => return self.context.respond(token, Answer::Offsets(Err(error))),
         };
         let metadata_max = self.context.config.offset_metadata_max;
         let (mut offsets, mut results) = (Vec::new(), Vec::new());
@@ -96,18 +96,18 @@ impl Coordinator {
             return;
         }
         if is_empty && classic.is_none() {
-            return self.context.answer(token, Answer::Offsets(Ok(results)));
+            return self.context.respond(token, Answer::Offsets(Ok(results)));
         }
         let group = self.groups.entry(id.clone()).or_default();
-        let mut turn = Turn { id: &id, group, context: &mut self.context };
+        let mut handle = GroupHandle { id: &id, group, context: &mut self.context };
         // A commit counts as a heartbeat.
         if is_member {
-            turn.expect_heartbeat(&member);
+            handle.renew_session(&member);
         }
         if is_empty {
-            return turn.context.answer(token, Answer::Offsets(Ok(results)));
+            return handle.context.respond(token, Answer::Offsets(Ok(results)));
         }
-        turn.write(request, Pending::Offsets(token, results));
+        handle.write(request, Pending::Offsets(token, results));
     }
 
     /// Handles OffsetDelete (KIP-496), which deletes only offsets of topics that no member subscribes to.
@@ -124,7 +124,7 @@ impl Coordinator {
             Some(_) => None,
         };
         if let Some(error) = refused {
-            return self.context.answer(token, Answer::Offsets(Err(error)));
+            return self.context.respond(token, Answer::Offsets(Err(error)));
         }
         let used = |topic: &klamm_model::TopicName| match consumers {
             // The subscriptions are unknown while an upgrade is in flight, so every topic counts as used.
@@ -156,23 +156,23 @@ impl Coordinator {
             }
         };
         if let Some(error) = refused {
-            return self.context.answer(token, Answer::DeleteGroup(Err(error)));
+            return self.context.respond(token, Answer::DeleteGroup(Err(error)));
         }
         self.context.submit(Request::DeleteGroup { group: id.clone() }, Pending::DeleteGroup(token, id));
     }
 
     /// Submits a command that expires offsets in the next batch of groups, starting after the group `after`.
-    pub(crate) fn expire_from(&mut self, after: Option<GroupId>) {
+    pub(crate) fn expire_offsets_after(&mut self, after: Option<GroupId>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let classic = self.groups.range::<GroupId, _>((from.clone(), Bound::Unbounded));
         let classic = classic.filter_map(|(id, group)| Some((id.clone(), group.expiry()?)));
         let consumers = self.consumers.range::<GroupId, _>((from, Bound::Unbounded));
         let consumers =
             consumers.filter_map(|(id, entry)| Some((id.clone(), entry.group.as_ref()?.expiry())));
-        let mut groups: Vec<_> = classic.take(EXPIRY_GROUPS).chain(consumers.take(EXPIRY_GROUPS)).collect();
+        let mut groups: Vec<_> = classic.take(EXPIRY_GROUPS_MAX).chain(consumers.take(EXPIRY_GROUPS_MAX)).collect();
         groups.sort_by(|a, b| a.0.cmp(&b.0));
-        groups.truncate(EXPIRY_GROUPS);
-        self.expiring = groups.last().map(|(id, _)| id.clone());
+        groups.truncate(EXPIRY_GROUPS_MAX);
+        self.expiry_cursor = groups.last().map(|(id, _)| id.clone());
         if !groups.is_empty() {
             let retention_ms = self.context.config.offsets_retention_ms;
             self.context.submit(Request::Expire { groups, retention_ms }, Pending::Expire);

@@ -1,7 +1,7 @@
 //! The two phases of a classic rebalance: the members join, then the leader computes the assignment.
 
 use super::{
-    context::{Pending, Turn},
+    context::{Pending, GroupHandle},
     group::{GroupState, JoinTimer},
     output::{Answer, Synced},
     timers::Timer,
@@ -9,9 +9,9 @@ use super::{
 use crate::{GroupError, MemberId, Removal, Request};
 
 /// The backoff before the coordinator retries a refused write that records an empty group or evicts a member.
-pub(crate) const EMPTIED_RETRY_MS: u64 = 10_000;
+pub(crate) const WRITE_RETRY_MS: u64 = 10_000;
 
-impl Turn<'_> {
+impl GroupHandle<'_> {
     /// Reacts to a membership change: starts a rebalance or, if one is in progress, completes its join phase once all members have joined.
     pub(crate) fn rebalance_or_complete(&mut self) {
         match self.group.state {
@@ -38,7 +38,7 @@ impl Turn<'_> {
         self.group.assigning = None;
         self.context.timers.cancel(&Timer::Sync(self.id.clone()));
         let initial = self.group.is(GroupState::Empty);
-        self.group.turn_to(GroupState::PreparingRebalance);
+        self.group.transition_to(GroupState::PreparingRebalance);
         if initial {
             let delay_ms = self.context.config.initial_rebalance_delay_ms;
             let left_ms = self.group.rebalance_timeout_ms().saturating_sub(delay_ms);
@@ -57,7 +57,7 @@ impl Turn<'_> {
     }
 
     /// Handles the expiry of the join timer: extends the initial delay, or completes the join phase.
-    pub(crate) fn join_due(&mut self) {
+    pub(crate) fn on_join_timeout(&mut self) {
         match self.group.join_timer {
             // More members joined during the initial delay: extend it, but not beyond the rebalance timeout.
             JoinTimer::Initial { delay_ms, left_ms } if self.group.new_member_added && left_ms > 0 => {
@@ -77,7 +77,7 @@ impl Turn<'_> {
         let missing = self.group.members.values().filter(|m| m.join.is_none() && m.instance.is_none());
         let missing: Vec<MemberId> = missing.map(|member| member.id.clone()).collect();
         for member in &missing {
-            self.note_removal(member, Removal::JoinTimeout);
+            self.report_removal(member, Removal::JoinTimeout);
             self.remove(member);
         }
         if !self.group.elect_leader() && !self.group.members.is_empty() {
@@ -91,10 +91,10 @@ impl Turn<'_> {
         let members: Vec<MemberId> = self.group.members.keys().cloned().collect();
         for member in members {
             if let Some(token) = self.group.take_join(&member) {
-                self.context.answer(token, Answer::Join(Ok(self.group.joined(&member))));
+                self.context.respond(token, Answer::Join(Ok(self.group.join_response(&member))));
             }
             self.group.members.get_mut(&member).expect("listed").is_new = false;
-            self.expect_heartbeat(&member);
+            self.renew_session(&member);
             self.group.pending_sync.insert(member);
         }
         let timeout_ms = self.group.rebalance_timeout_ms();
@@ -111,14 +111,14 @@ impl Turn<'_> {
     }
 
     /// Handles the expiry of the sync timer: removes the members that sent no SyncGroup request, and starts another rebalance.
-    pub(crate) fn sync_due(&mut self) {
+    pub(crate) fn on_sync_timeout(&mut self) {
         let is_after_join = matches!(self.group.state, GroupState::CompletingRebalance | GroupState::Stable);
         let unsynced = std::mem::take(&mut self.group.pending_sync);
         if !is_after_join || unsynced.is_empty() {
             return;
         }
         for member in &unsynced {
-            self.note_removal(member, Removal::SyncTimeout);
+            self.report_removal(member, Removal::SyncTimeout);
             self.remove(member);
         }
         self.prepare_rebalance();
@@ -127,25 +127,25 @@ impl Turn<'_> {
     /// Clears all members' assignments, and fails their parked SyncGroup requests with `error`.
     pub(crate) fn drop_assignments(&mut self, error: GroupError) {
         self.group.members.values_mut().for_each(|member| member.assignment = bytes::Bytes::new());
-        self.answer_syncs(Err(error));
+        self.respond_to_syncs(Err(error));
     }
 
     /// Responds to all parked SyncGroup requests, and restarts those members' session timers.
-    pub(crate) fn answer_syncs(&mut self, result: Result<(), GroupError>) {
+    pub(crate) fn respond_to_syncs(&mut self, result: Result<(), GroupError>) {
         let members: Vec<MemberId> = self.group.members.keys().cloned().collect();
         for id in members {
             let member = self.group.members.get_mut(&id).expect("listed");
             let Some(token) = member.sync.take() else { continue };
-            let response = result.map(|()| self.group.synced(&id));
-            self.context.answer(token, Answer::Sync(response));
-            self.expect_heartbeat(&id);
+            let response = result.map(|()| self.group.sync_response(&id));
+            self.context.respond(token, Answer::Sync(response));
+            self.renew_session(&id);
         }
     }
 }
 
-impl super::group::Group {
+impl super::group::ClassicGroup {
     /// Builds a member's SyncGroup response.
-    pub(crate) fn synced(&self, member: &MemberId) -> Synced {
+    pub(crate) fn sync_response(&self, member: &MemberId) -> Synced {
         Synced {
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),

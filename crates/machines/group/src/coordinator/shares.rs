@@ -11,7 +11,7 @@ use super::{
     context::{Pending, SharePending},
     event::{Ticket, Token},
     output::{Answer, Output},
-    rebalance::EMPTIED_RETRY_MS,
+    rebalance::WRITE_RETRY_MS,
     timers::Timer,
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
 
 /// The coordinator's summary of a share group, as of the state machine's latest reply.
 #[derive(Debug)]
-pub(crate) struct Shares {
+pub(crate) struct ShareGroupEntry {
     pub(crate) state: GroupState,
     /// The ticket of the latest request that creates the group if it does not exist.
     pub(crate) last_creation: Ticket,
@@ -29,7 +29,7 @@ pub(crate) struct Shares {
 
 impl Coordinator {
     pub(super) fn load_share(&mut self, id: &GroupId, group: &ShareGroup) {
-        self.shares.insert(id.clone(), Shares { state: group.state(), last_creation: Ticket::default() });
+        self.shares.insert(id.clone(), ShareGroupEntry { state: group.state(), last_creation: Ticket::default() });
         group
             .members()
             .for_each(|(member, state)| self.renew_share_session(id, member, state.session_timeout_ms));
@@ -39,7 +39,7 @@ impl Coordinator {
         if let Some(token) = token
             && (self.groups.contains_key(&id) || self.consumers.contains_key(&id))
         {
-            return self.context.answer(token, Answer::Share(Err(not_a_share_group(&id))));
+            return self.context.respond(token, Answer::Share(Err(not_a_share_group(&id))));
         }
         // Renew the session when the request arrives, so that a slow journal write does not expire the member.
         if let ShareOperation::Heartbeat(heartbeat) = &operation
@@ -57,17 +57,17 @@ impl Coordinator {
         let last_creation = self.context.submit(Request::Share(Box::new(request)), pending);
         if creates {
             let state = self.shares.get(&id).map_or(GroupState::Empty, |entry| entry.state);
-            self.shares.insert(id, Shares { state, last_creation });
+            self.shares.insert(id, ShareGroupEntry { state, last_creation });
         }
     }
 
-    pub(super) fn share_replied(&mut self, ticket: Ticket, pending: SharePending, reply: ShareReply) {
+    pub(super) fn on_share_reply(&mut self, ticket: Ticket, pending: SharePending, reply: ShareReply) {
         let SharePending { group: id, token, operation } = pending;
         let ShareReply { result, before, after } = reply;
         match (&after, self.shares.get_mut(&id)) {
             (Some(group), Some(known)) => known.state = group.state(),
             (Some(_), None) => {}
-            (None, _) => self.forget_share(&id, ticket),
+            (None, _) => self.drop_share_if_deleted(&id, ticket),
         }
         let member_of = |group: &Option<Arc<ShareGroup>>, member: &MemberId| {
             group.as_ref()?.member(member.as_str()).cloned()
@@ -78,25 +78,25 @@ impl Coordinator {
                 Some(known) => self.renew_share_session(&id, &heartbeat.member, known.session_timeout_ms),
             },
             ShareOperation::Evict(member) if member_of(&after, member).is_some() => {
-                self.context.set_timer(Timer::ShareSession(id, member.clone()), EMPTIED_RETRY_MS);
+                self.context.set_timer(Timer::ShareSession(id, member.clone()), WRITE_RETRY_MS);
             }
             ShareOperation::Evict(member) => {
                 if let Some(known) = member_of(&before, member) {
                     let (client_id, client_host) = (known.client_id.clone(), known.client_host.clone());
-                    let (member, why) = (member.clone(), Removal::SessionTimeout);
-                    let notice = Notice::MemberRemoved { group: id, member, client_id, client_host, why };
-                    self.context.give(Output::Notice(notice));
+                    let (member, reason) = (member.clone(), Removal::SessionTimeout);
+                    let notice = Notice::MemberRemoved { group: id, member, client_id, client_host, why: reason };
+                    self.context.emit(Output::Notice(notice));
                 }
             }
             ShareOperation::SetOffsets(_) | ShareOperation::DeleteOffsets(_) => {}
         }
         if let Some(token) = token {
-            self.context.answer(token, Answer::Share(result));
+            self.context.respond(token, Answer::Share(result));
         }
     }
 
     /// Drops a share group that did not exist after the command `ticket`, unless a later command may create it again.
-    pub(super) fn forget_share(&mut self, id: &GroupId, ticket: Ticket) {
+    pub(super) fn drop_share_if_deleted(&mut self, id: &GroupId, ticket: Ticket) {
         if self.shares.get(id).is_some_and(|entry| entry.last_creation <= ticket) {
             self.shares.remove(id);
         }

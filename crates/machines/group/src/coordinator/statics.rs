@@ -1,23 +1,23 @@
 //! Static members that rejoin without a member id (KIP-345, KIP-814). They get a new member id and keep their assignment.
 
 use super::{
-    context::{Pending, Renamed, Turn},
+    context::{Pending, StaticReplacement, GroupHandle},
     event::{Join, Token},
-    group::{Group, GroupState},
+    group::{ClassicGroup, GroupState},
     output::{Answer, Joined},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, Removal, Request};
 
-impl Turn<'_> {
+impl GroupHandle<'_> {
     /// Handles the join of a restarted static member. It replaces and fences the member `before`, which had the same instance id.
-    pub(crate) fn rename(&mut self, token: Token, before: &MemberId, member: MemberId, join: &Join) {
+    pub(crate) fn replace_static_member(&mut self, token: Token, before: &MemberId, member: MemberId, join: &Join) {
         let leader_before = self.group.leader.clone();
-        self.note_removal(before, Removal::Fenced);
-        self.release(before, GroupError::FencedInstanceId);
+        self.report_removal(before, Removal::Fenced);
+        self.fail_parked_requests(before, GroupError::FencedInstanceId);
         self.context.timers.cancel(&Timer::Session(self.id.clone(), before.clone()));
-        let before = self.group.rename(before, member.clone(), join);
-        self.expect_heartbeat(&member);
+        let before = self.group.replace_static_member(before, member.clone(), join);
+        self.renew_session(&member);
         self.group.park_join(&member, token);
         match self.group.state {
             GroupState::Stable if self.group.select_protocol() == self.group.protocol => {
@@ -25,8 +25,8 @@ impl Turn<'_> {
                 let request = Request::StoreGeneration { group: self.id.clone(), generation };
                 let can_skip_assignment = join.can_skip_assignment;
                 let group = self.id.clone();
-                let replacement = Renamed { group, member, token, leader_before, can_skip_assignment, before };
-                self.write(request, Pending::Renamed(Box::new(replacement)));
+                let replacement = StaticReplacement { group, member, token, leader_before, can_skip_assignment, before };
+                self.write(request, Pending::StaticReplacement(Box::new(replacement)));
             }
             GroupState::Stable => self.rebalance_or_complete(),
             // The leader may be computing an assignment for the old member id, so start another rebalance.
@@ -37,7 +37,7 @@ impl Turn<'_> {
     }
 
     /// Finishes a static member's replacement after the write of its new id succeeded or was refused. A refused replacement is rolled back.
-    pub(crate) fn renamed(&mut self, replacement: Renamed, result: Result<(), GroupError>) {
+    pub(crate) fn on_replacement_written(&mut self, replacement: StaticReplacement, result: Result<(), GroupError>) {
         let known = self.group.members.get(&replacement.member);
         if !self.group.is(GroupState::Stable) || known.is_some_and(|known| known.join != Some(replacement.token))
         {
@@ -46,26 +46,26 @@ impl Turn<'_> {
         if known.is_none() {
             // The member was replaced again. If that write is refused too, it must roll back to the member that the journal has.
             return if result.is_err() {
-                self.context.hand_down(replacement)
+                self.context.transfer_predecessor(replacement)
             };
         }
         self.group.take_join(&replacement.member);
         if let Err(error) = result {
             self.context.timers.cancel(&Timer::Session(self.id.clone(), replacement.member.clone()));
             let old = replacement.before.id.clone();
-            self.group.rename_back(&replacement.member, replacement.before);
-            self.expect_heartbeat(&old);
+            self.group.restore_static_member(&replacement.member, replacement.before);
+            self.renew_session(&old);
             return self.context.refuse_join(replacement.token, error, &MemberId::from(""));
         }
         // The session timer may have fired during the write, so restart it.
-        self.expect_heartbeat(&replacement.member);
-        self.context.answer(replacement.token, Answer::Join(Ok(self.group.rejoined(&replacement))));
+        self.renew_session(&replacement.member);
+        self.context.respond(replacement.token, Answer::Join(Ok(self.group.replacement_response(&replacement))));
     }
 }
 
-impl Group {
-    fn rejoined(&self, replacement: &Renamed) -> Joined {
-        let mut joined = self.joined(&replacement.member);
+impl ClassicGroup {
+    fn replacement_response(&self, replacement: &StaticReplacement) -> Joined {
+        let mut joined = self.join_response(&replacement.member);
         if replacement.can_skip_assignment {
             joined.skip_assignment = self.is_leader(&replacement.member);
         } else {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 
 use super::{
-    context::{Pending, Turn},
+    context::{Pending, GroupHandle},
     event::{Sync, Token},
     group::GroupState,
     output::{Answer, Output},
@@ -17,7 +17,7 @@ fn differ(sent: Option<&Arc<str>>, actual: Option<&Arc<str>>) -> bool {
     matches!((sent, actual), (Some(sent), Some(actual)) if sent != actual)
 }
 
-impl Turn<'_> {
+impl GroupHandle<'_> {
     fn check_sync(&self, sync: &Sync) -> Result<(), GroupError> {
         self.group.check_member(&sync.member, sync.instance.as_ref())?;
         if sync.generation != self.group.generation {
@@ -36,18 +36,18 @@ impl Turn<'_> {
 
     pub(crate) fn sync(&mut self, token: Token, sync: Sync) {
         if let Err(error) = self.check_sync(&sync) {
-            return self.context.answer(token, Answer::Sync(Err(error)));
+            return self.context.respond(token, Answer::Sync(Err(error)));
         }
         self.group.pending_sync.remove(&sync.member);
         if self.group.pending_sync.is_empty() {
             self.context.timers.cancel(&Timer::Sync(self.id.clone()));
         }
         if self.group.is(GroupState::Stable) {
-            return self.context.answer(token, Answer::Sync(Ok(self.group.synced(&sync.member))));
+            return self.context.respond(token, Answer::Sync(Ok(self.group.sync_response(&sync.member))));
         }
         let member = self.group.members.get_mut(&sync.member).expect("checked");
         if let Some(superseded) = member.sync.replace(token) {
-            self.context.answer(superseded, Answer::Sync(Err(GroupError::RebalanceInProgress)));
+            self.context.respond(superseded, Answer::Sync(Err(GroupError::RebalanceInProgress)));
         }
         // Each generation has one assignment. If the leader retries while its first one is being written, the new one is ignored.
         if self.group.is_leader(&sync.member) && self.group.assigning.is_none() {
@@ -65,7 +65,7 @@ impl Turn<'_> {
     }
 
     /// Finishes a rebalance after the write of the assignment succeeded. If the write was refused, starts another rebalance.
-    pub(crate) fn assigned(
+    pub(crate) fn on_assignment_written(
         &mut self,
         generation: i32,
         mut assignments: BTreeMap<MemberId, Bytes>,
@@ -82,9 +82,9 @@ impl Turn<'_> {
         for member in self.group.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
         }
-        self.group.turn_to(GroupState::Stable);
-        self.answer_syncs(Ok(()));
+        self.group.transition_to(GroupState::Stable);
+        self.respond_to_syncs(Ok(()));
         let (group, members) = (self.id.clone(), self.group.members.len());
-        self.context.give(Output::Notice(Notice::Rebalanced { group, generation, members }));
+        self.context.emit(Output::Notice(Notice::Rebalanced { group, generation, members }));
     }
 }

@@ -57,7 +57,7 @@ impl Timers {
 
     /// Removes and returns the timer with the earliest deadline, if it is due.
     pub(crate) fn pop(&mut self, now_ms: u64) -> Option<Timer> {
-        if self.next()? > now_ms {
+        if self.next_deadline_ms()? > now_ms {
             return None;
         }
         let (_, timer) = self.due.pop_first()?;
@@ -65,7 +65,7 @@ impl Timers {
         Some(timer)
     }
 
-    pub(crate) fn next(&self) -> Option<u64> {
+    pub(crate) fn next_deadline_ms(&self) -> Option<u64> {
         self.due.first().map(|(at_ms, _)| *at_ms)
     }
 }

@@ -10,14 +10,14 @@ use bytes::Bytes;
 
 use super::{
     event::{Join, Protocol},
-    group::{Group, GroupState, Member},
+    group::{ClassicGroup, GroupState, Member},
 };
 use crate::{CONSUMER, Generation, GenerationMember, MemberId, consumer::embedded};
 
-impl Group {
-    pub(super) fn eldest(&self, is_candidate: impl Fn(&Member) -> bool) -> Option<MemberId> {
+impl ClassicGroup {
+    pub(super) fn oldest_member(&self, is_candidate: impl Fn(&Member) -> bool) -> Option<MemberId> {
         let members = self.members.values().filter(|member| is_candidate(member));
-        members.min_by_key(|member| member.arrival).map(|member| member.id.clone())
+        members.min_by_key(|member| member.join_order).map(|member| member.id.clone())
     }
 
     /// Keeps the leader if it has rejoined, and otherwise elects the oldest member that has. Returns false if no member has rejoined.
@@ -26,7 +26,7 @@ impl Group {
         if self.leader.as_ref().and_then(|leader| self.members.get(leader)).is_some_and(joined) {
             return true;
         }
-        let Some(successor) = self.eldest(joined) else { return false };
+        let Some(successor) = self.oldest_member(joined) else { return false };
         self.leader = Some(successor);
         true
     }
@@ -36,14 +36,14 @@ impl Group {
         if self.is(GroupState::Empty) {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
         }
-        let is_common = |name: &str| self.support.get(name).copied().unwrap_or(0) == self.members.len();
+        let is_common = |name: &str| self.protocol_counts.get(name).copied().unwrap_or(0) == self.members.len();
         self.protocol_type.as_ref() == Some(&join.protocol_type)
             && join.protocols.iter().any(|protocol| is_common(&protocol.name))
     }
 
     /// Selects the protocol with the most votes among those that all members support. The leader's preference breaks ties.
     pub(crate) fn select_protocol(&self) -> Option<Arc<str>> {
-        let common = |protocol: &&Protocol| self.support.get(&protocol.name) == Some(&self.members.len());
+        let common = |protocol: &&Protocol| self.protocol_counts.get(&protocol.name) == Some(&self.members.len());
         let mut votes = BTreeMap::<&str, usize>::new();
         for member in self.members.values() {
             let vote = member.protocols.iter().find(common)?;
@@ -64,7 +64,7 @@ impl Group {
         assert_eq!(self.protocol.is_some(), !self.members.is_empty(), "members have a protocol in common");
         self.subscribed = self.read_subscriptions();
         let empty = self.members.is_empty();
-        self.turn_to(if empty { GroupState::Empty } else { GroupState::CompletingRebalance });
+        self.transition_to(if empty { GroupState::Empty } else { GroupState::CompletingRebalance });
         self.pending_sync.clear();
     }
 
@@ -110,13 +110,13 @@ impl Group {
     /// Panics if an invariant does not hold.
     #[cfg(test)]
     pub(crate) fn check(&self) {
-        assert_eq!(self.awaiting, self.members.values().filter(|member| member.join.is_some()).count());
+        assert_eq!(self.parked_joins, self.members.values().filter(|member| member.join.is_some()).count());
         assert_eq!(self.leader.is_some(), !self.members.is_empty());
         assert!(self.leader.iter().all(|leader| self.members.contains_key(leader)));
         let mut support = BTreeMap::<Arc<str>, usize>::new();
         let names = self.members.values().flat_map(|member| &member.protocols);
         names.for_each(|protocol| *support.entry(Arc::clone(&protocol.name)).or_default() += 1);
-        assert_eq!(self.support, support);
+        assert_eq!(self.protocol_counts, support);
         let statics =
             self.members.values().filter_map(|member| Some((member.instance.clone()?, member.id.clone())));
         assert_eq!(self.statics, statics.collect());

@@ -200,7 +200,7 @@ fn without_values(ranges: &[Range<Offset>]) -> impl Iterator<Item = (Range<Offse
 /// A working copy of one partition's window, to which a request is applied.
 struct WindowDraft<'a> {
     delivery: &'a Delivery,
-    asked: &'a PartitionDelivery,
+    request: &'a PartitionDelivery,
     window: Window,
     wall_ms: i64,
 }
@@ -209,22 +209,22 @@ impl WindowDraft<'_> {
     /// Applies all steps that precede the acquisition: the log start, undone offers, expired locks, acknowledgements, the close of the
     /// session, and archived dead letters.
     fn apply_updates(&mut self) -> Result<(), AcknowledgeError> {
-        let (Delivery { rules, session, .. }, asked, wall_ms) = (self.delivery, self.asked, self.wall_ms);
+        let (Delivery { rules, session, .. }, request, wall_ms) = (self.delivery, self.request, self.wall_ms);
         let is_own = |span: &Span| span.lock().is_some_and(|lock| lock.session == *session);
-        self.window.move_start(self.window.start.max(asked.log_start));
+        self.window.move_start(self.window.start.max(request.log_start));
         for span in &mut self.window.spans {
-            if span.lock().is_some_and(|lock| asked.unsent.contains(&lock.offer)) {
+            if span.lock().is_some_and(|lock| request.unsent.contains(&lock.offer)) {
                 (span.state, span.deliveries) = (RecordState::Available, span.deliveries - 1);
             }
         }
-        let is_expired = |lock: &Lock| lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < asked.leader_epoch;
+        let is_expired = |lock: &Lock| lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < request.leader_epoch;
         self.release_where(|span| span.lock().is_some_and(is_expired));
         let acknowledged = self.acknowledge();
         if self.delivery.is_final {
             self.release_where(is_own);
         }
         let is_archiving = |span: &Span| matches!(span.state, RecordState::Archiving(_));
-        self.window.overlay(without_values(&asked.archived), |span, ()| {
+        self.window.overlay(without_values(&request.archived), |span, ()| {
             if is_archiving(span) {
                 span.finish();
             }
@@ -247,7 +247,7 @@ impl WindowDraft<'_> {
     fn acknowledge(&mut self) -> Result<(), AcknowledgeError> {
         let (Delivery { member, rules, .. }, wall_ms) = (self.delivery, self.wall_ms);
         let holds = |span: &Span| span.lock().is_some_and(|lock| lock.member == *member);
-        for (offsets, _) in &self.asked.acknowledged {
+        for (offsets, _) in &self.request.acknowledged {
             if offsets.end > self.window.end() {
                 let is_empty = self.window.spans.is_empty();
                 return Err(if is_empty {
@@ -260,7 +260,7 @@ impl WindowDraft<'_> {
                 return Err(AcknowledgeError::NotAcquired);
             }
         }
-        self.window.overlay(self.asked.acknowledged.iter().cloned(), |span, acknowledgement| match acknowledgement {
+        self.window.overlay(self.request.acknowledged.iter().cloned(), |span, acknowledgement| match acknowledgement {
             Acknowledgement::Accept if planted(Bug::ForgetAcceptance) && span.deliveries == 2 => {
                 span.state = RecordState::Available;
             }
@@ -286,18 +286,18 @@ impl WindowDraft<'_> {
     }
 
     fn acquire(&mut self) -> Vec<(Range<Offset>, i16)> {
-        let (Delivery { member, session, offer, rules, .. }, asked) = (self.delivery, self.asked);
+        let (Delivery { member, session, offer, rules, .. }, request) = (self.delivery, self.request);
         if self.admits_new_records() {
-            let ends = asked.skipped.last().into_iter().chain(asked.offered.last());
+            let ends = request.skipped.last().into_iter().chain(request.offered.last());
             self.window.extend_to(ends.map(|offsets| offsets.end).max().unwrap_or(Offset::MIN));
         }
-        self.window.overlay(without_values(&asked.skipped), |span, ()| {
+        self.window.overlay(without_values(&request.skipped), |span, ()| {
             if span.state == RecordState::Available {
                 span.finish();
             }
         });
         let granted = self.grant();
-        let (leader_epoch, since_ms, duration_ms) = (asked.leader_epoch, self.wall_ms, rules.lock_ms);
+        let (leader_epoch, since_ms, duration_ms) = (request.leader_epoch, self.wall_ms, rules.lock_ms);
         let lock = Lock {
             member: member.clone(),
             session: *session,
@@ -318,7 +318,7 @@ impl WindowDraft<'_> {
         let (mut granted, mut budget) = (Vec::<(Range<Offset>, i16)>::new(), i64::from(self.room()));
         // Even an unsplit batch may exceed the lock limit only by this much, because each of its records may become a span.
         let overshoot = (SPANS_PER_LOCK as i64 - 1) * i64::from(self.delivery.rules.locks_max);
-        let parts = self.asked.offered.iter().flat_map(|offsets| self.window.within(offsets.clone()));
+        let parts = self.request.offered.iter().flat_map(|offsets| self.window.within(offsets.clone()));
         for (mut offsets, span) in parts.filter(|(_, span)| span.state == RecordState::Available) {
             let is_alone = self.delivery.rules.is_last_attempt(span);
             if budget <= 0 || is_alone && !granted.is_empty() {
@@ -363,26 +363,26 @@ impl WindowDraft<'_> {
 fn decide_partition(
     group: Option<&ShareGroup>,
     delivery: &Delivery,
-    asked: &PartitionDelivery,
+    request: &PartitionDelivery,
     wall_ms: i64,
 ) -> (Delivered, Option<WindowChange>) {
     let empty_reply = |availability| {
         let acknowledged =
-            if asked.acknowledged.is_empty() { Ok(()) } else { Err(AcknowledgeError::NotAcquired) };
+            if request.acknowledged.is_empty() { Ok(()) } else { Err(AcknowledgeError::NotAcquired) };
         (Delivered { acknowledged, acquired: Vec::new(), availability }, None)
     };
-    let Some(topic) = group.and_then(|group| group.topics.get(&asked.id.topic)) else {
+    let Some(topic) = group.and_then(|group| group.topics.get(&request.id.topic)) else {
         return empty_reply(Availability::Unsubscribed);
     };
-    let old = topic.window(asked.id.index);
-    let window = match (old, asked.reset_offset) {
+    let old = topic.window(request.id.index);
+    let window = match (old, request.reset_offset) {
         (Some(old), _) => old.clone(),
         // A partition that was added after the group subscribed is consumed from its beginning.
-        (None, _) if asked.id.index >= topic.first_count => Window::at(asked.log_start),
+        (None, _) if request.id.index >= topic.first_count => Window::at(request.log_start),
         (None, Some(offset)) => Window::at(offset),
         (None, None) => return empty_reply(Availability::Unset),
     };
-    let mut draft = WindowDraft { delivery, asked, window, wall_ms };
+    let mut draft = WindowDraft { delivery, request, window, wall_ms };
     let (acknowledged, acquired) = (draft.apply_updates(), draft.acquire());
     let change = draft.window.change_from(old);
     let availability = Availability::Known(draft.outlook(change.is_some()));
@@ -393,10 +393,10 @@ impl Groups {
     pub(crate) fn decide_delivery(&self, delivery: &Delivery, wall_ms: i64) -> Decision<GroupRecord, Reply> {
         let group = self.share_group(delivery.group.as_str()).map(|group| &**group);
         let (mut replies, mut windows) = (Vec::with_capacity(delivery.partitions.len()), Vec::new());
-        for asked in &delivery.partitions {
-            let (reply, change) = decide_partition(group, delivery, asked, wall_ms);
+        for request in &delivery.partitions {
+            let (reply, change) = decide_partition(group, delivery, request, wall_ms);
             replies.push(reply);
-            windows.extend(change.map(|change| (asked.id, change)));
+            windows.extend(change.map(|change| (request.id, change)));
         }
         let reply = Reply::Delivered(replies);
         match group.filter(|_| !windows.is_empty()) {

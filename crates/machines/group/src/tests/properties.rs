@@ -56,7 +56,7 @@ fn assert_invariants(story: &Story) {
     if description.state == GroupState::Stable {
         assert!(description.members.iter().all(|member| !member.assignment.is_empty()), "all have assignments");
     }
-    let Some((state, generation, leader)) = story.coordinator.look("g").filter(|_| story.is_idle()) else {
+    let Some((state, generation, leader)) = story.coordinator.state_summary("g").filter(|_| story.is_idle()) else {
         return;
     };
     let recorded = story.machine.get("g").and_then(|group| group.generation());
@@ -91,7 +91,7 @@ proptest! {
         for action in actions {
             story.perform(&action);
             assert_invariants(&story);
-            let generation = story.coordinator.look("g").map(|(_, generation, _)| generation);
+            let generation = story.coordinator.state_summary("g").map(|(_, generation, _)| generation);
             if action != "fails over" {
                 assert!(before.zip(generation).is_none_or(|(before, now)| before <= now), "generations rise");
             }

@@ -13,7 +13,7 @@
 //! - `full` fills the disk, `is_reserve_used` also uses up its reserve, `large` makes records too large, and `free` undoes all three.
 //! - `removes i,j` removes static members, `deletes group` and `deletes t:0` delete the group or its offsets, and `forgets t` deletes a
 //!   topic.
-//! - `look`, `list` and `offsets` print the current state, and `notices` prints the notices since it was last used.
+//! - `state_summary`, `list` and `offsets` print the current state, and `notices` prints the notices since it was last used.
 //!
 //! The `consumers` module adds the actions of consumer groups and share groups.
 //!
@@ -293,7 +293,7 @@ impl Story {
             ["spent"] => (self.no_room, self.is_reserve_used) = (Some(SpaceError::Full), true),
             ["free"] => (self.no_room, self.is_reserve_used) = (None, false),
             ["look"] => {
-                let seen = self.coordinator.look("g");
+                let seen = self.coordinator.state_summary("g");
                 self.log.push(match seen {
                     None => "none".to_owned(),
                     Some((state, generation, None)) => format!("{state:?} {generation}"),
@@ -481,7 +481,7 @@ impl<'a> MemberAction<'a> {
             instance: self.instance(),
             generation: if nobody && self.option("gen").is_none() { -1 } else { self.generation },
             retention_ms: self.option("retain").map(|time| time_ms(time).unwrap() as i64),
-            knows_missing_group: self.has("v9"),
+            supports_member_epochs: self.has("v9"),
             transaction: self
                 .option("in")
                 .map(|number| Transaction { producer: 7, number: number.parse().unwrap() }),

@@ -192,7 +192,7 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
         instance: None,
         generation: -1,
         retention_ms: None,
-        knows_missing_group: false,
+        supports_member_epochs: false,
         transaction: None,
         offsets,
     };

@@ -67,7 +67,7 @@ pub(crate) async fn handle<'a>(
             instance: request.group_instance_id.as_deref().map(Into::into),
             generation: request.generation_id_or_member_epoch,
             retention_ms: Some(request.retention_time_ms).filter(|ms| *ms >= 0),
-            knows_missing_group: incoming.version >= MISSING_GROUP_SINCE,
+            supports_member_epochs: incoming.version >= MISSING_GROUP_SINCE,
             transaction: None,
             offsets: offsets.into_values().collect(),
         };

@@ -83,7 +83,7 @@ pub(crate) async fn handle<'a>(
                     instance: request.group_instance_id.as_deref().map(Into::into),
                     generation: request.generation_id,
                     retention_ms: None,
-                    knows_missing_group: by_id,
+                    supports_member_epochs: by_id,
                     transaction: Some(Transaction { producer: producer.id, number }),
                     offsets: offsets.into_values().collect(),
                 };

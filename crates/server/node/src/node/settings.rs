@@ -86,7 +86,7 @@ impl Starting<'_> {
                 members_max: config.group_max_size,
                 offset_metadata_max: config.offset_metadata_max_bytes,
                 offsets_retention_ms: i64::from(config.offsets_retention_minutes) * 60_000,
-                offsets_check_ms: config.offsets_retention_check_interval_ms,
+                offsets_check_interval_ms: config.offsets_retention_check_interval_ms,
                 consumer: consumer_groups(config),
                 ..GroupConfig::default()
             },
