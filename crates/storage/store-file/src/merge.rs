@@ -93,7 +93,7 @@ impl FileStore {
             return Err(SegmentError::Io(format!("cannot remove {}: {error}", path.display())));
         }
         self.shared.options.measure_soon();
-        self.shared.asked.notify_one();
+        self.shared.allocation_retry.notify_one();
         Ok(())
     }
 }
@@ -191,7 +191,7 @@ impl MergeWriter {
             tracing::warn!(shard = self.shared.shard.0, %file, %error, "can't remove an unfinished merged file; the next start \
              removes it");
         }
-        self.shared.asked.notify_one();
+        self.shared.allocation_retry.notify_one();
     }
 }
 

@@ -39,7 +39,7 @@ impl Shared {
         }
         match self.try_stage(&mut writer, put) {
             Some(put) => writer.queue.push_back(QueuedOperation::Put(put)),
-            None if self.full.load(Ordering::Relaxed) || matches!(writer.proactive_need(), AllocationNeed::Nothing) => {
+            None if self.allocation_paused.load(Ordering::Relaxed) || matches!(writer.proactive_need(), AllocationNeed::Nothing) => {
                 return;
             }
             None => {}
@@ -51,7 +51,7 @@ impl Shared {
     /// None if there is enough space, if the disk was just found to be full, or if the store has stopped.
     pub(crate) fn submit_reservation(&self, bytes: u64) -> Option<oneshot::Receiver<()>> {
         let mut writer = self.writer.lock();
-        let was_full = self.full.load(Ordering::Relaxed) && writer.spare.is_none();
+        let was_full = self.allocation_paused.load(Ordering::Relaxed) && writer.spare.is_none();
         if was_full || writer.stop_reason.is_some() || writer.has_space_for(bytes, self.options.reserve()) {
             return None;
         }
@@ -68,11 +68,11 @@ impl Shared {
             let _ = done.send(Err(SegmentError::Io(reason.clone())));
             return;
         }
-        let full = self.full.load(Ordering::Relaxed);
+        let full = self.allocation_paused.load(Ordering::Relaxed);
         if full && writer.queue.is_empty() && writer.spare.is_none() && at > writer.first {
             // The preallocation task already knows that the disk is full, and retries by itself.
             let _ = done.send(Err(SegmentError::Full(NO_NEXT_FILE.to_owned())));
-            self.asked.notify_one();
+            self.allocation_retry.notify_one();
             return;
         }
         writer.queue.push_back(QueuedOperation::Roll { at, done });

@@ -32,7 +32,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let queued = shared.process_queue();
         let is_queued = !matches!(queued, AllocationNeed::Nothing);
         let need = match queued {
-            AllocationNeed::Nothing if !shared.full.load(Ordering::Relaxed) => shared.writer.lock().proactive_need(),
+            AllocationNeed::Nothing if !shared.allocation_paused.load(Ordering::Relaxed) => shared.writer.lock().proactive_need(),
             queued => queued,
         };
         let (context, result) = match need {
@@ -63,7 +63,7 @@ async fn wait_for_work(shared: &Shared, mut backoff: Pin<&mut Sleep>) {
         if !backoff.is_elapsed() {
             backoff.as_mut().await;
         }
-        shared.asked.notified().await;
+        shared.allocation_retry.notified().await;
     };
     let (has_surplus, put_bytes_before) = {
         let writer = shared.writer.lock();
@@ -72,7 +72,7 @@ async fn wait_for_work(shared: &Shared, mut backoff: Pin<&mut Sleep>) {
     tokio::select! {
         biased;
         () = shared.preallocation_needed.notified() => {}
-        () = retry_requested, if shared.full.load(Ordering::Relaxed) => shared.full.store(false, Ordering::Relaxed),
+        () = retry_requested, if shared.allocation_paused.load(Ordering::Relaxed) => shared.allocation_paused.store(false, Ordering::Relaxed),
         () = sleep(SHRINK_INTERVAL), if has_surplus => {
             if let Err(error) = length::release_surplus(shared, put_bytes_before).await {
                 shared.handle_allocation_error("cannot give back space", &error);

@@ -45,8 +45,8 @@ impl Segments for FileStore {
     }
 
     fn room(&self) -> u64 {
-        if self.shared.full.load(Ordering::Relaxed) {
-            self.shared.asked.notify_one();
+        if self.shared.allocation_paused.load(Ordering::Relaxed) {
+            self.shared.allocation_retry.notify_one();
         }
         self.shared.room.load(Ordering::Relaxed)
     }
@@ -102,7 +102,7 @@ impl Segments for FileStore {
             sealed.handle = None;
         }
         self.reader.cache_handle(id, file);
-        self.shared.asked.notify_one();
+        self.shared.allocation_retry.notify_one();
         Ok(SegmentInfo { id, slots, bytes, extents })
     }
 
@@ -183,7 +183,7 @@ impl Segments for FileStore {
             return Err(SegmentError::Io(format!("cannot remove {}: {error}", path.display())));
         }
         self.shared.options.measure_soon();
-        self.shared.asked.notify_one();
+        self.shared.allocation_retry.notify_one();
         Ok(())
     }
 }

@@ -44,11 +44,11 @@ pub(crate) struct Shared {
     /// Wakes the preallocation task when there may be something to allocate.
     pub(crate) preallocation_needed: Notify,
     /// Asks the preallocation task to retry on a full disk, because space is wanted or was freed.
-    pub(crate) asked: Notify,
+    pub(crate) allocation_retry: Notify,
     /// Held while the active file is being resized.
     pub(crate) resize_lock: Arc<tokio::sync::Mutex<()>>,
     /// True from a failed allocation until the next retry; nothing is allocated proactively meanwhile. Implies `last_allocation_failed`.
-    pub(crate) full: AtomicBool,
+    pub(crate) allocation_paused: AtomicBool,
     /// True if the most recent allocation failed for lack of space or file descriptors.
     pub(crate) last_allocation_failed: AtomicBool,
     pub(crate) active_bytes: AtomicU64,
@@ -155,7 +155,7 @@ impl Shared {
 
     /// Records a successful allocation, which ends the disk-full state.
     pub(crate) fn record_allocation_success(&self, writer: &Writer) {
-        self.full.store(false, Ordering::Relaxed);
+        self.allocation_paused.store(false, Ordering::Relaxed);
         if self.last_allocation_failed.swap(false, Ordering::Relaxed) {
             tracing::info!(shard = self.shard.0, "the disk has space again");
         }
@@ -173,7 +173,7 @@ impl Shared {
         let is_first_failure = {
             // Hold the writer's lock, so that a submitter that sees the disk-full state also sees the updated capacity.
             let writer = self.writer.lock();
-            self.full.store(true, Ordering::Relaxed);
+            self.allocation_paused.store(true, Ordering::Relaxed);
             let is_first_failure = !self.last_allocation_failed.swap(true, Ordering::Relaxed);
             self.publish_gauges(&writer);
             is_first_failure

@@ -113,7 +113,7 @@ pub(crate) struct ProviderFactory<'a> {
 
 impl ProviderFactory<'_> {
     /// Creates the provider for a credential source. No request is made yet.
-    pub(crate) fn of(&self, source: Source) -> Result<AwsCredentialProvider, ConfigError> {
+    pub(crate) fn create(&self, source: Source) -> Result<AwsCredentialProvider, ConfigError> {
         match source {
             Source::Keys(keys) => Ok(Arc::new(StaticCredentialProvider::new(keys))),
             Source::WebIdentity { role, token_file } => self.built_in(&[
@@ -124,7 +124,7 @@ impl ProviderFactory<'_> {
             ]),
             Source::AssumeRole { role, source } => {
                 let endpoint = self.sts().parse().map_err(|_| ConfigError::InvalidStsEndpoint)?;
-                let (source, region) = (self.of(*source)?, self.region.to_owned());
+                let (source, region) = (self.create(*source)?, self.region.to_owned());
                 Ok(self.temporary(Request::AssumeRole { role, source, endpoint, region }))
             }
             Source::Process { program, arguments } => {

@@ -92,7 +92,7 @@ pub(crate) struct ObjectBackend {
     /// The request counters; None if no requests are counted, as for a local directory.
     pub(crate) usage: Option<Arc<Usage>>,
     /// True if credentials were configured, or none are needed.
-    pub(crate) credentials: bool,
+    pub(crate) has_credentials: bool,
     /// True once the full check has passed.
     pub(crate) is_verified: AtomicBool,
     pace: Pace,
@@ -101,12 +101,12 @@ pub(crate) struct ObjectBackend {
 }
 
 impl ObjectBackend {
-    fn new(client: Client, address: Address, usage: Option<Arc<Usage>>, credentials: bool) -> Self {
+    fn new(client: Client, address: Address, usage: Option<Arc<Usage>>, has_credentials: bool) -> Self {
         Self {
             client,
             address,
             usage,
-            credentials,
+            has_credentials,
             is_verified: AtomicBool::new(false),
             pace: Pace::OBJECT,
             sweeper: OnceLock::new(),

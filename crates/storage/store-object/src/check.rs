@@ -146,7 +146,7 @@ impl ObjectBackend {
 
     fn advice(&self, failure: &Failure) -> ConnectError {
         let sent = self.has_sent();
-        if !sent && !self.credentials && !failure.is_transient_response() {
+        if !sent && !self.has_credentials && !failure.is_transient_response() {
             let variables = match self.address.kind {
                 Kind::S3 => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
                 Kind::Gcs => "GOOGLE_APPLICATION_CREDENTIALS",

@@ -96,7 +96,7 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
     let builder = aws::uploads::configure(builder, address, options)?;
     let has_credentials = !matches!(source, Source::Instance);
     let providers = ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
-    let provider = with_fallback(&providers.of(source)?);
+    let provider = with_fallback(&providers.create(source)?);
     let store = builder.with_credentials(provider).build();
     Ok(Cloud::new(store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?, has_credentials))
 }

@@ -182,7 +182,7 @@ pub(crate) async fn open(temp: &Temp) -> (Opened, Arc<Faults>, Messages) {
 }
 
 /// Polls the future once, so that it runs until it first has to wait.
-pub(crate) async fn start<T>(future: &mut Pin<Box<impl Future<Output = T>>>) -> Option<T> {
+pub(crate) async fn poll_once<T>(future: &mut Pin<Box<impl Future<Output = T>>>) -> Option<T> {
     poll_fn(|context| match future.as_mut().poll(context) {
         Poll::Ready(value) => Poll::Ready(Some(value)),
         Poll::Pending => Poll::Ready(None),
@@ -266,7 +266,7 @@ async fn write_error_is_fatal() {
     assert!(matches!(refused, Err(PutError::Refused(_))), "{refused:?}");
     assert_eq!(messages.lock().len(), 1);
     let read = opened.files.get(Name::Entry(key(1, 1))).await;
-    assert!(read.is_err(), "what was not written is not made up: {read:?}");
+    assert!(read.is_err(), "an entry that was not written can't be read: {read:?}");
 }
 
 #[tokio::test]
@@ -284,7 +284,7 @@ async fn puts_share_a_sync_and_none_is_acknowledged_before_it() {
     for entry in &entries {
         let (written, notification) = Written::channel();
         let mut put = Box::pin(store.put(Name::Entry(entry.header.key), entry.encode(), written));
-        assert!(start(&mut put).await.is_none());
+        assert!(poll_once(&mut put).await.is_none());
         puts.push(put);
         notifications.push(notification);
     }
@@ -294,11 +294,11 @@ async fn puts_share_a_sync_and_none_is_acknowledged_before_it() {
         notification.expect("in time").expect("written, not yet synced");
     }
     for put in &mut puts {
-        assert!(start(put).await.is_none(), "not durable yet");
+        assert!(poll_once(put).await.is_none(), "not durable yet");
     }
     // A duplicate put finds that the entry exists, but its response must also wait for the sync.
     let mut duplicate = Box::pin(put(store, &entries[0]));
-    assert!(start(&mut duplicate).await.is_none());
+    assert!(poll_once(&mut duplicate).await.is_none());
     gate.add_permits(100);
     for put in puts {
         put.await.unwrap();
@@ -316,7 +316,7 @@ async fn a_put_whose_future_is_dropped_takes_effect() {
     let gate = Arc::new(Semaphore::new(0));
     *faults.sync_gate.lock() = Some(Arc::clone(&gate));
     let mut dropped = Box::pin(async { put(store, &entry(1, 1, b"x")).await });
-    assert!(start(&mut dropped).await.is_none());
+    assert!(poll_once(&mut dropped).await.is_none());
     drop(dropped);
     gate.add_permits(100);
     put(store, &entry(1, 2, b"y")).await.unwrap();

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::{
-    faults::start,
+    faults::poll_once,
     temp::{SHARD, Temp, entry, key, no_fatal, put, put_head, small_files},
 };
 
@@ -189,7 +189,7 @@ fn merge(infos: &[SegmentInfo]) -> Merge {
 }
 
 /// Checks that each retained batch is present exactly once, with the right bytes.
-async fn check(store: &FileStore) {
+async fn check_retained_batches(store: &FileStore) {
     let list = Segments::list(store).await.unwrap();
     for (number, from) in [(1, 3), (2, 12)] {
         let mut offsets = Vec::new();
@@ -252,7 +252,7 @@ async fn merge_survives_a_crash_after_any_step() {
         let opened = FileStore::open(Arc::new(OsDisk::default()), temp.path(), SHARD, small_files(), no_fatal())
             .await
             .unwrap();
-        check(&opened.files).await;
+        check_retained_batches(&opened.files).await;
         let expected = if result.is_ok() { (1, 1) } else { (0, 4) };
         assert_eq!(
             (opened.report.merged, opened.report.files),
@@ -266,7 +266,7 @@ async fn merge_survives_a_crash_after_any_step() {
         if result.is_err() {
             opened.files.merge(&merge(&infos)).await.unwrap().unwrap();
         }
-        check(&opened.files).await;
+        check_retained_batches(&opened.files).await;
         opened.files.close().await;
         if done {
             assert!(merged >= 4 && replaced >= 6, "crashes between the steps: {merged}, {replaced}");
@@ -302,7 +302,7 @@ async fn merge_on_a_full_disk_fails_without_side_effects() {
     assert_eq!(journal_file_names(&temp), before);
     state.full.store(false, Ordering::Relaxed);
     opened.files.merge(&merge).await.unwrap().unwrap();
-    check(&opened.files).await;
+    check_retained_batches(&opened.files).await;
     opened.files.close().await;
 }
 
@@ -315,7 +315,7 @@ async fn canceled_merge_leaves_a_consistent_store() {
         let request = merge(&infos);
         let mut merging = Box::pin(opened.files.merge(&request));
         for _ in 0..polls {
-            if start(&mut merging).await.is_some() {
+            if poll_once(&mut merging).await.is_some() {
                 break;
             }
             tokio::time::sleep(Duration::from_micros(200)).await;
@@ -325,7 +325,7 @@ async fn canceled_merge_leaves_a_consistent_store() {
         let current = Segments::list(&*opened.files).await.unwrap();
         drop(opened);
         let opened = temp.open().await;
-        check(&opened.files).await;
+        check_retained_batches(&opened.files).await;
         assert_eq!(Segments::list(&*opened.files).await.unwrap(), current, "{polls} polls");
         opened.files.close().await;
     }
@@ -341,7 +341,7 @@ async fn listing_waits_for_a_canceled_merge_to_commit() {
     let mut merging = Box::pin(opened.files.merge(&request));
     let renames = state.renames_started.load(Ordering::Relaxed);
     while state.renames_started.load(Ordering::Relaxed) == renames {
-        assert!(start(&mut merging).await.is_none(), "it waits for its name");
+        assert!(poll_once(&mut merging).await.is_none(), "it waits for its name");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     drop(merging);

@@ -12,7 +12,7 @@ use klamm_store::{
 use tokio::sync::Semaphore;
 
 use crate::{
-    faults::{open, reopen, wait_for_spare, start},
+    faults::{open, reopen, wait_for_spare, poll_once},
     temp::{Temp, entry, get, key, keys, put},
 };
 
@@ -59,7 +59,7 @@ async fn the_writes_around_a_roll_wait_for_space() {
         let (first, second) = (entry(1, 1, &[7; 500]), entry(1, 2, &[8; 500]));
         let mut first = Box::pin(put(store, &first));
         if is_before_roll {
-            assert!(start(&mut first).await.is_none());
+            assert!(poll_once(&mut first).await.is_none());
         }
         store.roll(Slot(1 + u64::from(is_before_roll))).await.expect("there was a spare");
         first.await.expect("the write is retried");
@@ -151,11 +151,11 @@ async fn a_roll_behind_a_put_that_found_no_space_is_refused_with_it() {
     // Growing the file fails, even after the spare file was deleted for it. Later allocations succeed.
     faults.allocation_failures.store(3, Ordering::Relaxed);
     let mut refused = Box::pin(put(store, &large));
-    assert!(start(&mut refused).await.is_none());
+    assert!(poll_once(&mut refused).await.is_none());
     let mut roll = Box::pin(store.roll(Slot(2)));
-    assert!(start(&mut roll).await.is_none());
+    assert!(poll_once(&mut roll).await.is_none());
     let mut last = Box::pin(put(store, &behind));
-    assert!(start(&mut last).await.is_none());
+    assert!(poll_once(&mut last).await.is_none());
     assert!(matches!(refused.await, Err(PutError::Refused(_))));
     let roll = roll.await;
     assert!(matches!(roll, Err(SegmentError::Io(_))), "{roll:?}");
@@ -181,9 +181,9 @@ async fn roll_queued_behind_a_partial_write_is_refused() {
     faults.write_full_after.store(50, Ordering::Relaxed);
     let broken = entry(1, 2, &[1; 300]);
     let mut refused = Box::pin(put(store, &broken));
-    assert!(start(&mut refused).await.is_none());
+    assert!(poll_once(&mut refused).await.is_none());
     let mut roll = Box::pin(store.roll(Slot(3)));
-    assert!(start(&mut roll).await.is_none(), "it waits for the next file");
+    assert!(poll_once(&mut roll).await.is_none(), "it waits for the next file");
     assert!(matches!(refused.await, Err(PutError::Refused(_))));
     gate.add_permits(100);
     let roll = roll.await;
@@ -268,13 +268,13 @@ async fn staged_entries_can_be_aborted_while_the_file_grows() {
     faults.write_full_after.store(50, Ordering::Relaxed);
     let (broken, large) = (entry(1, 1, &[1; 300]), entry(1, 2, &[2; 100_000]));
     let mut refused = Box::pin(put(store, &broken));
-    assert!(start(&mut refused).await.is_none());
+    assert!(poll_once(&mut refused).await.is_none());
     let mut behind = Box::pin(put(store, &large));
-    assert!(start(&mut behind).await.is_none(), "it waits for a longer file");
+    assert!(poll_once(&mut behind).await.is_none(), "it waits for a longer file");
     assert!(matches!(refused.await, Err(PutError::Refused(_))));
     assert!(matches!(behind.await, Err(PutError::Refused(_))), "its slot would be after a hole");
     let mut roll = Box::pin(store.roll(Slot(1)));
-    assert!(start(&mut roll).await.is_none(), "the file is being resized");
+    assert!(poll_once(&mut roll).await.is_none(), "the file is being resized");
     gate.add_permits(100);
     roll.await.unwrap();
     put(store, &entry(1, 1, b"x")).await.unwrap();

@@ -8,7 +8,7 @@ use klamm_store_file::{FileStore, Opened, Options};
 use tokio::sync::Semaphore;
 
 use crate::{
-    faults::{open, wait_for_spare, start},
+    faults::{open, wait_for_spare, poll_once},
     temp::{SHARD, Temp, disk, entry, keys, no_fatal, put},
 };
 
@@ -92,7 +92,7 @@ async fn roll_waits_for_a_resize() {
     *faults.allocation_gate.lock() = Some(Arc::clone(&gate));
     put(store, &entry(1, 1, &[1; 50_000])).await.unwrap();
     let mut roll = Box::pin(store.roll(Slot(2)));
-    assert!(start(&mut roll).await.is_none(), "the file is being made longer");
+    assert!(poll_once(&mut roll).await.is_none(), "the file is being made longer");
     gate.add_permits(100);
     roll.await.unwrap();
     store.seal(Slot(0)..Slot(2), Vec::new()).await.unwrap();
