@@ -29,8 +29,8 @@ pub use request::{
     STATIC_LEAVE_EPOCH, TopicLookup, Topics,
 };
 pub(crate) use request::{Operation, Outcome, Upgrade};
-pub(crate) use state::{ClassicMember, Header, MemberChange, PROTOCOLS_MAX};
+pub(crate) use state::{ClassicMember, GroupHeader, MemberChange, PROTOCOLS_MAX};
 pub use state::{
-    ConsumerChange, ConsumerGroup, ConsumerMember, Held, MemberState, Partitions, Pattern, Profile, Progress,
+    ConsumerChange, ConsumerGroup, ConsumerMember, PartitionEpochs, MemberState, Partitions, Pattern, MemberProfile, MemberProgress,
     TOPICS_MAX, TopicNames,
 };

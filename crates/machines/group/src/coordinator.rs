@@ -37,13 +37,13 @@ use shares::ShareGroupEntry;
 use timers::Timer;
 
 pub use config::GroupConfig;
-pub use describe::{Described, DescribedMember, GroupType, Listed};
+pub use describe::{ClassicGroupDescription, DescribedMember, GroupType, GroupListing};
 pub use event::{
     Commit, DeleteOffsets, Event, Heartbeat, Join, Leave, Leaving, Protocol, Sync, Ticket, Token,
 };
 pub use group::GroupState;
-pub use notice::{Notice, Removal};
-pub use output::{Answer, JoinRefused, Joined, JoinedMember, Left, Output, Synced};
+pub use notice::{Notice, RemovalReason};
+pub use output::{Answer, JoinRefused, Joined, JoinedMember, LeaveResult, Output, Synced};
 
 /// The coordinator of a shard's groups, for one epoch of the shard.
 #[derive(Debug)]
@@ -187,7 +187,7 @@ impl Coordinator {
                         handle.on_sync_timeout();
                     }
                 }
-                Timer::Emptied(group) => {
+                Timer::RecordEmpty(group) => {
                     if let Ok(mut handle) = self.group_handle(group)
                         && handle.group.is(GroupState::Empty)
                     {

@@ -38,21 +38,21 @@ pub use changes::GroupChange;
 pub use command::{Command, Committer, ExpiryScope, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,
-    ConsumerMember, ConsumerProgress, ConsumerReply, ConsumerRequest, Held, LEAVE_EPOCH, MemberState,
-    MigrationPolicy, Partitions, Pattern, Profile, Progress, Refusal, STATIC_LEAVE_EPOCH, TOPICS_MAX,
+    ConsumerMember, ConsumerProgress, ConsumerReply, ConsumerRequest, PartitionEpochs, LEAVE_EPOCH, MemberState,
+    MigrationPolicy, Partitions, Pattern, MemberProfile, MemberProgress, Refusal, STATIC_LEAVE_EPOCH, TOPICS_MAX,
     TopicLookup, TopicNames, Topics,
 };
 pub use coordinator::{
-    Answer, Commit, Coordinator, DeleteOffsets, Described, DescribedMember, Event, GroupConfig, GroupState,
-    GroupType, Heartbeat, Join, JoinRefused, Joined, JoinedMember, Leave, Leaving, Left, Listed, Notice,
-    Output, Protocol, Removal, Sync, Synced, Ticket, Token,
+    Answer, Commit, Coordinator, DeleteOffsets, ClassicGroupDescription, DescribedMember, Event, GroupConfig, GroupState,
+    GroupType, Heartbeat, Join, JoinRefused, Joined, JoinedMember, Leave, Leaving, LeaveResult, GroupListing, Notice,
+    Output, Protocol, RemovalReason, Sync, Synced, Ticket, Token,
 };
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};
 pub use record::GroupRecord;
 pub use share::{
     AcknowledgeError, Acknowledgement, Availability, DeadLetterCause, DeadLetters, Delivered, Delivery,
-    DeliveryRules, Outlook, PartitionDelivery, ShareChange, ShareGroup, ShareHeartbeat, ShareMember,
+    DeliveryRules, WindowSummary, PartitionDelivery, ShareChange, ShareGroup, ShareHeartbeat, ShareMember,
     ShareOperation, ShareReply, ShareRequest, ShareTopic, Window,
 };
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};

@@ -7,8 +7,8 @@ use crate::{ShareChange, ShareGroup, ShareTopic, Window};
 impl ShareTopic {
     /// Returns the topic's partition count at the time that the group first subscribed. The group consumes partitions that were added later
     /// from their beginning.
-    pub fn first_count(&self) -> i32 {
-        self.first_count
+    pub fn initial_partition_count(&self) -> i32 {
+        self.initial_partition_count
     }
 }
 

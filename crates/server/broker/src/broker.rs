@@ -9,7 +9,7 @@ use std::{
 use arc_swap::ArcSwapOption;
 use klamm_cluster::Topic;
 use klamm_env::{Env, LogLimit};
-use klamm_group::{Answer as GroupAnswer, Described, Event, Token};
+use klamm_group::{Answer, ClassicGroupDescription, Event, Token};
 use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass, TopicId};
 use klamm_partition::Phase;
 use klamm_protocol::{ErrorCode, Uuid};
@@ -274,7 +274,7 @@ impl Broker {
         &self,
         group: &str,
         event: impl FnOnce(Token) -> Event + Send + 'static,
-    ) -> Result<GroupAnswer, ErrorCode> {
+    ) -> Result<Answer, ErrorCode> {
         self.groups_of(group)?.ask(event).await
     }
 
@@ -282,7 +282,7 @@ impl Broker {
     pub(crate) async fn describe_groups(
         &self,
         names: Vec<String>,
-    ) -> Vec<Result<Option<Described>, ErrorCode>> {
+    ) -> Vec<Result<Option<ClassicGroupDescription>, ErrorCode>> {
         let mut by_shard = BTreeMap::<_, Vec<usize>>::new();
         for (number, name) in names.iter().enumerate() {
             by_shard.entry(self.parts.shard_of_group(name)).or_default().push(number);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use klamm_env::Env;
 use klamm_group::{
-    Answer, ConsumerConfig, Described, Event, GroupConfig, GroupState, GroupType, Listed, Token,
+    Answer, ConsumerConfig, ClassicGroupDescription, Event, GroupConfig, GroupState, GroupType, GroupListing, Token,
 };
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
@@ -28,8 +28,8 @@ const QUEUE_MAX: usize = 1024;
 /// What the task is asked.
 enum Asked {
     Event(Box<dyn FnOnce(Token) -> Event + Send>, oneshot::Sender<Answer>),
-    Describe(Vec<String>, oneshot::Sender<Vec<Option<Described>>>),
-    List(Option<Vec<GroupState>>, Option<Vec<GroupType>>, oneshot::Sender<Vec<Listed>>),
+    Describe(Vec<String>, oneshot::Sender<Vec<Option<ClassicGroupDescription>>>),
+    List(Option<Vec<GroupState>>, Option<Vec<GroupType>>, oneshot::Sender<Vec<GroupListing>>),
 }
 
 /// The groups and transactional ids of a shard. Cheap to clone.
@@ -78,7 +78,7 @@ impl GroupShard {
     }
 
     /// Groups as the coordinator knows them; None for those that are not there.
-    pub(crate) async fn describe(&self, groups: Vec<String>) -> Result<Vec<Option<Described>>, ErrorCode> {
+    pub(crate) async fn describe(&self, groups: Vec<String>) -> Result<Vec<Option<ClassicGroupDescription>>, ErrorCode> {
         self.send(|reply| Asked::Describe(groups, reply)).await
     }
 
@@ -87,7 +87,7 @@ impl GroupShard {
         &self,
         states: Option<Vec<GroupState>>,
         types: Option<Vec<GroupType>>,
-    ) -> Result<Vec<Listed>, ErrorCode> {
+    ) -> Result<Vec<GroupListing>, ErrorCode> {
         self.send(|reply| Asked::List(states, types, reply)).await
     }
 

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, MemberState, PROTOCOLS_MAX, Profile, draft::Draft, embedded,
+    ClassicMember, ConsumerMember, MemberState, PROTOCOLS_MAX, MemberProfile, draft::Draft, embedded,
     heartbeat::successor,
 };
 use crate::{
-    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, Leaving, Left, MemberId,
+    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, Leaving, LeaveResult, MemberId,
     Protocol, Sync, Synced,
 };
 
@@ -31,7 +31,7 @@ impl Draft<'_> {
         }
         let classic =
             ClassicMember { session_timeout_ms: join.session_timeout_ms, protocols: join.protocols.clone() };
-        let profile = Profile {
+        let profile = MemberProfile {
             instance: join.instance.clone(),
             rack: subscription.rack.map(Into::into),
             client_id: Arc::clone(&join.client_id),
@@ -79,7 +79,7 @@ impl Draft<'_> {
 
     /// Returns true if the classic members would still have a protocol in common after this join, which a downgrade needs.
     fn has_common_protocol(&self, join: &Join) -> bool {
-        let is_other = |id: &MemberId, profile: &Profile| {
+        let is_other = |id: &MemberId, profile: &MemberProfile| {
             *id != join.member && (join.instance.is_none() || profile.instance != join.instance)
         };
         let others = self.group.members.iter().filter(|(id, member)| is_other(id, &member.profile));
@@ -141,7 +141,7 @@ impl Draft<'_> {
     }
 
     /// Removes members of either protocol for a LeaveGroup request. A static member may be identified by its instance id alone.
-    pub(super) fn classic_leave(&mut self, leaving: &[Leaving]) -> Vec<Left> {
+    pub(super) fn classic_leave(&mut self, leaving: &[Leaving]) -> Vec<LeaveResult> {
         let mut leave = |Leaving { member, instance }: &Leaving| {
             let holder = instance.as_ref().and_then(|instance| self.group.statics.get(instance));
             let id = holder.filter(|_| member.is_empty()).unwrap_or(member).clone();

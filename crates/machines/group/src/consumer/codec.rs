@@ -6,8 +6,8 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, PartitionId, TopicId, use_format_level};
 
 use super::{
-    Assignor, ClassicMember, ConsumerChange, Header, Held, MemberChange, MemberState, Partitions, Pattern,
-    Profile, Progress, TopicNames,
+    Assignor, ClassicMember, ConsumerChange, GroupHeader, PartitionEpochs, MemberChange, MemberState, Partitions, Pattern,
+    MemberProfile, MemberProgress, TopicNames,
 };
 use crate::{
     Protocol,
@@ -29,7 +29,7 @@ fn assignor(input: &mut PayloadReader) -> Decoded<Assignor> {
     }
 }
 
-pub(crate) fn put_header(out: &mut PayloadWriter, header: &Header) {
+pub(crate) fn put_header(out: &mut PayloadWriter, header: &GroupHeader) {
     use_format_level(FormatLevel::CONSUMER_GROUPS);
     out.i32(header.epoch);
     out.i32(header.assignment_epoch);
@@ -38,8 +38,8 @@ pub(crate) fn put_header(out: &mut PayloadWriter, header: &Header) {
     out.u64(header.topics_hash);
 }
 
-pub(crate) fn header(input: &mut PayloadReader) -> Decoded<Header> {
-    Ok(Header {
+pub(crate) fn header(input: &mut PayloadReader) -> Decoded<GroupHeader> {
+    Ok(GroupHeader {
         epoch: input.i32()?,
         assignment_epoch: input.i32()?,
         assigned_ms: input.i64()?,
@@ -98,12 +98,12 @@ fn by_topic<T>(
     Ok(partitions)
 }
 
-fn put_held(out: &mut PayloadWriter, held: &Held) {
+fn put_held(out: &mut PayloadWriter, held: &PartitionEpochs) {
     put_by_topic(out, held.iter(), |out, epoch| out.i32(*epoch));
 }
 
-fn held(input: &mut PayloadReader) -> Decoded<Held> {
-    by_topic(input, PayloadReader::i32).map(Held::from_iter)
+fn held(input: &mut PayloadReader) -> Decoded<PartitionEpochs> {
+    by_topic(input, PayloadReader::i32).map(PartitionEpochs::from_iter)
 }
 
 pub(crate) fn put_partitions(out: &mut PayloadWriter, partitions: &Partitions) {
@@ -130,7 +130,7 @@ fn classic(input: &mut PayloadReader) -> Decoded<ClassicMember> {
     })
 }
 
-fn put_profile(out: &mut PayloadWriter, profile: &Profile) {
+fn put_profile(out: &mut PayloadWriter, profile: &MemberProfile) {
     put_option(out, profile.instance.as_ref().map(|instance| instance.as_str()), put_text);
     put_option(out, profile.rack.as_deref(), put_text);
     put_text(out, &profile.client_id);
@@ -142,8 +142,8 @@ fn put_profile(out: &mut PayloadWriter, profile: &Profile) {
     put_option(out, profile.classic.as_ref(), put_classic);
 }
 
-fn profile(input: &mut PayloadReader) -> Decoded<Profile> {
-    Ok(Profile {
+fn profile(input: &mut PayloadReader) -> Decoded<MemberProfile> {
+    Ok(MemberProfile {
         instance: option(input, text)?,
         rack: option(input, text)?,
         client_id: text(input)?,
@@ -156,7 +156,7 @@ fn profile(input: &mut PayloadReader) -> Decoded<Profile> {
     })
 }
 
-fn put_progress(out: &mut PayloadWriter, progress: &Progress) {
+fn put_progress(out: &mut PayloadWriter, progress: &MemberProgress) {
     out.i32(progress.epoch);
     out.i32(progress.previous_epoch);
     out.u8(match progress.state {
@@ -168,7 +168,7 @@ fn put_progress(out: &mut PayloadWriter, progress: &Progress) {
     put_held(out, &progress.revoking);
 }
 
-fn progress(input: &mut PayloadReader) -> Decoded<Progress> {
+fn progress(input: &mut PayloadReader) -> Decoded<MemberProgress> {
     let (epoch, previous_epoch) = (input.i32()?, input.i32()?);
     let state = match input.u8()? {
         0 => MemberState::Stable,
@@ -176,7 +176,7 @@ fn progress(input: &mut PayloadReader) -> Decoded<Progress> {
         2 => MemberState::Unreleased,
         _ => return Err(Corrupt::Unknown("an unknown state of a member")),
     };
-    Ok(Progress { epoch, previous_epoch, state, assigned: held(input)?, revoking: held(input)? })
+    Ok(MemberProgress { epoch, previous_epoch, state, assigned: held(input)?, revoking: held(input)? })
 }
 
 pub(crate) fn put_member(out: &mut PayloadWriter, member: &MemberChange) {

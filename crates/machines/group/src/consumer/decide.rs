@@ -8,7 +8,7 @@ use super::{
     ConsumerGroup, ConsumerReply, ConsumerRequest, MemberState, Operation, Outcome, Upgrade, draft::Draft,
     migration::empty_generation,
 };
-use crate::{Answer, Generation, Group, GroupError, GroupRecord, Groups, MemberId, Removal, Reply};
+use crate::{Answer, Generation, Group, GroupError, GroupRecord, Groups, MemberId, RemovalReason, Reply};
 
 impl Groups {
     pub(crate) fn decide_consumer(
@@ -44,7 +44,7 @@ impl Groups {
         let answer = draft.perform(&operation);
         // A rejected heartbeat must not create a new group.
         let is_refused = matches!(answer, Answer::ConsumerHeartbeat(Err(_)));
-        let outcome = Outcome::Answered(answer);
+        let outcome = Outcome::Responded(answer);
         let Some(change) = draft.change_since(&old).filter(|_| !is_refused) else {
             return Decision::reply(reply(outcome, before.clone()));
         };
@@ -80,10 +80,10 @@ impl Draft<'_> {
         }
     }
 
-    fn evict(&mut self, id: &MemberId, reason: Removal) -> Result<(), GroupError> {
+    fn evict(&mut self, id: &MemberId, reason: RemovalReason) -> Result<(), GroupError> {
         let member = self.group.members.get(id).ok_or(GroupError::UnknownMemberId)?;
         // The member may have confirmed the revocation while the timer was expiring.
-        if reason == Removal::RevocationTimeout && member.progress.state != MemberState::Unrevoked {
+        if reason == RemovalReason::RevocationTimeout && member.progress.state != MemberState::Unrevoked {
             return Err(GroupError::StaleMemberEpoch);
         }
         self.remove(id);

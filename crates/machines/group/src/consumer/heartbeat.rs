@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    ConsumerHeartbeat, ConsumerMember, ConsumerProgress, Held, LEAVE_EPOCH, MemberState, Partitions, Profile,
-    Progress, Refusal, STATIC_LEAVE_EPOCH, draft::Draft,
+    ConsumerHeartbeat, ConsumerMember, ConsumerProgress, PartitionEpochs, LEAVE_EPOCH, MemberState, Partitions, MemberProfile,
+    MemberProgress, Refusal, STATIC_LEAVE_EPOCH, draft::Draft,
 };
 use crate::{GroupError, MemberId};
 
@@ -79,12 +79,12 @@ impl Draft<'_> {
             self.remove(&request.member);
             self.update_epoch();
         } else {
-            let progress = Progress {
+            let progress = MemberProgress {
                 epoch: STATIC_LEAVE_EPOCH,
                 previous_epoch: STATIC_LEAVE_EPOCH,
                 state: MemberState::Stable,
                 assigned: member.progress.assigned.clone(),
-                revoking: Held::new(),
+                revoking: PartitionEpochs::new(),
             };
             self.put(&request.member, Some(ConsumerMember { progress: Arc::new(progress), ..member }));
         }
@@ -94,13 +94,13 @@ impl Draft<'_> {
 
 /// Returns the initial state of a static member that replaces `predecessor`: the same partitions, but epoch 0.
 pub(super) fn successor(predecessor: &ConsumerMember) -> ConsumerMember {
-    let progress = Progress { epoch: 0, previous_epoch: 0, ..Progress::clone(&predecessor.progress) };
+    let progress = MemberProgress { epoch: 0, previous_epoch: 0, ..MemberProgress::clone(&predecessor.progress) };
     ConsumerMember { progress: Arc::new(progress), ..predecessor.clone() }
 }
 
 /// Checks the member epoch of a heartbeat. The previous epoch is accepted if all partitions that the member owns are still assigned to it,
 /// because then it only missed a response.
-fn check_epoch(progress: &Progress, request: &ConsumerHeartbeat) -> Result<(), Refusal> {
+fn check_epoch(progress: &MemberProgress, request: &ConsumerHeartbeat) -> Result<(), Refusal> {
     let (sent, known) = (request.epoch, progress.epoch);
     let is_assigned = |owned: &Partitions| owned.iter().all(|id| progress.assigned.contains_key(id));
     if sent == known || (sent == progress.previous_epoch && request.owned.as_ref().is_some_and(is_assigned)) {
@@ -115,9 +115,9 @@ fn check_epoch(progress: &Progress, request: &ConsumerHeartbeat) -> Result<(), R
 }
 
 /// Applies a heartbeat to the member's profile. A join (epoch 0) replaces all fields; later heartbeats carry only the changed ones.
-fn updated_profile(profile: &Profile, request: &ConsumerHeartbeat) -> Profile {
-    let old = if request.epoch == 0 { Profile::default() } else { profile.clone() };
-    Profile {
+fn updated_profile(profile: &MemberProfile, request: &ConsumerHeartbeat) -> MemberProfile {
+    let old = if request.epoch == 0 { MemberProfile::default() } else { profile.clone() };
+    MemberProfile {
         instance: request.instance.clone().or(old.instance),
         rack: request.rack.clone().or(old.rack),
         client_id: Arc::clone(&request.client_id),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, Held, MemberState, PROTOCOLS_MAX, Profile, Progress, Topics, draft::Draft,
+    ClassicMember, ConsumerMember, PartitionEpochs, MemberState, PROTOCOLS_MAX, MemberProfile, MemberProgress, Topics, draft::Draft,
     embedded,
 };
 use crate::{CONSUMER, Generation, GenerationMember, MemberId, Protocol};
@@ -38,15 +38,15 @@ pub(crate) fn upgraded(
         return Err(Incompatible::CustomAssignor);
     }
     // A cooperative member may still be consuming partitions that are not in its last assignment.
-    let revoking: Held = subscription.owned.difference(&target).map(|id| (*id, generation)).collect();
-    let progress = Progress {
+    let revoking: PartitionEpochs = subscription.owned.difference(&target).map(|id| (*id, generation)).collect();
+    let progress = MemberProgress {
         epoch: generation,
         previous_epoch: generation,
         state: if revoking.is_empty() { MemberState::Stable } else { MemberState::Unrevoked },
         assigned: target.iter().map(|id| (*id, generation)).collect(),
         revoking,
     };
-    let profile = Profile {
+    let profile = MemberProfile {
         instance: member.instance.clone(),
         rack: subscription.rack.map(Into::into),
         client_id: Arc::clone(&member.client_id),

@@ -5,13 +5,13 @@ use std::{borrow::Cow, sync::Arc};
 
 use klamm_model::{Bug, PartitionId, planted};
 
-use super::{ConsumerMember, Held, MemberState, Partitions, Progress, draft::Draft};
+use super::{ConsumerMember, PartitionEpochs, MemberState, Partitions, MemberProgress, draft::Draft};
 use crate::MemberId;
 
 impl Draft<'_> {
     /// Updates the group epoch and the target assignments, then advances the member and returns its new progress. `owned` lists the
     /// partitions that the member reports as owned; None means that it has not revoked any.
-    pub(super) fn reconcile(&mut self, id: &MemberId, owned: Option<&Partitions>) -> Arc<Progress> {
+    pub(super) fn reconcile(&mut self, id: &MemberId, owned: Option<&Partitions>) -> Arc<MemberProgress> {
         self.update_epoch();
         self.update_targets();
         let member = self.group.members[id].clone();
@@ -22,9 +22,9 @@ impl Draft<'_> {
     }
 
     /// Computes the member's next reconciliation step. Returns None if nothing changes.
-    fn next_progress(&self, member: &ConsumerMember, owned: Option<&Partitions>) -> Option<Progress> {
+    fn next_progress(&self, member: &ConsumerMember, owned: Option<&Partitions>) -> Option<MemberProgress> {
         let (old, epoch) = (&*member.progress, self.group.header.assignment_epoch);
-        let owns_any = |held: &Held| held.keys().any(|id| owned.is_none_or(|owned| owned.contains(id)));
+        let owns_any = |held: &PartitionEpochs| held.keys().any(|id| owned.is_none_or(|owned| owned.contains(id)));
         let is_current =
             old.state == MemberState::Stable && old.epoch == epoch && epoch == self.group.header.epoch;
         if is_current || owns_any(&old.revoking) {
@@ -32,11 +32,11 @@ impl Draft<'_> {
         }
         let target = self.subscribed_target(member);
         let held = old.assigned.iter().map(|(id, since)| (*id, *since));
-        let (mut assigned, revoking): (Held, Held) = held.partition(|(id, _)| target.contains(id));
+        let (mut assigned, revoking): (PartitionEpochs, PartitionEpochs) = held.partition(|(id, _)| target.contains(id));
         let previous_epoch = old.epoch;
         if owns_any(&revoking) {
             let state = MemberState::Unrevoked;
-            return Some(Progress { epoch: old.epoch, previous_epoch, state, assigned, revoking });
+            return Some(MemberProgress { epoch: old.epoch, previous_epoch, state, assigned, revoking });
         }
         let mut state = MemberState::Stable;
         for id in target.iter().filter(|id| !old.assigned.contains_key(id)) {
@@ -47,7 +47,7 @@ impl Draft<'_> {
             }
         }
         let is_same = (epoch, state) == (old.epoch, old.state) && assigned == old.assigned;
-        (!is_same).then(|| Progress { epoch, previous_epoch, state, assigned, revoking: Held::new() })
+        (!is_same).then(|| MemberProgress { epoch, previous_epoch, state, assigned, revoking: PartitionEpochs::new() })
     }
 
     /// Returns the member's target assignment without the topics that it no longer subscribes to. The target may contain such topics while
@@ -64,7 +64,7 @@ impl Draft<'_> {
         Cow::Owned(member.target.iter().copied().filter(is_subscribed).collect())
     }
 
-    fn is_held_by_another(&self, id: &PartitionId, own: &Progress) -> bool {
+    fn is_held_by_another(&self, id: &PartitionId, own: &MemberProgress) -> bool {
         self.group.holders.get(id).copied().unwrap_or(0) > u32::from(own.revoking.contains_key(id))
     }
 

@@ -7,7 +7,7 @@ use klamm_model::{TopicId, TopicName};
 use super::{Assignor, ConsumerMember, Partitions, Pattern, TopicNames};
 use crate::{
     Answer, Group, GroupConfig, GroupError, GroupId, Heartbeat, InstanceId, Join, JoinRefused, Leaving,
-    MemberId, Removal, Sync,
+    MemberId, RemovalReason, Sync,
 };
 
 /// The member epoch that a heartbeat carries to leave the group.
@@ -134,12 +134,12 @@ pub(crate) enum Operation {
     /// A LeaveGroup request, from classic members or from an administrator.
     Leave(Vec<Leaving>),
     /// Removes a member whose session timeout or rebalance timeout has expired.
-    Evict(MemberId, Removal),
+    Evict(MemberId, RemovalReason),
 }
 
 impl Operation {
     /// Returns the error response that matches this operation's request type.
-    pub(crate) fn refused(&self, error: GroupError) -> Answer {
+    pub(crate) fn error_response(&self, error: GroupError) -> Answer {
         match self {
             Self::Heartbeat(_) => Answer::ConsumerHeartbeat(Err(Refusal { error, message: None })),
             Self::ClassicJoin(join) => Answer::Join(Err(JoinRefused { error, member: join.member.clone() })),
@@ -179,7 +179,7 @@ pub struct ConsumerRequest {
 /// The outcome of a `ConsumerRequest`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    Answered(Answer),
+    Responded(Answer),
     /// The group is a classic group, or does not exist.
     NotConsumerGroup,
     /// The shard refused to write the record: the disk is full, or the record is too large.

@@ -20,7 +20,7 @@ pub(crate) const PROTOCOLS_MAX: usize = 32;
 /// A set of partitions.
 pub type Partitions = BTreeSet<PartitionId>;
 /// A member's partitions, each with the epoch in which it was assigned to the member (KIP-1251).
-pub type Held = BTreeMap<PartitionId, i32>;
+pub type PartitionEpochs = BTreeMap<PartitionId, i32>;
 /// Names of topics, which need not exist.
 pub type TopicNames = Arc<BTreeSet<Arc<str>>>;
 
@@ -42,7 +42,7 @@ pub(crate) struct ClassicMember {
 
 /// The identity, subscription and settings that a member reports in its requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Profile {
+pub struct MemberProfile {
     /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
     /// The member's rack.
@@ -62,7 +62,7 @@ pub struct Profile {
     pub(crate) classic: Option<ClassicMember>,
 }
 
-impl Profile {
+impl MemberProfile {
     /// Returns whether the member uses the classic protocol (JoinGroup and SyncGroup).
     pub fn is_classic(&self) -> bool {
         self.classic.is_some()
@@ -83,7 +83,7 @@ pub enum MemberState {
 
 /// A member's current assignment and epoch: its progress toward the target assignment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct MemberProgress {
     /// The member epoch; [`super::STATIC_LEAVE_EPOCH`] while a static member has left temporarily.
     pub epoch: i32,
     /// The member epoch before the last change. A member that missed the response still sends this one.
@@ -91,25 +91,25 @@ pub struct Progress {
     /// The state of the member's reconciliation.
     pub state: MemberState,
     /// The partitions that the member may consume.
-    pub assigned: Held,
+    pub assigned: PartitionEpochs,
     /// The partitions that the member must revoke, and has not yet reported as revoked.
-    pub revoking: Held,
+    pub revoking: PartitionEpochs,
 }
 
 /// A member of a consumer group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConsumerMember {
     /// The member's identity, subscription and settings.
-    pub profile: Arc<Profile>,
+    pub profile: Arc<MemberProfile>,
     /// The member's current assignment and epoch.
-    pub progress: Arc<Progress>,
+    pub progress: Arc<MemberProgress>,
     /// The target assignment, which the assignor computed for the group's assignment epoch.
     pub target: Arc<Partitions>,
 }
 
 /// The group-level fields of a consumer group, as opposed to the state of its members.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct GroupHeader {
     pub(crate) epoch: i32,
     pub(crate) assignment_epoch: i32,
     /// The wall-clock time at which the target assignments were computed.
@@ -122,8 +122,8 @@ pub(crate) struct Header {
 /// The parts of a member's state that changed. None means unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemberChange {
-    pub(crate) profile: Option<Arc<Profile>>,
-    pub(crate) progress: Option<Arc<Progress>>,
+    pub(crate) profile: Option<Arc<MemberProfile>>,
+    pub(crate) progress: Option<Arc<MemberProgress>>,
     pub(crate) target: Option<Arc<Partitions>>,
 }
 
@@ -147,7 +147,7 @@ impl MemberChange {
 /// The changes that one request made to a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerChange {
-    pub(crate) header: Header,
+    pub(crate) header: GroupHeader,
     pub(crate) removed: Vec<MemberId>,
     pub(crate) members: Vec<(MemberId, MemberChange)>,
     pub(crate) matches: Vec<(Pattern, TopicNames)>,
@@ -156,7 +156,7 @@ pub struct ConsumerChange {
 /// A consumer group. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConsumerGroup {
-    pub(crate) header: Header,
+    pub(crate) header: GroupHeader,
     pub(crate) members: OrdMap<MemberId, ConsumerMember>,
     /// The matching topics of each pattern that a member subscribes to.
     pub(crate) matches: OrdMap<Pattern, TopicNames>,
@@ -187,7 +187,7 @@ fn recount<'a, K: Ord + Clone + 'a>(
     }
 }
 
-impl Progress {
+impl MemberProgress {
     fn held(&self) -> impl Iterator<Item = &PartitionId> {
         self.assigned.keys().chain(self.revoking.keys())
     }
@@ -221,7 +221,7 @@ impl ConsumerGroup {
 
     /// Returns the group's state, which is derived from its epochs and its members.
     pub fn state(&self) -> GroupState {
-        let Header { epoch, assignment_epoch, .. } = self.header;
+        let GroupHeader { epoch, assignment_epoch, .. } = self.header;
         let is_reconciled = |member: &ConsumerMember| {
             member.progress.state == MemberState::Stable && member.progress.epoch == assignment_epoch
         };
@@ -238,18 +238,18 @@ impl ConsumerGroup {
 
     /// Returns the change that removes all members. Offline repair uses it.
     pub fn remove_all(&self) -> ConsumerChange {
-        let header = Header { epoch: self.header.epoch.saturating_add(1), ..self.header };
+        let header = GroupHeader { epoch: self.header.epoch.saturating_add(1), ..self.header };
         let removed = self.members.keys().cloned().collect();
         ConsumerChange { header, removed, members: Vec::new(), matches: Vec::new() }
     }
 
     /// Returns the topics that a member subscribes to. A topic that is both named and matched by the pattern appears twice.
-    pub(crate) fn subscription<'a>(&'a self, profile: &'a Profile) -> impl Iterator<Item = &'a Arc<str>> {
+    pub(crate) fn subscription<'a>(&'a self, profile: &'a MemberProfile) -> impl Iterator<Item = &'a Arc<str>> {
         let matched = profile.pattern.as_ref().and_then(|pattern| self.matches.get(pattern));
         profile.topics.iter().chain(matched.into_iter().flat_map(|names| names.iter()))
     }
 
-    pub(crate) fn subscribes(&self, profile: &Profile, topic: &str) -> bool {
+    pub(crate) fn subscribes(&self, profile: &MemberProfile, topic: &str) -> bool {
         let matched = profile.pattern.as_ref().and_then(|pattern| self.matches.get(pattern));
         profile.topics.contains(topic) || matched.is_some_and(|names| names.contains(topic))
     }

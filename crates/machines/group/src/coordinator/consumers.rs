@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     CONSUMER, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest,
-    HardGroup, GroupError, GroupId, MemberId, MemberState, Notice, Refusal, Removal, Request,
+    Group, GroupError, GroupId, MemberId, MemberState, Notice, Refusal, RemovalReason, Request,
     consumer::{
         Operation, Outcome, Upgrade,
         migration::{Incompatible, upgraded},
@@ -79,7 +79,7 @@ impl Coordinator {
             return Err(cannot("the group size exceeds the consumer group maximum size"));
         }
         let mut members = Vec::new();
-        let generation = group.record(|member| member.assignment.clone());
+        let generation = group.to_generation(|member| member.assignment.clone());
         // New members are skipped: they own no partitions yet, and will retry their join.
         for member in generation.members.iter().filter(|member| !group.members[&member.id].is_new) {
             let mut protocols = group.members[&member.id].protocols.clone();
@@ -103,7 +103,7 @@ impl Coordinator {
             handle.fail_parked_requests(&member, GroupError::RebalanceInProgress);
             handle.context.timers.cancel(&Timer::Session(id.clone(), member));
         }
-        for timer in [Timer::Join, Timer::Sync, Timer::Emptied] {
+        for timer in [Timer::Join, Timer::Sync, Timer::RecordEmpty] {
             handle.context.timers.cancel(&timer(id.clone()));
         }
         self.groups.remove(id);
@@ -146,9 +146,9 @@ impl Coordinator {
             (Outcome::NotConsumerGroup, Operation::ClassicJoin(join), Some(token)) => {
                 return self.join(token, join.clone());
             }
-            (Outcome::NotConsumerGroup, ..) => operation.refused(GroupError::CoordinatorNotAvailable),
-            (Outcome::Failed(error), ..) => operation.refused(error),
-            (Outcome::Answered(response), ..) => response,
+            (Outcome::NotConsumerGroup, ..) => operation.error_response(GroupError::CoordinatorNotAvailable),
+            (Outcome::Failed(error), ..) => operation.error_response(error),
+            (Outcome::Responded(response), ..) => response,
         };
         let before = before.as_ref().and_then(|group| group.consumer.as_deref());
         self.update_timers(&id, &operation, &response, before);
@@ -158,7 +158,7 @@ impl Coordinator {
     }
 
     /// Updates the coordinator's copy of a group from the state machine's state, whether it is a classic group or a consumer group.
-    pub(super) fn refresh_group(&mut self, id: &GroupId, stored: Option<&HardGroup>) {
+    pub(super) fn refresh_group(&mut self, id: &GroupId, stored: Option<&Group>) {
         let Some(group) = stored.and_then(|stored| stored.consumer.clone()) else {
             self.consumers.remove(id);
             return stored
@@ -258,9 +258,9 @@ impl Coordinator {
     pub(super) fn on_member_deadline(&mut self, id: &GroupId, member: &MemberId, deadline: Deadline) {
         let Some(state) = self.consumer_member(id, member) else { return };
         let reason = match deadline {
-            Deadline::Session => Removal::SessionTimeout,
-            Deadline::Rebalance if state.profile.is_classic() => Removal::JoinTimeout,
-            Deadline::Rebalance => Removal::RevocationTimeout,
+            Deadline::Session => RemovalReason::SessionTimeout,
+            Deadline::Rebalance if state.profile.is_classic() => RemovalReason::JoinTimeout,
+            Deadline::Rebalance => RemovalReason::RevocationTimeout,
         };
         self.submit_consumer(id, None, Operation::Evict(member.clone(), reason), None);
     }
@@ -269,7 +269,7 @@ impl Coordinator {
         &mut self,
         id: &GroupId,
         member: &MemberId,
-        reason: Removal,
+        reason: RemovalReason,
         error: Option<GroupError>,
         before: Option<&ConsumerGroup>,
     ) {
@@ -284,12 +284,12 @@ impl Coordinator {
                     member,
                     client_id,
                     client_host,
-                    why: reason,
+                    reason,
                 }));
             }
             Some(GroupError::CoordinatorNotAvailable | GroupError::TooLarge) => {
                 let deadline =
-                    if reason == Removal::SessionTimeout { Deadline::Session } else { Deadline::Rebalance };
+                    if reason == RemovalReason::SessionTimeout { Deadline::Session } else { Deadline::Rebalance };
                 self.context.set_timer(Timer::Evict(id.clone(), member.clone(), deadline), WRITE_RETRY_MS);
             }
             Some(_) => {}

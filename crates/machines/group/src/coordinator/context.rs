@@ -19,7 +19,7 @@ use crate::{GroupError, GroupId, MemberId, Refusal, Request, ShareOperation, con
 #[derive(Debug)]
 pub(crate) enum Pending {
     /// The command records that the group is empty. It is retried if it is refused.
-    Emptied { group: GroupId, generation: i32 },
+    RecordEmpty { group: GroupId, generation: i32 },
     /// The command records a generation. The members then receive the leader's assignments.
     Assign { group: GroupId, generation: i32, assignments: BTreeMap<MemberId, Bytes> },
     /// The command records a static member's new member id. The member then receives its JoinGroup response.
@@ -88,7 +88,7 @@ impl Context {
     }
 
     pub(crate) fn respond(&mut self, token: Token, response: Answer) {
-        self.emit(Output::Answer(token, response));
+        self.emit(Output::Respond(token, response));
     }
 
     pub(crate) fn refuse_join(&mut self, token: Token, error: GroupError, member: &MemberId) {
@@ -97,7 +97,7 @@ impl Context {
 
     pub(crate) fn refuse(&mut self, forwarded: &ConsumerPending, error: GroupError) {
         if let Some(token) = forwarded.token {
-            self.respond(token, forwarded.operation.refused(error));
+            self.respond(token, forwarded.operation.error_response(error));
         }
     }
 
@@ -149,7 +149,7 @@ impl Context {
                 Pending::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
                 Pending::Share(pending) => self.abandon_share(&pending),
                 // The requests that wait for these commands are parked in their groups, and are failed there.
-                Pending::Emptied { .. } | Pending::Assign { .. } | Pending::StaticReplacement(_) | Pending::Expire => {}
+                Pending::RecordEmpty { .. } | Pending::Assign { .. } | Pending::StaticReplacement(_) | Pending::Expire => {}
             }
         }
     }

@@ -68,7 +68,7 @@ impl GroupType {
 
 /// One group in the result of ListGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct GroupListing {
     /// The group id.
     pub group: GroupId,
     /// The protocol type, such as `consumer`; empty for a simple group, which only stores offsets.
@@ -98,7 +98,7 @@ pub struct DescribedMember {
 
 /// A classic group in the result of DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct ClassicGroupDescription {
     /// The group's state.
     pub state: GroupState,
     /// The protocol type, such as `consumer`; empty for a simple group, which only stores offsets.
@@ -109,14 +109,14 @@ pub struct Described {
     pub members: Vec<DescribedMember>,
 }
 
-fn text(text: Option<&Arc<str>>) -> Arc<str> {
+fn or_empty(text: Option<&Arc<str>>) -> Arc<str> {
     text.cloned().unwrap_or_else(|| "".into())
 }
 
 impl Coordinator {
     /// Describes a classic group. Returns None if there is no such group, which clients see as state `Dead`, and from v6 on as
     /// GROUP_ID_NOT_FOUND (KIP-1043).
-    pub fn describe(&self, group: &str) -> Option<Described> {
+    pub fn describe(&self, group: &str) -> Option<ClassicGroupDescription> {
         let group = self.groups.get(group)?;
         let protocol = group.protocol.as_ref().filter(|_| group.is(GroupState::Stable));
         let member = |member: &Member| DescribedMember {
@@ -127,36 +127,36 @@ impl Coordinator {
             metadata: member.metadata(protocol.map(|protocol| &**protocol)),
             assignment: member.assignment.clone(),
         };
-        Some(Described {
+        Some(ClassicGroupDescription {
             state: group.state,
-            protocol_type: text(group.protocol_type.as_ref()),
-            protocol: text(protocol),
+            protocol_type: or_empty(group.protocol_type.as_ref()),
+            protocol: or_empty(protocol),
             members: group.members.values().map(member).collect(),
         })
     }
 
     /// Lists the groups that have one of `states` and one of `types`; None disables that filter. A filter that contains only unknown names
     /// must be passed as `Some(&[])`, which matches nothing.
-    pub fn list(&self, states: Option<&[GroupState]>, types: Option<&[GroupType]>) -> Vec<Listed> {
-        let classic = self.groups.iter().map(|(id, group)| Listed {
+    pub fn list(&self, states: Option<&[GroupState]>, types: Option<&[GroupType]>) -> Vec<GroupListing> {
+        let classic = self.groups.iter().map(|(id, group)| GroupListing {
             group: id.clone(),
-            protocol_type: text(group.protocol_type.as_ref()),
+            protocol_type: or_empty(group.protocol_type.as_ref()),
             state: group.state,
             group_type: GroupType::Classic,
         });
-        let consumers = self.consumers.iter().map(|(id, entry)| Listed {
+        let consumers = self.consumers.iter().map(|(id, entry)| GroupListing {
             group: id.clone(),
             protocol_type: CONSUMER.into(),
             state: entry.group.as_ref().map_or(GroupState::Assigning, |group| group.state()),
             group_type: GroupType::Consumer,
         });
-        let shares = self.shares.iter().map(|(id, entry)| Listed {
+        let shares = self.shares.iter().map(|(id, entry)| GroupListing {
             group: id.clone(),
             protocol_type: GroupType::Share.name().into(),
             state: entry.state,
             group_type: GroupType::Share,
         });
-        let matches_filters = |listed: &Listed| {
+        let matches_filters = |listed: &GroupListing| {
             states.is_none_or(|states| states.contains(&listed.state))
                 && types.is_none_or(|types| types.contains(&listed.group_type))
         };

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use klamm_model::{Bug, planted};
 
 use super::event::{Join, Protocol, Ticket, Token};
-use crate::{HardGroup, GroupError, InstanceId, MemberId};
+use crate::{Group, GroupError, InstanceId, MemberId};
 
 /// A group's state, as DescribeGroups and ListGroups report it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,7 +95,7 @@ pub(crate) enum JoinTimer {
 pub(crate) struct ClassicGroup {
     pub(crate) state: GroupState,
     /// The state before the last transition.
-    pub(crate) previous: GroupState,
+    pub(crate) previous_state: GroupState,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<Arc<str>>,
     pub(crate) protocol: Option<Arc<str>>,
@@ -124,7 +124,7 @@ impl Default for ClassicGroup {
     fn default() -> Self {
         Self {
             state: GroupState::Empty,
-            previous: GroupState::Empty,
+            previous_state: GroupState::Empty,
             generation: 0,
             protocol_type: None,
             protocol: None,
@@ -148,7 +148,7 @@ impl Default for ClassicGroup {
 
 impl ClassicGroup {
     /// Builds the in-memory state from the state machine's group. The result is stable if it has members, and otherwise empty.
-    pub(crate) fn from_stored(stored: &HardGroup) -> Self {
+    pub(crate) fn from_stored(stored: &Group) -> Self {
         let mut group = Self { was_written: true, ..Self::default() };
         let Some(generation) = stored.generation() else { return group };
         group.generation = generation.id;
@@ -173,7 +173,7 @@ impl ClassicGroup {
         group.protocol = generation.protocol.clone();
         group.leader = generation.leader.clone();
         group.state = if group.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
-        group.previous = group.state;
+        group.previous_state = group.state;
         group.subscribed = group.read_subscriptions();
         group
     }
@@ -183,7 +183,7 @@ impl ClassicGroup {
     }
 
     pub(crate) fn transition_to(&mut self, state: GroupState) {
-        (self.previous, self.state) = (self.state, state);
+        (self.previous_state, self.state) = (self.state, state);
     }
 
     /// Returns whether the group has neither members nor pending members.

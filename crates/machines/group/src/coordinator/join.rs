@@ -113,7 +113,7 @@ impl GroupHandle<'_> {
     }
 
     fn add(&mut self, token: Token, member: MemberId, join: &Join) {
-        if self.group.is(GroupState::PreparingRebalance) && self.group.previous == GroupState::Empty {
+        if self.group.is(GroupState::PreparingRebalance) && self.group.previous_state == GroupState::Empty {
             self.group.new_member_added = true;
         }
         if self.group.members.is_empty() {

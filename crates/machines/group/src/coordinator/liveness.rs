@@ -4,9 +4,9 @@ use super::{
     context::GroupHandle,
     event::{Heartbeat, Leaving},
     group::GroupState,
-    output::Left,
+    output::LeaveResult,
 };
-use crate::{GroupError, MemberId, Removal};
+use crate::{GroupError, MemberId, RemovalReason};
 
 impl GroupHandle<'_> {
     pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> Result<(), GroupError> {
@@ -22,8 +22,8 @@ impl GroupHandle<'_> {
     }
 
     /// Handles LeaveGroup, which may remove several members (KIP-345). A static member may be identified by its instance id alone.
-    pub(crate) fn leave(&mut self, leaving: &[Leaving]) -> Vec<Left> {
-        let results: Vec<Left> = leaving.iter().map(|leaving| self.leave_one(leaving)).collect();
+    pub(crate) fn leave(&mut self, leaving: &[Leaving]) -> Vec<LeaveResult> {
+        let results: Vec<LeaveResult> = leaving.iter().map(|leaving| self.leave_one(leaving)).collect();
         if results.iter().any(Result::is_ok) {
             match self.group.state {
                 GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(),
@@ -34,7 +34,7 @@ impl GroupHandle<'_> {
         results
     }
 
-    fn leave_one(&mut self, leaving: &Leaving) -> Left {
+    fn leave_one(&mut self, leaving: &Leaving) -> LeaveResult {
         let member = if leaving.member.is_empty() {
             let holder =
                 leaving.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
@@ -58,7 +58,7 @@ impl GroupHandle<'_> {
             return;
         }
         let was_member = known.is_some();
-        self.report_removal(member, Removal::SessionTimeout);
+        self.report_removal(member, RemovalReason::SessionTimeout);
         self.remove(member);
         match self.group.state {
             GroupState::Stable | GroupState::CompletingRebalance if was_member => self.prepare_rebalance(),

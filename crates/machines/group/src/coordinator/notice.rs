@@ -19,7 +19,7 @@ pub enum Notice {
         /// The client's host.
         client_host: Arc<str>,
         /// The reason for the removal.
-        why: Removal,
+        reason: RemovalReason,
     },
     /// A rebalance completed: the members have their assignments or, in a consumer group, their target assignments.
     Rebalanced {
@@ -46,7 +46,7 @@ pub enum Notice {
 
 /// The reason that the coordinator removed a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Removal {
+pub enum RemovalReason {
     /// The member sent no heartbeat within its session timeout.
     SessionTimeout,
     /// The member did not rejoin within the rebalance timeout.
@@ -59,7 +59,7 @@ pub enum Removal {
     RevocationTimeout,
 }
 
-impl fmt::Display for Removal {
+impl fmt::Display for RemovalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::SessionTimeout => "no heartbeat within the session timeout",
@@ -73,11 +73,11 @@ impl fmt::Display for Removal {
 
 impl GroupHandle<'_> {
     /// Emits the notice for a member's removal. Call it before the member is removed.
-    pub(crate) fn report_removal(&mut self, member: &MemberId, reason: Removal) {
+    pub(crate) fn report_removal(&mut self, member: &MemberId, reason: RemovalReason) {
         let Some(state) = self.group.members.get(member) else { return };
         let (client_id, client_host) = (Arc::clone(&state.client_id), Arc::clone(&state.client_host));
         let (group, member) = (self.id.clone(), member.clone());
-        let notice = Notice::MemberRemoved { group, member, client_id, client_host, why: reason };
+        let notice = Notice::MemberRemoved { group, member, client_id, client_host, reason };
         self.context.emit(Output::Notice(notice));
     }
 }

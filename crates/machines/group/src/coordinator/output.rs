@@ -57,7 +57,7 @@ pub struct Synced {
 }
 
 /// The result for one member of a LeaveGroup request.
-pub type Left = Result<(), GroupError>;
+pub type LeaveResult = Result<(), GroupError>;
 
 /// The coordinator's response to a client request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +73,7 @@ pub enum Answer {
     /// The response to [`crate::Event::Share`]. The progress is meaningful only for a heartbeat.
     Share(Result<ConsumerProgress, Refusal>),
     /// The response to [`crate::Event::Leave`], with one result for each member, in request order.
-    Leave(Result<Vec<Left>, GroupError>),
+    Leave(Result<Vec<LeaveResult>, GroupError>),
     /// The response to [`crate::Event::Commit`] and [`crate::Event::DeleteOffsets`], with one result for each offset, in request order.
     Offsets(Result<Vec<Result<(), GroupError>>, GroupError>),
     /// The response to [`crate::Event::DeleteGroup`].
@@ -84,7 +84,7 @@ pub enum Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send the response to the request with this token.
-    Answer(Token, Answer),
+    Respond(Token, Answer),
     /// Submit a command to the shard; its reply comes back as [`crate::Event::Written`].
     Submit(Ticket, Command),
     /// Write the notice to the log.

@@ -6,7 +6,7 @@ use super::{
     output::{Answer, Synced},
     timers::Timer,
 };
-use crate::{GroupError, MemberId, Removal, Request};
+use crate::{GroupError, MemberId, RemovalReason, Request};
 
 /// The backoff before the coordinator retries a refused write that records an empty group or evicts a member.
 pub(crate) const WRITE_RETRY_MS: u64 = 10_000;
@@ -24,7 +24,7 @@ impl GroupHandle<'_> {
     /// (KIP-134).
     pub(crate) fn maybe_complete_join(&mut self) {
         let preparing = self.group.is(GroupState::PreparingRebalance);
-        if preparing && self.group.previous != GroupState::Empty && self.group.all_joined() {
+        if preparing && self.group.previous_state != GroupState::Empty && self.group.all_joined() {
             self.complete_join();
         }
     }
@@ -77,7 +77,7 @@ impl GroupHandle<'_> {
         let missing = self.group.members.values().filter(|m| m.join.is_none() && m.instance.is_none());
         let missing: Vec<MemberId> = missing.map(|member| member.id.clone()).collect();
         for member in &missing {
-            self.report_removal(member, Removal::JoinTimeout);
+            self.report_removal(member, RemovalReason::JoinTimeout);
             self.remove(member);
         }
         if !self.group.elect_leader() && !self.group.members.is_empty() {
@@ -103,10 +103,10 @@ impl GroupHandle<'_> {
 
     /// Writes the empty generation to the journal. Without this record, the state machine refuses to delete the group.
     pub(crate) fn record_empty(&mut self) {
-        self.context.timers.cancel(&Timer::Emptied(self.id.clone()));
-        let generation = self.group.record(|member| member.assignment.clone());
+        self.context.timers.cancel(&Timer::RecordEmpty(self.id.clone()));
+        let generation = self.group.to_generation(|member| member.assignment.clone());
         let request = Request::StoreGeneration { group: self.id.clone(), generation };
-        let pending = Pending::Emptied { group: self.id.clone(), generation: self.group.generation };
+        let pending = Pending::RecordEmpty { group: self.id.clone(), generation: self.group.generation };
         self.write(request, pending);
     }
 
@@ -118,7 +118,7 @@ impl GroupHandle<'_> {
             return;
         }
         for member in &unsynced {
-            self.report_removal(member, Removal::SyncTimeout);
+            self.report_removal(member, RemovalReason::SyncTimeout);
             self.remove(member);
         }
         self.prepare_rebalance();

@@ -15,7 +15,7 @@ use super::{
     timers::Timer,
 };
 use crate::{
-    GroupId, GroupState, MemberId, Notice, Removal, Request, ShareGroup, ShareOperation, ShareReply,
+    GroupId, GroupState, MemberId, Notice, RemovalReason, Request, ShareGroup, ShareOperation, ShareReply,
     ShareRequest, share::membership::not_a_share_group,
 };
 
@@ -83,8 +83,8 @@ impl Coordinator {
             ShareOperation::Evict(member) => {
                 if let Some(known) = member_of(&before, member) {
                     let (client_id, client_host) = (known.client_id.clone(), known.client_host.clone());
-                    let (member, reason) = (member.clone(), Removal::SessionTimeout);
-                    let notice = Notice::MemberRemoved { group: id, member, client_id, client_host, why: reason };
+                    let (member, reason) = (member.clone(), RemovalReason::SessionTimeout);
+                    let notice = Notice::MemberRemoved { group: id, member, client_id, client_host, reason };
                     self.context.emit(Output::Notice(notice));
                 }
             }

@@ -7,13 +7,13 @@ use super::{
     output::{Answer, Joined},
     timers::Timer,
 };
-use crate::{GroupError, MemberId, Removal, Request};
+use crate::{GroupError, MemberId, RemovalReason, Request};
 
 impl GroupHandle<'_> {
     /// Handles the join of a restarted static member. It replaces and fences the member `before`, which had the same instance id.
     pub(crate) fn replace_static_member(&mut self, token: Token, before: &MemberId, member: MemberId, join: &Join) {
         let leader_before = self.group.leader.clone();
-        self.report_removal(before, Removal::Fenced);
+        self.report_removal(before, RemovalReason::Fenced);
         self.fail_parked_requests(before, GroupError::FencedInstanceId);
         self.context.timers.cancel(&Timer::Session(self.id.clone(), before.clone()));
         let before = self.group.replace_static_member(before, member.clone(), join);
@@ -21,7 +21,7 @@ impl GroupHandle<'_> {
         self.group.park_join(&member, token);
         match self.group.state {
             GroupState::Stable if self.group.select_protocol() == self.group.protocol => {
-                let generation = self.group.record(|member| member.assignment.clone());
+                let generation = self.group.to_generation(|member| member.assignment.clone());
                 let request = Request::StoreGeneration { group: self.id.clone(), generation };
                 let can_skip_assignment = join.can_skip_assignment;
                 let group = self.id.clone();

@@ -58,7 +58,7 @@ impl GroupHandle<'_> {
     fn assign(&mut self, assignments: BTreeMap<MemberId, Bytes>) {
         let (group, generation) = (self.id.clone(), self.group.generation);
         let assignment_of = |member: &MemberId| assignments.get(member).cloned().unwrap_or_default();
-        let record = self.group.record(|member| assignment_of(&member.id));
+        let record = self.group.to_generation(|member| assignment_of(&member.id));
         let request = Request::StoreGeneration { group: group.clone(), generation: record };
         let ticket = self.write(request, Pending::Assign { group, generation, assignments });
         self.group.assigning = Some(ticket);

@@ -14,7 +14,7 @@ pub(crate) enum Timer {
     /// The deadline for the members' SyncGroup requests.
     Sync(GroupId),
     /// The retry of a refused write that records the group as empty.
-    Emptied(GroupId),
+    RecordEmpty(GroupId),
     /// The next scan for expired offsets.
     Expire,
     /// A deadline of a consumer group member, which is evicted if it misses the deadline.

@@ -87,7 +87,7 @@ impl ClassicGroup {
     }
 
     /// Builds the durable form of the current generation. `assignment` supplies each member's assignment.
-    pub(crate) fn record(&self, assignment: impl Fn(&Member) -> Bytes) -> Generation {
+    pub(crate) fn to_generation(&self, assignment: impl Fn(&Member) -> Bytes) -> Generation {
         let member = |member: &Member| GenerationMember {
             id: member.id.clone(),
             instance: member.instance.clone(),

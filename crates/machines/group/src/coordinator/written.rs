@@ -23,11 +23,11 @@ impl Coordinator {
         let Some(pending) = self.context.take_pending(ticket) else { return };
         let result = reply_to_result(reply.as_ref());
         match pending {
-            Pending::Emptied { group, generation } => {
+            Pending::RecordEmpty { group, generation } => {
                 if result.is_ok() {
                     self.context.emit(Output::Notice(Notice::Empty { group, generation }));
                 } else {
-                    self.context.set_timer(Timer::Emptied(group), WRITE_RETRY_MS);
+                    self.context.set_timer(Timer::RecordEmpty(group), WRITE_RETRY_MS);
                 }
             }
             Pending::Assign { group, generation, assignments } => {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{GroupId, GroupRecord, Groups, MemberId, Reply};
 
-/// The maximum number of available ranges, and of dead-letter ranges, in a [`Outlook`].
+/// The maximum number of available ranges, and of dead-letter ranges, in a [`WindowSummary`].
 const SUMMARY_RANGES_MAX: usize = 64;
 /// Limits the fragmentation of a window. With more than this many spans for each permitted lock, the window admits no new records until it
 /// has shrunk.
@@ -96,7 +96,7 @@ pub struct PartitionDelivery {
 }
 
 impl PartitionDelivery {
-    /// Creates a request without acknowledgements or offers, which only queries the [`Outlook`].
+    /// Creates a request without acknowledgements or offers, which only queries the [`WindowSummary`].
     pub fn new(id: PartitionId, leader_epoch: i32, log_start: Offset) -> Self {
         let (unsent, acknowledged, archived, skipped, offered) = Default::default();
         Self {
@@ -135,13 +135,13 @@ pub struct DeadLetters {
 
 /// A summary of a partition's window, from which the leader chooses its next offers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Outlook {
+pub struct WindowSummary {
     /// The window's version. Of two summaries, the newer one has the higher version.
     pub version: u64,
     /// The first ranges that can be acquired. The last range may be unbounded, ending at `Offset::MAX`.
     pub available: Vec<Range<Offset>>,
     /// The number of further records that members may acquire before they reach the lock limit.
-    pub room: u32,
+    pub locks_free: u32,
     /// The time until the next lock expires; None if there are no locks.
     pub expires_in_ms: Option<u64>,
     /// The first ranges that are waiting to be copied to the dead-letter topic.
@@ -156,7 +156,7 @@ pub enum Availability {
     /// The group has no start offset for the partition yet, and needs a [`PartitionDelivery::reset_offset`].
     Unset,
     /// The group consumes from the partition, and its window is in this state.
-    Known(Outlook),
+    Known(WindowSummary),
 }
 
 /// The state machine's reply to one `PartitionDelivery`.
@@ -280,7 +280,7 @@ impl WindowDraft<'_> {
         self.window.spans.len() <= SPANS_PER_LOCK * self.delivery.rules.locks_max as usize
     }
 
-    fn room(&self) -> u32 {
+    fn locks_free(&self) -> u32 {
         let acquired = u32::try_from(self.window.acquired()).unwrap_or(u32::MAX);
         self.delivery.rules.locks_max.saturating_sub(acquired)
     }
@@ -315,7 +315,7 @@ impl WindowDraft<'_> {
 
     /// Chooses the offered records that the member acquires, and returns them with their new delivery counts.
     fn grant(&self) -> Vec<(Range<Offset>, i16)> {
-        let (mut granted, mut budget) = (Vec::<(Range<Offset>, i16)>::new(), i64::from(self.room()));
+        let (mut granted, mut budget) = (Vec::<(Range<Offset>, i16)>::new(), i64::from(self.locks_free()));
         // Even an unsplit batch may exceed the lock limit only by this much, because each of its records may become a span.
         let overshoot = (SPANS_PER_LOCK as i64 - 1) * i64::from(self.delivery.rules.locks_max);
         let parts = self.request.offered.iter().flat_map(|offsets| self.window.within(offsets.clone()));
@@ -339,7 +339,7 @@ impl WindowDraft<'_> {
         granted
     }
 
-    fn outlook(&self, is_changed: bool) -> Outlook {
+    fn summary(&self, is_changed: bool) -> WindowSummary {
         let spans = || self.window.spans.iter();
         let available =
             spans().filter(|span| span.state == RecordState::Available).map(|span| span.offsets.clone());
@@ -350,10 +350,10 @@ impl WindowDraft<'_> {
             }
             _ => None,
         });
-        Outlook {
+        WindowSummary {
             version: self.window.version + u64::from(is_changed),
             available: available.chain(new).take(SUMMARY_RANGES_MAX).collect(),
-            room: self.room(),
+            locks_free: self.locks_free(),
             expires_in_ms: spans().filter_map(Span::lock).map(|lock| lock.remaining_ms(self.wall_ms)).min(),
             dead_letters: dead_letters.take(SUMMARY_RANGES_MAX).collect(),
         }
@@ -378,14 +378,14 @@ fn decide_partition(
     let window = match (old, request.reset_offset) {
         (Some(old), _) => old.clone(),
         // A partition that was added after the group subscribed is consumed from its beginning.
-        (None, _) if request.id.index >= topic.first_count => Window::at(request.log_start),
+        (None, _) if request.id.index >= topic.initial_partition_count => Window::at(request.log_start),
         (None, Some(offset)) => Window::at(offset),
         (None, None) => return empty_reply(Availability::Unset),
     };
     let mut draft = WindowDraft { delivery, request, window, wall_ms };
     let (acknowledged, acquired) = (draft.apply_updates(), draft.acquire());
     let change = draft.window.change_from(old);
-    let availability = Availability::Known(draft.outlook(change.is_some()));
+    let availability = Availability::Known(draft.summary(change.is_some()));
     (Delivered { acknowledged, acquired, availability }, change)
 }
 

@@ -38,7 +38,7 @@ pub struct ShareMember {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareTopic {
     /// The topic's partition count at the time that the group first subscribed.
-    pub(crate) first_count: i32,
+    pub(crate) initial_partition_count: i32,
     pub(crate) windows: OrdMap<i32, Arc<Window>>,
 }
 
@@ -137,7 +137,7 @@ impl ShareGroup {
         }
         for (id, count) in &change.topics {
             match count {
-                Some(count) => self.topics.entry(*id).or_default().first_count = *count,
+                Some(count) => self.topics.entry(*id).or_default().initial_partition_count = *count,
                 None => drop(self.topics.remove(id)),
             }
         }

@@ -6,7 +6,7 @@ use klamm_model::{FormatLevel, PartitionId, use_format_level};
 
 use super::{
     AcknowledgeError, Acknowledgement, Availability, DeadLetters, Delivered, Delivery, DeliveryRules,
-    Outlook, PartitionDelivery,
+    WindowSummary, PartitionDelivery,
     codec::{cause, deliveries, put_cause, put_range, range},
 };
 use crate::codec::{Decoded, flag, list, option, put_list, put_option, put_text, text};
@@ -100,26 +100,26 @@ impl Delivery {
     }
 }
 
-fn put_outlook(out: &mut PayloadWriter, outlook: &Outlook) {
-    out.u64(outlook.version);
-    put_list(out, &outlook.available, put_range);
-    out.u32(outlook.room);
-    put_option(out, outlook.expires_in_ms, PayloadWriter::u64);
-    put_list(out, &outlook.dead_letters, |out, letters| {
+fn put_summary(out: &mut PayloadWriter, summary: &WindowSummary) {
+    out.u64(summary.version);
+    put_list(out, &summary.available, put_range);
+    out.u32(summary.locks_free);
+    put_option(out, summary.expires_in_ms, PayloadWriter::u64);
+    put_list(out, &summary.dead_letters, |out, letters| {
         put_range(out, &letters.offsets);
         out.i32(letters.deliveries.into());
         put_cause(out, letters.cause);
     });
 }
 
-fn outlook(input: &mut PayloadReader) -> Decoded<Outlook> {
+fn summary(input: &mut PayloadReader) -> Decoded<WindowSummary> {
     let letters = |input: &mut PayloadReader| {
         Ok(DeadLetters { offsets: range(input)?, deliveries: deliveries(input)?, cause: cause(input)? })
     };
-    Ok(Outlook {
+    Ok(WindowSummary {
         version: input.u64()?,
         available: list(input, 16, range)?,
-        room: input.u32()?,
+        locks_free: input.u32()?,
         expires_in_ms: option(input, PayloadReader::u64)?,
         dead_letters: list(input, 21, letters)?,
     })
@@ -138,9 +138,9 @@ impl Delivered {
             match &reply.availability {
                 Availability::Unsubscribed => out.u8(UNSUBSCRIBED),
                 Availability::Unset => out.u8(UNSET),
-                Availability::Known(outlook) => {
+                Availability::Known(summary) => {
                     out.u8(KNOWN);
-                    put_outlook(out, outlook);
+                    put_summary(out, summary);
                 }
             }
         });
@@ -156,7 +156,7 @@ impl Delivered {
                 availability: match input.u8()? {
                     UNSUBSCRIBED => Availability::Unsubscribed,
                     UNSET => Availability::Unset,
-                    KNOWN => Availability::Known(outlook(input)?),
+                    KNOWN => Availability::Known(summary(input)?),
                     _ => return Err(Corrupt::Unknown("an unknown state of a share partition")),
                 },
             })

@@ -12,7 +12,7 @@ use crate::{
     AcknowledgeError,
     Acknowledgement::{self, Accept, Reject, Release, Renew},
     Availability, Command, DeadLetterCause, DeadLetters, Delivered, Delivery, DeliveryRules, GroupConfig,
-    GroupRecord, Outlook, PartitionDelivery, Reply, Request, Window,
+    GroupRecord, WindowSummary, PartitionDelivery, Reply, Request, Window,
 };
 
 const LOCK_MS: u64 = 1_000;
@@ -30,9 +30,9 @@ fn id() -> PartitionId {
     PartitionId { topic: topic_id("t"), index: 0 }
 }
 
-fn outlook(delivered: Delivered) -> Outlook {
-    let Availability::Known(outlook) = delivered.availability else { panic!("{delivered:?}") };
-    outlook
+fn summary(delivered: Delivered) -> WindowSummary {
+    let Availability::Known(summary) = delivered.availability else { panic!("{delivered:?}") };
+    summary
 }
 
 impl ShareFixture {
@@ -125,7 +125,7 @@ fn lock_is_released_on_timeout_session_close_or_leader_change() {
     queue.offer("a", &[0..4]);
     queue.story.advance_clock(LOCK_MS - 1);
     queue.acknowledge("a", &[(0..2, Renew)]).unwrap();
-    assert_eq!(outlook(queue.deliver("b", false, |_| ())).expires_in_ms, Some(1));
+    assert_eq!(summary(queue.deliver("b", false, |_| ())).expires_in_ms, Some(1));
     queue.story.advance_clock(1);
     assert_eq!(queue.acknowledge("a", &[(2..4, Accept)]), Err(AcknowledgeError::NotAcquired));
     assert_eq!(queue.offer("b", &[0..4]), [(2..4, 2)]);
@@ -144,7 +144,7 @@ fn unsent_records_do_not_count_as_delivered() {
     queue.offer("b", &[4..6]);
     let retried = queue.deliver("a", false, |request| (request.unsent, request.offered) = (vec![1], vec![0..2]));
     assert_eq!(retried.acquired, [(0..2, 1)]);
-    assert_eq!(outlook(retried).available, [2..4, 6..Offset::MAX]);
+    assert_eq!(summary(retried).available, [2..4, 6..Offset::MAX]);
     queue.deliver("a", false, |request| request.unsent = vec![1]);
     assert_eq!(queue.window().acquired(), 4, "a late copy leaves later offers alone");
 }
@@ -163,7 +163,7 @@ fn last_attempt_is_delivered_alone_and_then_dead_lettered() {
     queue.story.advance_clock(LOCK_MS);
     let letters = [(0..1, DeadLetterCause::DeliveryLimit), (1..2, DeadLetterCause::Rejected)];
     let letters = letters.map(|(offsets, cause)| DeadLetters { offsets, deliveries: 3, cause });
-    assert_eq!(outlook(queue.deliver("a", false, |_| ())).dead_letters, letters);
+    assert_eq!(summary(queue.deliver("a", false, |_| ())).dead_letters, letters);
     assert_eq!(queue.window().start(), 0);
     queue.deliver("a", false, |request| request.archived = vec![0..9]);
     assert_eq!(queue.window().start(), 2);
@@ -198,13 +198,13 @@ fn first_fetch_sets_the_start_offset() {
     assert_eq!(query(|request| request.id.topic = topic_id("u")), Availability::Unsubscribed);
     assert_eq!(query(|request| request.reset_offset = None), Availability::Unset);
     let first = |availability| match availability {
-        Availability::Known(Outlook { available, .. }) => available[0].start,
+        Availability::Known(WindowSummary { available, .. }) => available[0].start,
         other => panic!("{other:?}"),
     };
     assert_eq!(first(query(|request| request.reset_offset = Some(7))), 7);
     assert_eq!(first(query(|request| request.reset_offset = Some(9))), 7);
     let end = query(|request| (request.id.index, request.reset_offset) = (1, Some(Offset::MAX)));
-    assert!(matches!(end, Availability::Known(outlook) if outlook.available.is_empty()));
+    assert!(matches!(end, Availability::Known(summary) if summary.available.is_empty()));
     assert_eq!(
         first(query(|request| (request.id.index, request.reset_offset) = (4, Some(9)))),
         0,

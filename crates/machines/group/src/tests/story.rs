@@ -164,7 +164,7 @@ impl Story {
     fn handle_outputs(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
-                Output::Answer(token, answer) => self.record_response(token, answer),
+                Output::Respond(token, response) => self.record_response(token, response),
                 Output::Submit(ticket, command) => {
                     let reply = self.decide(command);
                     self.held.push_back((ticket, reply));
@@ -492,7 +492,7 @@ impl<'a> MemberAction<'a> {
 
 fn show_notice(notice: &Notice) -> String {
     match notice {
-        Notice::MemberRemoved { member, why, .. } => format!("{member} out: {why:?}"),
+        Notice::MemberRemoved { member, reason, .. } => format!("{member} out: {reason:?}"),
         Notice::Rebalanced { generation, members, .. } => format!("generation {generation} of {members}"),
         Notice::Empty { generation, .. } => format!("empty {generation}"),
         Notice::Dead { .. } => "dead".to_owned(),

@@ -24,7 +24,7 @@ pub(super) fn export(group: &ShareGroup) -> Vec<api::ShareTopic> {
 fn export_topic(id: TopicId, topic: &ShareTopic) -> api::ShareTopic {
     api::ShareTopic {
         topic_id: id.0.to_vec(),
-        first_count: topic.first_count(),
+        first_count: topic.initial_partition_count(),
         partitions: topic.windows().map(|(index, window)| export_window(index, window)).collect(),
     }
 }

@@ -23,9 +23,9 @@ impl Notices {
             info!(count = count - 1, "more happened to groups, not logged one by one");
         }
         match notice {
-            Notice::MemberRemoved { group, member, client_id, client_host, why } => {
+            Notice::MemberRemoved { group, member, client_id, client_host, reason } => {
                 let (client, address) = (&**client_id, client_host.trim_start_matches('/'));
-                info!(%group, %member, %why, client, address, "member removed from its group");
+                info!(%group, %member, why = %reason, client, address, "member removed from its group");
             }
             Notice::Rebalanced { group, generation, members } => {
                 info!(%group, generation, members, "group rebalanced");

@@ -55,7 +55,7 @@ impl Desk {
     async fn perform(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
-                Output::Answer(token, answer) => {
+                Output::Respond(token, answer) => {
                     if let Some(reply) = self.waiting.remove(&token) {
                         // The asker may be gone; that is its own affair.
                         let _ = reply.send(answer);

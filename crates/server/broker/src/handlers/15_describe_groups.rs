@@ -2,7 +2,7 @@
 //! consumer group, which ConsumerGroupDescribe describes.
 
 use indexmap::IndexSet;
-use klamm_group::{Described, DescribedMember};
+use klamm_group::{ClassicGroupDescription, DescribedMember};
 use klamm_protocol::{
     Blob, DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode, Str,
     describe_groups::{DescribedGroup, DescribedGroupMember},
@@ -59,7 +59,7 @@ pub(crate) async fn handle<'a>(
 }
 
 /// About what a group takes in an answer.
-fn bytes(group: &Described) -> usize {
+fn bytes(group: &ClassicGroupDescription) -> usize {
     let member = |member: &DescribedMember| {
         let texts = member.id.as_str().len() + member.client_id.len() + member.client_host.len();
         size_of::<DescribedGroupMember<'_>>() + texts + member.metadata.len() + member.assignment.len()
@@ -89,7 +89,7 @@ fn missing<'a>(incoming: &Incoming, group_id: Str<'a>, authorized_operations: i3
 fn describe<'a>(
     version: i16,
     group_id: Str<'a>,
-    group: &Described,
+    group: &ClassicGroupDescription,
     authorized_operations: i32,
 ) -> DescribedGroup<'a> {
     let text = |text: &str| -> Str<'a> { text.to_owned().into() };

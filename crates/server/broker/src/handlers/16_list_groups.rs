@@ -32,7 +32,7 @@ pub(crate) async fn handle<'a>(
             Err(error_code) => return Ok(ListGroupsResponse { error_code, ..Default::default() }),
         }
     }
-    let group = |group: klamm_group::Listed| ListedGroup {
+    let group = |group: klamm_group::GroupListing| ListedGroup {
         group_id: group.group.as_str().to_owned().into(),
         protocol_type: group.protocol_type.to_string().into(),
         group_state: group.state.name().into(),
@@ -40,7 +40,7 @@ pub(crate) async fn handle<'a>(
     };
     // Who may see the cluster sees all of them; others see those that they may see one by one.
     let all = incoming.may(Operation::Describe, Resource::Cluster);
-    let may = |group: &klamm_group::Listed| {
+    let may = |group: &klamm_group::GroupListing| {
         all || incoming.may(Operation::Describe, Resource::Group(group.group.as_str()))
     };
     Ok(ListGroupsResponse {

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_group::{Availability, DeadLetters, Outlook};
+use klamm_group::{Availability, DeadLetters, WindowSummary};
 use klamm_model::Offset;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -54,7 +54,7 @@ pub(super) struct Reservation {
 }
 
 impl State {
-    fn outlook(&self) -> Option<(&Outlook, Duration)> {
+    fn outlook(&self) -> Option<(&WindowSummary, Duration)> {
         match &self.heard {
             Some((Availability::Known(outlook), at)) => Some((outlook, *at)),
             _ => None,
@@ -77,7 +77,7 @@ impl Cursor {
                 if new.version < old.version && sent <= *at {
                     return;
                 }
-                (new.version, new.room, &new.available) != (old.version, old.room, &old.available)
+                (new.version, new.locks_free, &new.available) != (old.version, old.locks_free, &old.available)
             }
             (_, heard) => heard.as_ref().is_none_or(|(old, _)| old != news),
         };
@@ -117,7 +117,7 @@ impl Cursor {
     pub(super) fn candidates(&self, log: &Range<Offset>) -> Candidates {
         let state = self.state.lock();
         let Some((outlook, _)) = state.outlook() else { return Candidates::default() };
-        let (mut ranges, mut room) = (Vec::new(), i64::from(outlook.room));
+        let (mut ranges, mut room) = (Vec::new(), i64::from(outlook.locks_free));
         for available in &outlook.available {
             let (mut at, end) = (available.start.max(log.start), available.end.min(log.end));
             for (_, reserved) in &state.reserved {
@@ -160,11 +160,11 @@ mod tests {
     use super::*;
 
     fn known(version: u64, available: &[Range<Offset>]) -> Availability {
-        Availability::Known(Outlook {
+        Availability::Known(WindowSummary {
             version,
             available: available.to_vec(),
             room: 100,
-            ..Outlook::default()
+            ..WindowSummary::default()
         })
     }
 
