@@ -2,7 +2,7 @@
 
 use divan::{AllocProfiler, Bencher, black_box, counter::ItemsCount};
 use klamm_bench::batch;
-use klamm_machine::{ReplayContext, Machine as _, DecideContext, PayloadWriter, Record as _};
+use klamm_machine::{DecideContext, Machine as _, PayloadWriter, Record as _, ReplayContext};
 use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 use klamm_partition::{Command, PartitionRecord, Partitions, Produce};
 use klamm_records::ValidBatch;

@@ -19,9 +19,7 @@ type Module = Vec<String>;
 pub fn run(root: &Path) -> Result<String, String> {
     let crates = crate_folders(&root.join("crates")).map_err(|error| format!("crates: {error}"))?;
     let (mut found, mut modules) = (Vec::new(), 0);
-    for folder in
-        crates.into_iter().chain([root.join("operator")]).map(|folder| folder.join("src"))
-    {
+    for folder in crates.into_iter().chain([root.join("operator")]).map(|folder| folder.join("src")) {
         let files = read(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         modules += files.len();
         let name = folder.strip_prefix(root).unwrap_or(&folder).display();

@@ -197,7 +197,10 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     // The messages of the private API for roles and access checks, and its client.
     ("klamm-access-api", &["klamm-client"]),
     // A client of any schema registry.
-    ("klamm-registry-client", &["klamm-client", "klamm-schema", "klamm-http-client", "klamm-tls", "klamm-env"]),
+    (
+        "klamm-registry-client",
+        &["klamm-client", "klamm-schema", "klamm-http-client", "klamm-tls", "klamm-env"],
+    ),
     // Talks to any broker over the wire, so it knows nothing of this one.
     (
         "klamm-client",

@@ -48,7 +48,11 @@ pub fn check(path: &str, text: &str) -> Vec<String> {
         wrong.push(format!("{path}: {lines} lines; split it ({LINES_MAX} at most)"));
     }
     let is_build_script = path.ends_with("/build.rs") && !path.contains("/src/");
-    if path.starts_with("crates/") && !is_test(path) && !is_build_script && !path.starts_with("crates/foundation/env/") {
+    if path.starts_with("crates/")
+        && !is_test(path)
+        && !is_build_script
+        && !path.starts_with("crates/foundation/env/")
+    {
         let doors = doors(before_tests(text));
         wrong.extend(doors.iter().map(|door| format!("{path}: {door}; go through klamm-env")));
     }

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_cluster::{
-    Cluster, Command, NewTopic, Registration, Reply, BrokerStatus,
-    balancing::{Balancer, Policy, CounterReading},
+    BrokerStatus, Cluster, Command, NewTopic, Registration, Reply,
+    balancing::{Balancer, CounterReading, Policy},
     version_with_levels,
 };
-use klamm_machine::{ReplayContext, Machine as _, DecideContext, PayloadWriter, Record as _};
+use klamm_machine::{DecideContext, Machine as _, PayloadWriter, Record as _, ReplayContext};
 use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, StorageClass, TopicId, TopicName};
 
 use super::Size;
@@ -100,7 +100,12 @@ impl Controller {
             let rate = if owner == FIRST_BROKER { BUSY_ROUND_BYTES } else { ROUND_BYTES };
             let (rate, bytes) = self.counters.entry(shard).or_insert((rate, 0));
             *bytes += *rate;
-            self.balancer.report(&self.cluster, owner, shard, CounterReading { epoch, bytes: *bytes, at: self.now });
+            self.balancer.report(
+                &self.cluster,
+                owner,
+                shard,
+                CounterReading { epoch, bytes: *bytes, at: self.now },
+            );
         }
         self.look()
     }

@@ -412,7 +412,10 @@ mod tests {
         let late = format!("broker0: 60000 ms after the last fault {NOT_CONVERGED}");
         assert!(outcome(&[&late, "lately: {}"]).is_unsure());
         assert!(outcome(&["panicked at testing/sim/src/run.rs:1:1:\nno", "task 7 panicked"]).is_unsure());
-        assert!(!outcome(&["panicked at crates/machines/shard/src/view.rs:1:1:\nno", "task 7 panicked"]).is_unsure());
+        assert!(
+            !outcome(&["panicked at crates/machines/shard/src/view.rs:1:1:\nno", "task 7 panicked"])
+                .is_unsure()
+        );
         assert!(!outcome(&[&late, "Part(1): offset 1 had another value"]).is_unsure());
         assert!(!outcome(&[]).is_unsure());
     }

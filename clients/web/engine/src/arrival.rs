@@ -46,7 +46,10 @@ impl Engine {
                 wider.fields(COLUMNS_MAX) != *fields || fields.len() < COLUMNS_MAX
             };
             if decoded.faults.is_empty() || !inference.as_ref().is_some_and(widens) {
-                let rows = RecordBatch::try_new(Arc::clone(&old.schema), self.warn_undecoded(decoded, locations).columns)?;
+                let rows = RecordBatch::try_new(
+                    Arc::clone(&old.schema),
+                    self.warn_undecoded(decoded, locations).columns,
+                )?;
                 return Rows::of(rows).write(table, false);
             }
         }
@@ -81,9 +84,9 @@ impl Engine {
         let new = self.warn_undecoded(reader.decode(values())?, locations);
         rows.batches.push(RecordBatch::try_new(Arc::clone(&schema), new.columns)?);
         for field in schema.fields() {
-            let warnings = inference
-                .field(field.name())
-                .map(|known| known.text_fallback_warnings(&format!("the column {} of {table}", field.name())));
+            let warnings = inference.field(field.name()).map(|known| {
+                known.text_fallback_warnings(&format!("the column {} of {table}", field.name()))
+            });
             warnings.iter().flatten().for_each(|warning| self.warnings.note(warning));
         }
         Ok(Write { inference: serde_json::to_string(&inference).ok(), ..rows.write(table, true)? })
@@ -92,7 +95,8 @@ impl Engine {
     /// Returns the write that creates a table from a file. `options` alternates names and values.
     pub(crate) fn import(&self, table: &str, name: &str, bytes: &[u8], options: &[String]) -> Result<Write> {
         let lowercase_name = name.to_lowercase();
-        let mut format = lowercase_name.trim_end_matches(".gz").rsplit('.').next().and_then(TextFormat::of_extension);
+        let mut format =
+            lowercase_name.trim_end_matches(".gz").rsplit('.').next().and_then(TextFormat::of_extension);
         let (mut read_options, mut replaces) = (ReadOptions::default(), false);
         for pair in options.chunks_exact(2) {
             match (&*pair[0], &*pair[1]) {

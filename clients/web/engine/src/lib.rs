@@ -21,7 +21,7 @@ use datafusion::{
     prelude::{SessionConfig, SessionContext},
 };
 use klamm_sql_core::{
-    ResultFormat, Renderer, Statement, TableSchema, Warnings,
+    Renderer, ResultFormat, Statement, TableSchema, Warnings,
     exact::{self, Widening},
     functions, json,
 };
@@ -229,6 +229,11 @@ impl Rows {
     }
 
     fn write(&self, table: &str, replaces: bool) -> Result<Write> {
-        Ok(Write { table: table.to_owned(), replaces, rows: self.render(ResultFormat::Arrow)?, inference: None })
+        Ok(Write {
+            table: table.to_owned(),
+            replaces,
+            rows: self.render(ResultFormat::Arrow)?,
+            inference: None,
+        })
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::{
-    BadToken, Bearer, TokenRules, TokenDefect,
+    BadToken, Bearer, TokenDefect, TokenRules,
     error::{GROUP_BYTES_MAX, GROUPS_MAX},
 };
 

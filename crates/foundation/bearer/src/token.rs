@@ -8,7 +8,7 @@ use jsonwebtoken::{
 };
 use serde_json::Value;
 
-use crate::{ANY_AUDIENCE, BadToken, Bearer, Claims, KeySet, TokenRules, TokenDefect, es512, verifying};
+use crate::{ANY_AUDIENCE, BadToken, Bearer, Claims, KeySet, TokenDefect, TokenRules, es512, verifying};
 
 impl KeySet {
     /// Validates a token, and returns the user that it authenticates.

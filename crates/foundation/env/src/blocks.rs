@@ -106,7 +106,9 @@ impl Blocks {
     ) -> io::Result<()> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
         let ahead = self.zeros_ahead(bytes);
-        self.grow_window(((self.partial_bytes + bytes).next_multiple_of(BLOCK_BYTES) + ahead).min(WINDOW_BYTES_MAX));
+        self.grow_window(
+            ((self.partial_bytes + bytes).next_multiple_of(BLOCK_BYTES) + ahead).min(WINDOW_BYTES_MAX),
+        );
         let mut filled = self.partial_bytes;
         for piece in pieces {
             let mut rest = &piece[..];
@@ -220,7 +222,10 @@ mod tests {
             let whole = expected.len().next_multiple_of(BLOCK_BYTES);
             assert!(file.len() >= whole && file.len() <= whole + ZEROS_AHEAD_BYTES);
             assert!(file.len() <= whole.max(reserved as usize), "no further than what is reserved");
-            assert!(size < SMALL_APPEND_BYTES || file.len() == before.max(whole), "a large append needs none");
+            assert!(
+                size < SMALL_APPEND_BYTES || file.len() == before.max(whole),
+                "a large append needs none"
+            );
             assert_eq!(file[..expected.len()], expected[..]);
             assert!(file[expected.len()..].iter().all(|byte| *byte == 0), "zeros mean end");
             (new_writes, ahead) =

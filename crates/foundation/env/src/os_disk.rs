@@ -15,8 +15,8 @@ use bytes::Bytes;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 
 use crate::{
-    Blocks, Counted, Disk, File, FolderLock, OpenMode, Space, LatencyHistogram, config_file, folders::FolderHandles,
-    range_reader::RangeReader,
+    Blocks, Counted, Disk, File, FolderLock, LatencyHistogram, OpenMode, Space, config_file,
+    folders::FolderHandles, range_reader::RangeReader,
 };
 
 /// Files and folders of the operating system.

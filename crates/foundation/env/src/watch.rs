@@ -35,7 +35,8 @@ impl<T> Shared<T> {
     /// Returns the version and the value if they satisfy `predicate`.
     fn read_if(&self, predicate: &mut impl FnMut(&Versioned<T>) -> bool) -> Option<(u64, Ref<'_, T>)> {
         let current = self.value.read();
-        predicate(&current).then(|| (current.version, RwLockReadGuard::map(current, |current| &current.value)))
+        predicate(&current)
+            .then(|| (current.version, RwLockReadGuard::map(current, |current| &current.value)))
     }
 }
 

@@ -92,7 +92,11 @@ impl Filter {
     /// # Errors
     /// If the batch is corrupt.
     pub fn pick(&self, header: &BatchHeader, plain: &[u8], from: i64) -> Result<Picked, BatchError> {
-        records::retain_matching(header, plain, self.match_each(header, plain, from).collect::<Result<_, _>>()?)
+        records::retain_matching(
+            header,
+            plain,
+            self.match_each(header, plain, from).collect::<Result<_, _>>()?,
+        )
     }
 
     /// Works like [`Self::pick`], but in short steps, for batches that may take long. With `whole_batches`, a single match yields

@@ -97,8 +97,9 @@ impl<'a> Parser<'a> {
             Predicate::OneOf(list)
         } else if self.accept("like") {
             let token = self.peek();
-            Predicate::like(&self.literal()?)
-                .ok_or_else(|| self.error(token, &format!("a pattern has more than {PATTERN_BYTES_MAX} bytes")))?
+            Predicate::like(&self.literal()?).ok_or_else(|| {
+                self.error(token, &format!("a pattern has more than {PATTERN_BYTES_MAX} bytes"))
+            })?
         } else if negated {
             self.expect("null", "IN, LIKE or NULL")?;
             Predicate::Null

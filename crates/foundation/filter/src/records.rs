@@ -45,7 +45,11 @@ impl<'a> Iterator for Candidates<'a> {
 }
 
 /// Builds the filter's result for a batch. `wanted` has one flag for each record, which is true if the record matches.
-pub(crate) fn retain_matching(header: &BatchHeader, plain: &[u8], wanted: Vec<bool>) -> Result<Picked, BatchError> {
+pub(crate) fn retain_matching(
+    header: &BatchHeader,
+    plain: &[u8],
+    wanted: Vec<bool>,
+) -> Result<Picked, BatchError> {
     if !wanted.contains(&true) {
         return Ok(Picked::Nothing);
     }

@@ -22,7 +22,10 @@ fn picked(text: &str, bytes: &Bytes) -> Vec<i64> {
     let filter: Filter = text.parse().unwrap();
     let offsets = |bytes: &Bytes| {
         let batch = validate(single(bytes).unwrap(), &Limits::broker()).unwrap();
-        assert_eq!((batch.header().base_offset, batch.header().last_offset()), (100, batch_last_offset(bytes)));
+        assert_eq!(
+            (batch.header().base_offset, batch.header().last_offset()),
+            (100, batch_last_offset(bytes))
+        );
         let plain = decompress(batch.codec(), &batch.payload(), DecompressCap::default()).unwrap();
         RecordIter::new(&plain, batch.header().record_count)
             .map(|record| record.unwrap().offset(batch.header()))

@@ -322,7 +322,8 @@ mod tests {
 
     #[test]
     fn responses_round_trip() {
-        for outcome in [Outcome::Done(b"yes".as_slice().into()), Outcome::Refused("no".into()), Outcome::TimedOut]
+        for outcome in
+            [Outcome::Done(b"yes".as_slice().into()), Outcome::Refused("no".into()), Outcome::TimedOut]
         {
             let response = ResponseFrame { call: 7, outcome };
             let frames = frames(&join_parts(response.clone().encode()), &[5]).0;

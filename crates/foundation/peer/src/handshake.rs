@@ -240,7 +240,10 @@ mod tests {
         let hello = Hello { versions: 1..=9, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
         assert_eq!(Hello::decode(&hello.encode()).as_ref(), Some(&hello));
         assert_eq!(negotiate_version(&hello, 2, 1..=1), Ok(1));
-        assert_eq!(negotiate_version(&hello, 3, 1..=1).unwrap_err().to_string(), "this is broker 3, not broker 2");
+        assert_eq!(
+            negotiate_version(&hello, 3, 1..=1).unwrap_err().to_string(),
+            "this is broker 3, not broker 2"
+        );
         let newer = Hello { versions: 8..=9, ..hello };
         let message = "it speaks versions 8 to 9, this broker 1 to 1; upgrade the older one";
         assert_eq!(negotiate_version(&newer, 2, 1..=1).unwrap_err().to_string(), message);

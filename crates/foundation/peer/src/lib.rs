@@ -29,7 +29,7 @@ pub use call::{Call, Raw, Repeated, Wire, serve};
 pub use error::{PeerError, Refusal, TransportError, UnknownKind, Unreachable};
 pub use handler::{PeerHandler, Response};
 pub use limits::Limits;
-pub use member::{Member, UNASSIGNED_ID, PeerAddress};
+pub use member::{Member, PeerAddress, UNASSIGNED_ID};
 pub use peers::{Peers, PendingCall};
 pub use secret::Secret;
 pub use server::PeerServer;

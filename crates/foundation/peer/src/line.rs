@@ -21,10 +21,10 @@ use tokio::{
 use crate::{
     Limits, Member, PeerAddress,
     error::ConnectionError,
-    frame::{ResponseFrame, Outcome, RequestFrame, request_head},
+    frame::{Outcome, RequestFrame, ResponseFrame, request_head},
     handshake::{VERSIONS, client_handshake},
     phase,
-    room::{CallPermit, CallLimiter},
+    room::{CallLimiter, CallPermit},
     stream::{FrameReader, FrameWriter},
 };
 
@@ -70,8 +70,12 @@ impl PeerConnection {
         let limiter = CallLimiter::new(&me.limits);
         let (sender, calls) = mpsc::channel(me.limits.calls_max);
         let (failure, version) = (Arc::default(), Arc::default());
-        let connection =
-            Self { calls: sender, limiter: limiter.clone(), version: Arc::clone(&version), failure: Arc::clone(&failure) };
+        let connection = Self {
+            calls: sender,
+            limiter: limiter.clone(),
+            version: Arc::clone(&version),
+            failure: Arc::clone(&failure),
+        };
         let task = ConnectionTask { env, me, peer, limiter, version, calls, waiting: Mutex::default() };
         tokio::spawn(task.run(failure, failures));
         connection
@@ -138,7 +142,8 @@ impl ConnectionTask {
 
     async fn connect(&self) -> Result<(Box<dyn Connection>, u16), ConnectionError> {
         let mut connection = self.env.net.connect(&self.peer.address).await?;
-        let version = client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, VERSIONS).await;
+        let version =
+            client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, VERSIONS).await;
         Ok((connection, version.map_err(ConnectionError::Handshake)?))
     }
 }
@@ -239,12 +244,18 @@ async fn receive(
 /// Returns the delay until the next check of a connection whose read timeout expires after `left`. An early check in the shared phase costs
 /// no extra wake-up. Such a check leaves at least [`CHECK_INTERVAL_MIN`], so that the following check is on time.
 fn until_check(clock: &dyn Clock, left: Duration) -> Duration {
-    phase::until_last_within(clock, left.saturating_sub(CHECK_INTERVAL_MIN)).unwrap_or(left.max(CHECK_INTERVAL_MIN))
+    phase::until_last_within(clock, left.saturating_sub(CHECK_INTERVAL_MIN))
+        .unwrap_or(left.max(CHECK_INTERVAL_MIN))
 }
 
 /// Returns the monotonic time at which the connection times out: a response is overdue, and nothing has been received for `silence_max`. A
 /// server responds even to calls that have timed out. The result also covers calls that are sent from now on.
-fn read_deadline(calls: &InFlightCalls, last_read: Duration, now: Duration, silence_max: Duration) -> Duration {
+fn read_deadline(
+    calls: &InFlightCalls,
+    last_read: Duration,
+    now: Duration,
+    silence_max: Duration,
+) -> Duration {
     let deadlines = calls.sent.values().map(|call| call.due.max(call.sent + silence_max));
     deadlines.fold(now + silence_max, Duration::min).max(last_read + silence_max)
 }

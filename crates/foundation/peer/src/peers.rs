@@ -107,7 +107,11 @@ impl Peers {
             let permit = connection.limiter.acquire(size).await;
             let (responder, outcome) = oneshot::channel();
             // The send fails if the connection closed while this call waited for its permit. Then retry with a new connection.
-            if connection.calls.send(QueuedCall { kind, body: Arc::clone(body), due, responder, permit }).await.is_ok()
+            if connection
+                .calls
+                .send(QueuedCall { kind, body: Arc::clone(body), due, responder, permit })
+                .await
+                .is_ok()
             {
                 return Ok((connection, outcome));
             }
@@ -130,7 +134,9 @@ impl Peers {
                 failures = failure.failures;
             }
         }
-        let has_recent_failure = |connection: &PeerConnection| connection.failure().is_some_and(|failure| now < failure.reconnect_at + FAILURE_RETENTION);
+        let has_recent_failure = |connection: &PeerConnection| {
+            connection.failure().is_some_and(|failure| now < failure.reconnect_at + FAILURE_RETENTION)
+        };
         connections.retain(|_, connection| !connection.calls.is_closed() || has_recent_failure(connection));
         let connection = PeerConnection::open(self.env.clone(), self.me.clone(), peer.clone(), failures);
         connections.insert(peer.clone(), connection.clone());

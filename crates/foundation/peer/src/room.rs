@@ -36,7 +36,10 @@ impl CallLimiter {
         let never_closed = "the semaphore is never closed";
         // Acquire the bytes first, so that a large call that waits for them holds no call slot that a small call could use.
         let bytes = Arc::clone(&self.bytes).acquire_many_owned(bytes).await.expect(never_closed);
-        CallPermit { _bytes: bytes, _call: Arc::clone(&self.calls).acquire_owned().await.expect(never_closed) }
+        CallPermit {
+            _bytes: bytes,
+            _call: Arc::clone(&self.calls).acquire_owned().await.expect(never_closed),
+        }
     }
 
     /// Whether no call is in flight.

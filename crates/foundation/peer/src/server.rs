@@ -69,7 +69,14 @@ impl PeerServer {
     ) -> io::Result<Self> {
         let local = listener.local_address()?;
         let (clock, entropy) = (Arc::clone(&env.clock), Arc::clone(&env.entropy));
-        let shared = ServerState { me, clock, handler, entropy, refusal_log_limit: LogLimit::for_client_events(), port };
+        let shared = ServerState {
+            me,
+            clock,
+            handler,
+            entropy,
+            refusal_log_limit: LogLimit::for_client_events(),
+            port,
+        };
         Ok(Self { accept_task: tokio::spawn(accept(listener, Arc::new(shared))), local })
     }
 

@@ -12,7 +12,7 @@ use tokio::{
 
 use crate::{
     error::ConnectionError,
-    frame::{ResponseFrame, Outcome, RequestFrame},
+    frame::{Outcome, RequestFrame, ResponseFrame},
     handler::{PeerHandler, Response, ServerState},
     stream::{FrameReader, FrameWriter},
 };
@@ -41,7 +41,10 @@ pub(crate) async fn serve<H: PeerHandler>(
     }
 }
 
-async fn write_responses(mut writer: FrameWriter, mut responses: mpsc::Receiver<ResponseFrame>) -> ConnectionError {
+async fn write_responses(
+    mut writer: FrameWriter,
+    mut responses: mpsc::Receiver<ResponseFrame>,
+) -> ConnectionError {
     let write = async {
         while let Some(response) = responses.recv().await {
             put(&mut writer, response).await?;

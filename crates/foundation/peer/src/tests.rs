@@ -94,7 +94,10 @@ fn member(id: BrokerId) -> Member {
 
 /// Returns a member with long timeouts, so that its connections survive a stall of the test machine.
 fn member_with_long_timeouts(id: BrokerId) -> Member {
-    Member { limits: Limits { connect_max: LONG_TIMEOUT, silence_max: LONG_TIMEOUT, ..Limits::default() }, ..member(id) }
+    Member {
+        limits: Limits { connect_max: LONG_TIMEOUT, silence_max: LONG_TIMEOUT, ..Limits::default() },
+        ..member(id)
+    }
 }
 
 /// Starts a broker's server on `address`, which has either port 0 or the port of an earlier server.

@@ -24,7 +24,11 @@ impl PatchedHead {
     }
 
     /// Splits a batch into header and payload, and sets the header's base offset and leader epoch.
-    pub fn assign_offset(batch: &ValidBatch, base_offset: i64, partition_leader_epoch: i32) -> (PatchedHead, Bytes) {
+    pub fn assign_offset(
+        batch: &ValidBatch,
+        base_offset: i64,
+        partition_leader_epoch: i32,
+    ) -> (PatchedHead, Bytes) {
         let (head, payload) = PatchedHead::split(batch);
         (head.with_offset_and_epoch(base_offset, partition_leader_epoch), payload)
     }

@@ -128,7 +128,8 @@ pub(crate) fn read_record<'a>(payload: &mut Reader<'a>) -> Result<Record<'a>, Re
     let offset_delta = body.varint().map_err(truncated_to_length_fault)?;
     let key = read_nullable_bytes(&mut body, RecordFault::Key)?;
     let value = read_nullable_bytes(&mut body, RecordFault::Value)?;
-    let count = u32::try_from(body.varint().map_err(truncated_to_length_fault)?).map_err(|_| RecordFault::Headers)?;
+    let count =
+        u32::try_from(body.varint().map_err(truncated_to_length_fault)?).map_err(|_| RecordFault::Headers)?;
     let headers = Headers { rest: body, count };
     for _ in 0..count {
         read_header(&mut body)?;
@@ -145,7 +146,10 @@ fn read_header<'a>(body: &mut Reader<'a>) -> Result<(&'a [u8], Option<&'a [u8]>)
     Ok((key, read_nullable_bytes(body, RecordFault::Headers)?))
 }
 
-fn read_nullable_bytes<'a>(body: &mut Reader<'a>, fault: RecordFault) -> Result<Option<&'a [u8]>, RecordFault> {
+fn read_nullable_bytes<'a>(
+    body: &mut Reader<'a>,
+    fault: RecordFault,
+) -> Result<Option<&'a [u8]>, RecordFault> {
     match body.varint().map_err(truncated_to_length_fault)? {
         -1 => Ok(None),
         length => {

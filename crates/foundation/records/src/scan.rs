@@ -46,7 +46,11 @@ impl<'a> Parser<'a> {
         self.parse(chunk).map_err(|fault| Fault::Record(self.summary.count, fault))?;
         let announced_bytes =
             self.partial.as_ref().map_or(0, |partial| partial.remaining_bytes + partial.skip_bytes);
-        if self.bytes.saturating_add(announced_bytes) > self.limit_bytes { Err(Fault::LimitExceeded) } else { Ok(()) }
+        if self.bytes.saturating_add(announced_bytes) > self.limit_bytes {
+            Err(Fault::LimitExceeded)
+        } else {
+            Ok(())
+        }
     }
 
     fn parse(&mut self, mut chunk: &[u8]) -> Result<(), RecordFault> {

@@ -217,7 +217,8 @@ impl Acls {
         name: &str,
     ) -> Vec<&Acl> {
         let rules = self.for_resource(resource, name).into_iter().flat_map(|rules| rules.iter());
-        let mut rules: Vec<_> = rules.filter(|acl| acl.covers(operation) && acl.matches_subject(subject)).collect();
+        let mut rules: Vec<_> =
+            rules.filter(|acl| acl.covers(operation) && acl.matches_subject(subject)).collect();
         rules.sort_by_key(|acl| (acl.permission == Permission::Allow, *acl));
         rules
     }

@@ -99,7 +99,12 @@ impl Credential {
     pub const ITERATIONS_MAX: u32 = 16_384;
 
     /// Derives a credential from a salted password, as [`Mechanism::salt`] returns it.
-    pub fn from_salted_password(mechanism: Mechanism, salted: &[u8], salt: Vec<u8>, iterations: NonZeroU32) -> Self {
+    pub fn from_salted_password(
+        mechanism: Mechanism,
+        salted: &[u8],
+        salt: Vec<u8>,
+        iterations: NonZeroU32,
+    ) -> Self {
         let stored_key = mechanism.hash(&mechanism.sign(salted, b"Client Key"));
         Self { salt, iterations, stored_key, server_key: mechanism.sign(salted, b"Server Key") }
     }
@@ -126,6 +131,7 @@ impl Credential {
     /// Returns whether the password matches this credential. Takes about a millisecond.
     pub fn accepts(&self, mechanism: Mechanism, password: &str) -> bool {
         let salted = mechanism.salt(password, &self.salt, self.iterations);
-        Self::from_salted_password(mechanism, &salted, Vec::new(), self.iterations).stored_key == self.stored_key
+        Self::from_salted_password(mechanism, &salted, Vec::new(), self.iterations).stored_key
+            == self.stored_key
     }
 }

@@ -56,7 +56,8 @@ impl PrincipalMapper {
         let is_separator = |c: char| c == ',' || c.is_whitespace();
         while !rest.is_empty() {
             let read = parse_rule(rest.trim_start_matches(is_separator));
-            let (rule, after) = read.map_err(|problem| InvalidMappingRule { rule: rest.to_owned(), problem })?;
+            let (rule, after) =
+                read.map_err(|problem| InvalidMappingRule { rule: rest.to_owned(), problem })?;
             if !after.is_empty() && !after.trim_start().starts_with(',') {
                 return Err(InvalidMappingRule { rule: rest.to_owned(), problem: RuleError::Syntax });
             }

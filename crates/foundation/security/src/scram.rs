@@ -7,8 +7,8 @@ mod client;
 mod message;
 mod server;
 
-pub use client::{Client, AwaitingServerFinal};
-pub use server::{ClientFirst, AwaitingClientFinal};
+pub use client::{AwaitingServerFinal, Client};
+pub use server::{AwaitingClientFinal, ClientFirst};
 
 /// A SCRAM message is malformed, or its proof is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

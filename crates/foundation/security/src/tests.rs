@@ -1,8 +1,8 @@
 //! Tests of ACLs, SASL mechanisms, principal mapping and quotas, with examples from their specifications.
 
 use crate::{
-    Acl, AclFilter, Acls, PrincipalAndHost, Credential, Mechanism, Named, PrincipalMapper, Operation, Pattern, Permission, Quota,
-    QuotaOwner, Quotas, Rate, ResourceType, Verdict, plain, scram,
+    Acl, AclFilter, Acls, Credential, Mechanism, Named, Operation, Pattern, Permission, PrincipalAndHost,
+    PrincipalMapper, Quota, QuotaOwner, Quotas, Rate, ResourceType, Verdict, plain, scram,
 };
 
 mod roles;

@@ -110,7 +110,8 @@ pub fn open_key_store(bytes: &[u8], passwords: Passwords<'_>, role: Role) -> Res
 /// # Errors
 /// If the password is wrong, or the bytes are not a trust store.
 pub fn open_trust_store(bytes: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    let Some(Entries { keys, mut trusted, unmarked }) = parse_entries(bytes, password, &mut IterationBudget::default())?
+    let Some(Entries { keys, mut trusted, unmarked }) =
+        parse_entries(bytes, password, &mut IterationBudget::default())?
     else {
         return Ok(bytes.to_vec());
     };
@@ -133,7 +134,11 @@ pub fn decrypt_key(pem: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
 }
 
 /// Detects a store's format and parses its entries. Returns `None` for PEM.
-fn parse_entries(bytes: &[u8], password: &str, budget: &mut IterationBudget) -> Result<Option<Entries>, StoreError> {
+fn parse_entries(
+    bytes: &[u8],
+    password: &str,
+    budget: &mut IterationBudget,
+) -> Result<Option<Entries>, StoreError> {
     match bytes {
         [0xfe, 0xed, 0xfe, 0xed, ..] => jks::read(bytes, password).map(Some),
         [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Jceks),

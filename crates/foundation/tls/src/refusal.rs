@@ -127,7 +127,11 @@ pub(crate) struct RefusalLog {
 
 impl RefusalLog {
     pub(crate) fn new() -> Self {
-        Self { clock: OsClock::new(), certificate_errors: LogLimit::for_client_events(), other_errors: LogLimit::for_client_events() }
+        Self {
+            clock: OsClock::new(),
+            certificate_errors: LogLimit::for_client_events(),
+            other_errors: LogLimit::for_client_events(),
+        }
     }
 
     /// Logs the error, and returns it with its remedy.

@@ -97,7 +97,8 @@ impl Pki {
                 .dangerous()
                 .with_custom_certificate_verifier(verifier)
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
-            let (served, socket) = self.connect("broker", ClientAuth::Optional(&self.read(trusted, "pem"))).await;
+            let (served, socket) =
+                self.connect("broker", ClientAuth::Optional(&self.read(trusted, "pem"))).await;
             let client = async {
                 let connector = TlsConnector::from(Arc::new(config));
                 connector.connect("localhost".try_into().unwrap(), socket).await?.read_u8().await

@@ -88,7 +88,11 @@ fn is_unconstrained(der: &[u8]) -> bool {
 }
 
 /// Checks the validity period and key usage of a certificate that is itself in the trust store, and so needs no issuer.
-fn verify_pinned(certificate: &X509Certificate<'_>, now: UnixTime, usage: KeyUsage) -> Result<(), RejectionCause> {
+fn verify_pinned(
+    certificate: &X509Certificate<'_>,
+    now: UnixTime,
+    usage: KeyUsage,
+) -> Result<(), RejectionCause> {
     let (validity, now_s) = (certificate.validity(), now.as_secs().cast_signed());
     if now_s > validity.not_after.timestamp() {
         return Err(RejectionCause::Expired);

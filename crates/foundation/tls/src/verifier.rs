@@ -47,7 +47,10 @@ pub fn server_verifier(
 
 /// Parses a certificate and runs `verify` on it. An error includes the certificate's subject.
 fn check<T>(der: &[u8], verify: impl FnOnce(&Leaf<'_>) -> Result<T, RejectionCause>) -> Result<T, Error> {
-    Leaf::parse(der).map_err(RejectionCause::from).and_then(|leaf| verify(&leaf)).map_err(|cause| refuse(der, cause))
+    Leaf::parse(der)
+        .map_err(RejectionCause::from)
+        .and_then(|leaf| verify(&leaf))
+        .map_err(|cause| refuse(der, cause))
 }
 
 /// Generates the methods that both verifier traits share. They check that the peer holds its certificate's private key.
@@ -68,7 +71,8 @@ macro_rules! proof_of_possession {
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             check(der, |leaf| {
-                crypto::$method(message, &leaf.der, signature, &algorithms()).map_err(RejectionCause::Possession)
+                crypto::$method(message, &leaf.der, signature, &algorithms())
+                    .map_err(RejectionCause::Possession)
             })
         }
     };

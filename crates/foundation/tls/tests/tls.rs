@@ -72,22 +72,32 @@ async fn verifies_both_peers_and_replaces_certificates() {
     let alice = Connector::new(trust, Some(identity(&client))).unwrap();
     assert_eq!(echo(&no_client_auth, &anonymous).await.unwrap(), None);
 
-    let required_auth = Arc::new(Acceptor::new(identity(&broker), ClientAuth::Required(roots.as_bytes())).unwrap());
+    let required_auth =
+        Arc::new(Acceptor::new(identity(&broker), ClientAuth::Required(roots.as_bytes())).unwrap());
     assert_eq!(echo(&required_auth, &alice).await.unwrap().as_deref(), Some("CN=alice,O=Some\\, Inc"));
     assert!(echo(&required_auth, &anonymous).await.is_err());
-    let optional_auth = Arc::new(Acceptor::new(identity(&broker), ClientAuth::Optional(roots.as_bytes())).unwrap());
+    let optional_auth =
+        Arc::new(Acceptor::new(identity(&broker), ClientAuth::Optional(roots.as_bytes())).unwrap());
     assert_eq!(echo(&optional_auth, &anonymous).await.unwrap(), None);
 
     // A client that trusts another CA is rejected, until the broker's certificate is replaced with one from that CA.
     let other = authority();
     let other_pem = other.pem();
-    assert!(echo(&no_client_auth, &Connector::new(Trust::Only(other_pem.as_bytes()), None).unwrap()).await.is_err());
+    assert!(
+        echo(&no_client_auth, &Connector::new(Trust::Only(other_pem.as_bytes()), None).unwrap())
+            .await
+            .is_err()
+    );
     let next = certificate(&other, "localhost");
     no_client_auth.replace(identity(&next), ClientAuth::Disabled).unwrap();
     assert!(echo(&no_client_auth, &anonymous).await.is_err());
     let bad = Identity { certificates: next.0.as_bytes(), key: broker.1.as_bytes() };
     assert!(matches!(no_client_auth.replace(bad, ClientAuth::Disabled), Err(BadPem::Unfit(_))));
-    assert!(echo(&no_client_auth, &Connector::new(Trust::Only(other_pem.as_bytes()), None).unwrap()).await.is_ok());
+    assert!(
+        echo(&no_client_auth, &Connector::new(Trust::Only(other_pem.as_bytes()), None).unwrap())
+            .await
+            .is_ok()
+    );
 }
 
 #[test]

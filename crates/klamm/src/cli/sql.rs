@@ -16,7 +16,7 @@ use std::{
 use clap::Args;
 use futures_util::FutureExt as _;
 use klamm::sql::{DatabaseEngine, DbConfig};
-use klamm_sql::{Error, ResultFormat, Limits, Renderer, Session, Statement, terminal};
+use klamm_sql::{Error, Limits, Renderer, ResultFormat, Session, Statement, terminal};
 use tokio::{io::AsyncReadExt as _, time::timeout};
 use url::Url;
 
@@ -118,7 +118,12 @@ enum Engine {
 
 impl Engine {
     /// Writes the rows, and returns the warnings.
-    async fn run(&self, statement: Statement, form: ResultFormat, out: &mut impl Write) -> Result<Vec<String>, Stop> {
+    async fn run(
+        &self,
+        statement: Statement,
+        form: ResultFormat,
+        out: &mut impl Write,
+    ) -> Result<Vec<String>, Stop> {
         let session = match self {
             Self::Here { session, .. } => session,
             Self::Server(server) => return server.run(&statement, form, out).await,

@@ -7,7 +7,7 @@ use klamm::{
     embedded::{BrokerConfig, MessageBroker},
     sql::{DatabaseEngine, DbConfig, Error, ErrorKind, TableSchema},
 };
-use klamm_sql::{ResultFormat, Renderer};
+use klamm_sql::{Renderer, ResultFormat};
 use klamm_testing::TempDir;
 use serde_json::json;
 

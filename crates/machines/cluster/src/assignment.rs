@@ -127,7 +127,8 @@ impl<'a> Plan<'a> {
             nodes.push(Node { broker, rack, load: 0 });
         }
         let load = |shard: &Shard| i128::from(shard.load.min(LOAD_MAX));
-        let weight_min = shards.iter().map(load).sum::<i128>() / (shards.len().max(1) as i128 * IDLE_WEIGHT_DIVISOR);
+        let weight_min =
+            shards.iter().map(load).sum::<i128>() / (shards.len().max(1) as i128 * IDLE_WEIGHT_DIVISOR);
         let item = |shard: &'a Shard| {
             let allowed = match &shard.prefers {
                 Some(Preference::OneOf(ids)) if !ids.is_empty() => {
@@ -139,7 +140,8 @@ impl<'a> Plan<'a> {
         };
         let mut items: Vec<_> = shards.iter().map(item).collect();
         items.sort_by_key(|item| item.shard.id);
-        let slack = items.iter().map(|item| item.weight).sum::<i128>() / (nodes.len() as i128 * TOLERANCE_DIVISOR);
+        let slack =
+            items.iter().map(|item| item.weight).sum::<i128>() / (nodes.len() as i128 * TOLERANCE_DIVISOR);
         let mut plan = Self { nodes, racks, items, slack };
         for item in 0..plan.items.len() {
             let owner = plan.items[item].shard.owner;
@@ -235,7 +237,8 @@ impl<'a> Plan<'a> {
         let broker_product = a.brokers * b.brokers;
         // Compare the mean load per broker in the two racks, as if half of the shard had already moved.
         let difference = 2 * (a.load * b.brokers - b.load * a.brokers) - weight * (a.brokers + b.brokers);
-        (difference > 2 * broker_product * self.slack).then(|| (false, difference / broker_product * weight * preference_factor))
+        (difference > 2 * broker_product * self.slack)
+            .then(|| (false, difference / broker_product * weight * preference_factor))
     }
 
     fn changes(&self) -> Vec<(ShardId, BrokerId)> {

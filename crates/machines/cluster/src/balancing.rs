@@ -20,7 +20,7 @@ pub use meter::CounterReading;
 
 use self::{meter::Meter, relief::Candidate};
 use crate::{
-    Cluster, ShardRole, BrokerStatus,
+    BrokerStatus, Cluster, ShardRole,
     assignment::{self, Preference, assign},
 };
 
@@ -103,7 +103,12 @@ impl Balancer {
     }
 
     /// Returns new owners for the shards that need one, and the next move that spreads the shards over the brokers.
-    pub fn plan_assignments(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
+    pub fn plan_assignments(
+        &mut self,
+        cluster: &Cluster,
+        policy: &Policy,
+        now: Duration,
+    ) -> Vec<(ShardId, BrokerId)> {
         self.detect_new_capacity(cluster, now);
         let live = cluster.brokers().filter(|broker| broker.is_live());
         let brokers: Vec<_> = live
@@ -148,7 +153,9 @@ impl Balancer {
         let current = capacity(cluster);
         let counts_replicas = now >= self.ignores_replicas_until;
         let is_new = |unit: &Capacity| match &self.capacity {
-            Some(previous) => !previous.contains(unit) && (counts_replicas || !matches!(unit, Capacity::Replica(..))),
+            Some(previous) => {
+                !previous.contains(unit) && (counts_replicas || !matches!(unit, Capacity::Replica(..)))
+            }
             // In the first round, only idle brokers count. The previous controller has already reacted to the other capacity.
             None => matches!(unit, Capacity::Idle(_)),
         };
@@ -159,7 +166,12 @@ impl Balancer {
 
     /// Returns the shards that should move because of load, with their new owners. Call it whenever [`Self::plan_assignments`] returns
     /// nothing, because it also closes the measurement windows.
-    pub fn plan_load_moves(&mut self, cluster: &Cluster, policy: &Policy, now: Duration) -> Vec<(ShardId, BrokerId)> {
+    pub fn plan_load_moves(
+        &mut self,
+        cluster: &Cluster,
+        policy: &Policy,
+        now: Duration,
+    ) -> Vec<(ShardId, BrokerId)> {
         let used = cluster.shards().filter(|(_, shard)| is_durable(shard.role) && shard.partitions > 0);
         let used: Vec<_> = used.map(|(id, _)| id).collect();
         if !self.meter.close_window(&used, policy.interval, now) {

@@ -64,7 +64,8 @@ pub(crate) fn encode_listeners(out: &mut PayloadWriter, listeners: &[Endpoint]) 
 
 pub(crate) fn decode_listeners(input: &mut PayloadReader) -> Result<Vec<Endpoint>, Corrupt> {
     let count = input.count(12)?;
-    let endpoint = |_| Ok(Endpoint { listener: input.text()?, host: input.text()?, port: decode_port(input)? });
+    let endpoint =
+        |_| Ok(Endpoint { listener: input.text()?, host: input.text()?, port: decode_port(input)? });
     (0..count).map(endpoint).collect()
 }
 
@@ -235,8 +236,13 @@ impl Cluster {
     }
 
     /// Chooses the id of a broker that has none configured: the id that it had in its last run, or else a new one.
-    fn choose_broker_id(&self, new: &Registration, is_predecessor: impl Fn(&&Arc<Broker>) -> bool) -> BrokerId {
-        let had_address = |existing: &&Arc<Broker>| !existing.is_live() && existing.registration.has_address_of(new);
+    fn choose_broker_id(
+        &self,
+        new: &Registration,
+        is_predecessor: impl Fn(&&Arc<Broker>) -> bool,
+    ) -> BrokerId {
+        let had_address =
+            |existing: &&Arc<Broker>| !existing.is_live() && existing.registration.has_address_of(new);
         let previous = self.brokers().filter(|existing| existing.is_live()).find(is_predecessor);
         let previous = previous.or_else(|| self.brokers().find(had_address));
         previous.map_or_else(|| self.unused_broker_id(new), |previous| previous.registration.id)
@@ -247,7 +253,8 @@ impl Cluster {
             return Decision::reply(Reply::Unsupported(unsupported));
         }
         // Two brokers can't listen on the same address. If a live broker has this peer address, it has stopped and is now restarting.
-        let is_predecessor = |existing: &&Arc<Broker>| !new.peer.is_empty() && existing.registration.peer == new.peer;
+        let is_predecessor =
+            |existing: &&Arc<Broker>| !new.peer.is_empty() && existing.registration.peer == new.peer;
         if new.id < 0 {
             new.id = self.choose_broker_id(&new, is_predecessor);
         }
@@ -256,7 +263,9 @@ impl Cluster {
             let id = new.id;
             return Decision::record(ClusterRecord::Registered(new), Reply::Registered(Ok(id)));
         }
-        if let Some(existing) = existing.filter(|existing| existing.registration.incarnation != new.incarnation) {
+        if let Some(existing) =
+            existing.filter(|existing| existing.registration.incarnation != new.incarnation)
+        {
             let peer = existing.registration.peer.clone();
             return Decision::reply(Reply::Registered(Err(IdTaken { peer })));
         }

@@ -6,7 +6,7 @@ use klamm_model::{
 };
 
 use crate::{
-    ConfigOwner, IdTaken, MirrorChange, Pool, RaiseError, Registration, SecurityChange, BrokerStatus,
+    BrokerStatus, ConfigOwner, IdTaken, MirrorChange, Pool, RaiseError, Registration, SecurityChange,
     UnsupportedLevel,
     topic_config::{Configs, InvalidConfigs},
 };

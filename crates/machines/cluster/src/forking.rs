@@ -25,7 +25,8 @@ impl Cluster {
         if self.shard_for(new.class).is_none() {
             return refuse(CreateError::NoStore(new.class));
         }
-        let Some(existing) = self.topics.get(&source).filter(|existing| existing.partitions.len() == end_offsets.len())
+        let Some(existing) =
+            self.topics.get(&source).filter(|existing| existing.partitions.len() == end_offsets.len())
         else {
             return refuse(CreateError::SourceChanged);
         };
@@ -44,7 +45,11 @@ impl Cluster {
             by_shard.entry(*shard).or_default().push((index, *end, *reserved_end));
         }
         for (shard, partitions) in by_shard {
-            self.enqueue_effect(Effect { shard, topic: topic.id, kind: EffectKind::Fork { source, partitions } });
+            self.enqueue_effect(Effect {
+                shard,
+                topic: topic.id,
+                kind: EffectKind::Fork { source, partitions },
+            });
         }
         self.insert_topic(topic.clone());
     }

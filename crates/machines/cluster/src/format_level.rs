@@ -119,7 +119,8 @@ impl fmt::Display for RaiseError {
                 write!(f, "The controller supports format levels up to {}.", FormatLevel::NEWEST)
             }
             Self::Blocked(blockers) => {
-                let mut listed: Vec<_> = blockers.iter().take(BLOCKERS_LISTED_MAX).map(Blocker::to_string).collect();
+                let mut listed: Vec<_> =
+                    blockers.iter().take(BLOCKERS_LISTED_MAX).map(Blocker::to_string).collect();
                 if blockers.len() > BLOCKERS_LISTED_MAX {
                     listed.push(format!("and {} more", blockers.len() - BLOCKERS_LISTED_MAX));
                 }
@@ -141,7 +142,9 @@ pub(crate) fn encode(out: &mut PayloadWriter, level: FormatLevel) {
 /// Decodes a format level. It fails for a level of a later release, which stops every reader of shard 0 at this point.
 pub(crate) fn decode(input: &mut PayloadReader) -> Result<FormatLevel, Corrupt> {
     match i16::try_from(input.i32()?).map(FormatLevel) {
-        Ok(level) if level > FormatLevel::NEWEST => Err(Corrupt::Unknown("the cluster has an unknown format level")),
+        Ok(level) if level > FormatLevel::NEWEST => {
+            Err(Corrupt::Unknown("the cluster has an unknown format level"))
+        }
         Ok(level) if level > FormatLevel::FIRST => Ok(level),
         _ => Err(Corrupt::Malformed("a format level")),
     }
@@ -177,7 +180,8 @@ impl Cluster {
         if level > FormatLevel::NEWEST {
             return Err(RaiseError::Unknown);
         }
-        let outdated = self.brokers().filter(|existing| !existing.registration.format_levels().contains(&level));
+        let outdated =
+            self.brokers().filter(|existing| !existing.registration.format_levels().contains(&level));
         let outdated = outdated.map(|existing| Blocker {
             broker: existing.registration.id,
             is_live: existing.is_live(),

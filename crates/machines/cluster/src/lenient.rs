@@ -1,6 +1,6 @@
 //! Replays a journal from which records were lost (`docs/adr/0027`). If none were lost, the result is the same as with `replay`.
 
-use klamm_machine::{ReplayContext, Machine as _};
+use klamm_machine::{Machine as _, ReplayContext};
 use klamm_model::{PartitionId, StorageClass};
 
 use crate::{Cluster, ClusterRecord, Shard, ShardRole, Topic, TopicPartition};

@@ -33,10 +33,10 @@ mod state;
 mod tests;
 pub mod topic_config;
 
-pub use brokers::{Broker, Endpoint, IdTaken, Registration, BrokerStatus};
+pub use brokers::{Broker, BrokerStatus, Endpoint, IdTaken, Registration};
 pub use command::{
-    Command, ConfigChange, ConfigError, ConfigsChange, CreateError, AddPartitionsError, ListItems, NewTopic, Reply,
-    UnregisterError,
+    AddPartitionsError, Command, ConfigChange, ConfigError, ConfigsChange, CreateError, ListItems, NewTopic,
+    Reply, UnregisterError,
 };
 pub use format_level::{Blocker, RaiseError, UnsupportedLevel, version_with_levels};
 pub use machine::OFFSETS_RESERVED;

@@ -3,11 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair, PayloadWriter};
+use klamm_machine::{
+    Corrupt, DecideContext, Decision, Machine, PayloadWriter, ReplayContext, SnapshotPair, SpaceError,
+};
 use klamm_model::{Offset, PartitionId, ShardId, StorageClass, TopicId};
 
 use crate::{
-    Cluster, ClusterRecord, Command, CreateError, Effect, EffectKind, AddPartitionsError, NewTopic, Reply,
+    AddPartitionsError, Cluster, ClusterRecord, Command, CreateError, Effect, EffectKind, NewTopic, Reply,
     SecurityChange, Shard, ShardRole, Topic, TopicPartition,
     moving::PLACEMENTS_PER_RECORD_MAX,
     replica_order, snapshot,
@@ -97,7 +99,12 @@ impl Cluster {
     /// # Errors
     /// If the topic does not exist, if it has at least `total` partitions already, or if the client assigned replicas to too many or too
     /// few new partitions.
-    pub fn check_add_partitions(&self, id: TopicId, total: i32, assigned: Option<usize>) -> Result<(), AddPartitionsError> {
+    pub fn check_add_partitions(
+        &self,
+        id: TopicId,
+        total: i32,
+        assigned: Option<usize>,
+    ) -> Result<(), AddPartitionsError> {
         let topic = self.topics.get(&id).ok_or(AddPartitionsError::UnknownTopic)?;
         let current = topic.partitions.len() as i32;
         if total <= current {
@@ -105,19 +112,29 @@ impl Cluster {
         }
         let added = total - current;
         match assigned {
-            Some(assigned) if assigned != added as usize => Err(AddPartitionsError::AssignmentMismatch { added, assigned }),
+            Some(assigned) if assigned != added as usize => {
+                Err(AddPartitionsError::AssignmentMismatch { added, assigned })
+            }
             _ => Ok(()),
         }
     }
 
-    fn decide_add_partitions(&self, id: TopicId, total: i32, assigned: Option<Vec<Option<ShardId>>>) -> Decided {
+    fn decide_add_partitions(
+        &self,
+        id: TopicId,
+        total: i32,
+        assigned: Option<Vec<Option<ShardId>>>,
+    ) -> Decided {
         if let Err(error) = self.check_add_partitions(id, total, assigned.as_ref().map(Vec::len)) {
             return Decision::reply(Reply::PartitionsAdded(Err(error)));
         }
         let topic = &self.topics[&id];
         let added = total - topic.partitions.len() as i32;
         let partitions = self.place_partitions_in_chosen(topic.pool(), added, &assigned.unwrap_or_default());
-        Decision::record(ClusterRecord::PartitionsAdded { topic: id, partitions }, Reply::PartitionsAdded(Ok(())))
+        Decision::record(
+            ClusterRecord::PartitionsAdded { topic: id, partitions },
+            Reply::PartitionsAdded(Ok(())),
+        )
     }
 
     fn remove_topic(&mut self, id: TopicId) {
@@ -128,7 +145,8 @@ impl Cluster {
         let all = PartitionId { topic: id, index: 0 }..=PartitionId { topic: id, index: i32::MAX };
         let moves: Vec<_> =
             self.moves.range(all.clone()).map(|(partition, pending)| (*partition, pending.to)).collect();
-        let with_leads: Vec<_> = self.epoch_leads.range(all.clone()).map(|(partition, _)| *partition).collect();
+        let with_leads: Vec<_> =
+            self.epoch_leads.range(all.clone()).map(|(partition, _)| *partition).collect();
         with_leads.into_iter().for_each(|partition| self.set_epoch_lead(partition, 0));
         for (partition, _) in &moves {
             self.moves.remove(partition);
@@ -138,11 +156,17 @@ impl Cluster {
         shards.iter().for_each(|shard| self.decrement_partitions(*shard));
         shards.sort_unstable();
         shards.dedup();
-        shards.into_iter().for_each(|shard| self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::DropTopic }));
+        shards
+            .into_iter()
+            .for_each(|shard| self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::DropTopic }));
         let groups = self.shards.iter().filter(|(_, shard)| shard.role == ShardRole::Groups);
         let groups: Vec<ShardId> = groups.map(|(shard, _)| *shard).collect();
         for shard in groups {
-            self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::DeleteOffsets(topic.name.clone()) });
+            self.enqueue_effect(Effect {
+                shard,
+                topic: id,
+                kind: EffectKind::DeleteOffsets(topic.name.clone()),
+            });
         }
     }
 }
@@ -191,7 +215,9 @@ impl Machine for Cluster {
             Command::Assign(owners) => Decision::record(ClusterRecord::Assigned(owners), Reply::Done),
             Command::Serving { shard, owner, epoch, handovers } => match self.shards.get(&shard) {
                 Some(existing)
-                    if existing.owner == Some(owner) && existing.handovers == handovers && existing.epoch < epoch =>
+                    if existing.owner == Some(owner)
+                        && existing.handovers == handovers
+                        && existing.epoch < epoch =>
                 {
                     Decision::record(ClusterRecord::Serving(shard, epoch), Reply::Done)
                 }
@@ -229,7 +255,9 @@ impl Machine for Cluster {
                 Decision::record(ClusterRecord::TopicDeleted(id), Reply::Deleted(true))
             }
             Command::DeleteTopic(_) => Decision::reply(Reply::Deleted(false)),
-            Command::AddPartitions { topic, total, assigned } => self.decide_add_partitions(topic, total, assigned),
+            Command::AddPartitions { topic, total, assigned } => {
+                self.decide_add_partitions(topic, total, assigned)
+            }
             Command::AlterConfigs { topic, change } => self.decide_alter_configs(topic, &change),
             Command::Configure { owner, change } => self.decide_configure(owner, &change),
             Command::ReserveProducerIds { count } => {
@@ -348,8 +376,12 @@ impl Machine for Cluster {
                 self.enqueue_create_effects(topic.id, 0, &topic.partitions);
                 self.insert_topic(topic.clone());
             }
-            ClusterRecord::TopicForked { topic, source, end_offsets } => self.replay_fork(topic, *source, end_offsets),
-            ClusterRecord::PartitionsPlaced { topic, placements } => self.replay_placements(*topic, placements),
+            ClusterRecord::TopicForked { topic, source, end_offsets } => {
+                self.replay_fork(topic, *source, end_offsets)
+            }
+            ClusterRecord::PartitionsPlaced { topic, placements } => {
+                self.replay_placements(*topic, placements)
+            }
             ClusterRecord::Pinned(pins) => self.replay_pins(pins),
             ClusterRecord::ReplicasOrdered(orders) => self.replay_replica_orders(orders),
             ClusterRecord::MoveAttemptStarted(id) => self.replay_move_attempt(*id),
@@ -361,8 +393,9 @@ impl Machine for Cluster {
                 self.forgotten_below = self.next_producer_id;
             }
             ClusterRecord::PartitionsAdded { topic, partitions } => {
-                let existing =
-                    Arc::make_mut(self.topics.get_mut(topic).expect("the topic that gains partitions exists"));
+                let existing = Arc::make_mut(
+                    self.topics.get_mut(topic).expect("the topic that gains partitions exists"),
+                );
                 let first = existing.partitions.len() as i32;
                 existing.partitions.extend_from_slice(partitions);
                 partitions.iter().for_each(|partition| self.increment_partitions(partition.shard));

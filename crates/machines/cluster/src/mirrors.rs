@@ -178,9 +178,11 @@ impl Cluster {
 
     /// Returns the name of the mirror that keeps a topic read-only, if there is one.
     pub fn mirror_of(&self, topic: &Topic) -> Option<&str> {
-        let is_read_only = |mirrored: &MirroredTopic| mirrored.id == topic.id && mirrored.phase != MirrorPhase::Promoted;
+        let is_read_only =
+            |mirrored: &MirroredTopic| mirrored.id == topic.id && mirrored.phase != MirrorPhase::Promoted;
         let mut mirrors = self.mirrors.iter();
-        let found = mirrors.find(|(_, mirror)| mirror.topics.get(topic.name.as_str()).is_some_and(is_read_only));
+        let found =
+            mirrors.find(|(_, mirror)| mirror.topics.get(topic.name.as_str()).is_some_and(is_read_only));
         found.map(|(name, _)| name.as_str())
     }
 

@@ -38,7 +38,8 @@ impl Cluster {
     /// Returns the pending moves that stay within a storage class, and so only change a partition's brokers.
     pub fn reassignments(&self) -> impl Iterator<Item = (PartitionId, PartitionMove)> {
         self.moves().filter(|(id, pending)| {
-            self.partition(*id).is_some_and(|partition| self.class_of(partition.shard) == self.class_of(pending.to))
+            self.partition(*id)
+                .is_some_and(|partition| self.class_of(partition.shard) == self.class_of(pending.to))
         })
     }
 
@@ -163,15 +164,18 @@ impl Cluster {
         let Some(existing) = self.topics.get(&topic).cloned() else { return };
         let (mut canceled, mut dropped) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
         for (index, _) in places {
-            let (id, shard) = (PartitionId { topic, index: *index }, existing.partitions[*index as usize].shard);
+            let (id, shard) =
+                (PartitionId { topic, index: *index }, existing.partitions[*index as usize].shard);
             if let Some(old) = self.moves.remove(&id) {
                 self.decrement_partitions(old.to);
                 dropped.entry(old.to).or_default().push(*index);
                 canceled.entry(shard).or_default().push(*index);
             }
         }
-        let canceled = canceled.into_iter().map(|(shard, partitions)| (shard, EffectKind::CancelMoves(partitions)));
-        let dropped = dropped.into_iter().map(|(shard, partitions)| (shard, EffectKind::DropPartitions(partitions)));
+        let canceled =
+            canceled.into_iter().map(|(shard, partitions)| (shard, EffectKind::CancelMoves(partitions)));
+        let dropped =
+            dropped.into_iter().map(|(shard, partitions)| (shard, EffectKind::DropPartitions(partitions)));
         canceled.chain(dropped).for_each(|(shard, kind)| self.enqueue_effect(Effect { shard, topic, kind }));
         for (index, to) in places {
             if *to != existing.partitions[*index as usize].shard {
@@ -196,7 +200,8 @@ impl Cluster {
 
     /// Clears the epoch leads of a shard's partitions. An in-memory shard starts empty in each epoch, which resets their leader epochs.
     pub(crate) fn clear_epoch_leads(&mut self, shard: ShardId) {
-        let is_in_shard = |id: &PartitionId| self.partition(*id).is_some_and(|partition| partition.shard == shard);
+        let is_in_shard =
+            |id: &PartitionId| self.partition(*id).is_some_and(|partition| partition.shard == shard);
         let all: Vec<_> = self.epoch_leads.keys().copied().filter(is_in_shard).collect();
         all.into_iter().for_each(|id| self.set_epoch_lead(id, 0));
     }
@@ -234,12 +239,17 @@ impl Cluster {
         let epoch = self.shards.get(&to).map_or(Epoch(0), |shard| shard.epoch);
         self.set_epoch_lead(id, leader_epoch.0.saturating_sub(epoch.0));
         let topic = self.topics.get_mut(&id.topic).map(std::sync::Arc::make_mut);
-        let partition = &mut topic.expect("the topic of a moving partition exists").partitions[id.index as usize];
+        let partition =
+            &mut topic.expect("the topic of a moving partition exists").partitions[id.index as usize];
         partition.reserved_end = reserved_end;
         // The new shard has counted the partition since the move started, so only the old shard's count changes.
         let from = std::mem::replace(&mut partition.shard, to);
         self.decrement_partitions(from);
-        self.enqueue_effect(Effect { shard: from, topic: id.topic, kind: EffectKind::DropPartitions(vec![id.index]) });
+        self.enqueue_effect(Effect {
+            shard: from,
+            topic: id.topic,
+            kind: EffectKind::DropPartitions(vec![id.index]),
+        });
         self.update_misplaced_for_partition(id);
     }
 }

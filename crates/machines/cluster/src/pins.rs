@@ -49,7 +49,10 @@ impl Cluster {
     }
 
     /// Returns the shards that can be handed to another broker as a whole, without copying records, to give partitions these leaders.
-    pub fn transferable_shards(&self, leaders: &BTreeMap<PartitionId, BrokerId>) -> BTreeMap<ShardId, BrokerId> {
+    pub fn transferable_shards(
+        &self,
+        leaders: &BTreeMap<PartitionId, BrokerId>,
+    ) -> BTreeMap<ShardId, BrokerId> {
         let (mut by_shard, mut moving) = (BTreeMap::<ShardId, Vec<BrokerId>>::new(), BTreeSet::new());
         for (id, leader) in leaders {
             let Some(partition) = self.partition(*id) else { continue };

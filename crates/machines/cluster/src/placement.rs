@@ -82,7 +82,11 @@ mod tests {
             let empty = Shard::new(ShardRole::Partitions(StorageClass::Disk));
             cluster.shards.insert(ShardId(id), Shard { partitions, owner: Some(owner), ..empty });
         }
-        cluster.place_partitions(StorageClass::Disk.into(), count).iter().map(|partition| partition.shard.0).collect()
+        cluster
+            .place_partitions(StorageClass::Disk.into(), count)
+            .iter()
+            .map(|partition| partition.shard.0)
+            .collect()
     }
 
     #[test]

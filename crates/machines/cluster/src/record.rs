@@ -9,7 +9,7 @@ use klamm_model::{
 };
 
 use crate::{
-    ConfigOwner, MirrorChange, Registration, SecurityChange, ShardRole, BrokerStatus, Topic, TopicPartition,
+    BrokerStatus, ConfigOwner, MirrorChange, Registration, SecurityChange, ShardRole, Topic, TopicPartition,
     brokers, format_level, pins, replica_order,
 };
 
@@ -476,7 +476,9 @@ impl Record for ClusterRecord {
                 Ok(Self::SecurityChanged(changes.collect::<Result<_, _>>()?))
             }
             CONTROLLER_SET => Ok(Self::ControllerSet { controller: input.i32()?, secret: input.array()? }),
-            BROKER_STATUS_SET => Ok(Self::BrokerStatusSet(input.i32()?, brokers::broker_status_of(input.u8()?)?)),
+            BROKER_STATUS_SET => {
+                Ok(Self::BrokerStatusSet(input.i32()?, brokers::broker_status_of(input.u8()?)?))
+            }
             UNREGISTERED => Ok(Self::Unregistered(input.i32()?)),
             ASSIGNED => {
                 let count = input.count(8)?;
@@ -512,7 +514,10 @@ impl Record for ClusterRecord {
             PARTITIONS_PLACED => {
                 let (topic, count) = (TopicId(input.array()?), input.count(8)?);
                 let placement = |_| Ok((input.i32()?, ShardId(input.u32()?)));
-                Ok(Self::PartitionsPlaced { topic, placements: (0..count).map(placement).collect::<Result<_, Corrupt>>()? })
+                Ok(Self::PartitionsPlaced {
+                    topic,
+                    placements: (0..count).map(placement).collect::<Result<_, Corrupt>>()?,
+                })
             }
             PINNED => pins::decode(input).map(Self::Pinned),
             REPLICAS_ORDERED => replica_order::decode(input).map(Self::ReplicasOrdered),

@@ -8,7 +8,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use klamm_machine::Decision;
 use klamm_model::{Epoch, Offset, PartitionId, ShardId, TopicId};
 
-use crate::{Cluster, ClusterRecord, Command, Effect, EffectKind, Reply, Shard, moving::PLACEMENTS_PER_RECORD_MAX};
+use crate::{
+    Cluster, ClusterRecord, Command, Effect, EffectKind, Reply, Shard, moving::PLACEMENTS_PER_RECORD_MAX,
+};
 
 /// A margin added to a lost shard's epoch, to cover takeovers that were never reported to shard 0.
 const EPOCH_MARGIN: u32 = 1000;
@@ -42,7 +44,8 @@ impl Cluster {
             indexes.retain(|index| self.move_of(PartitionId { topic: topic.id, index: *index }).is_none());
             indexes.truncate(PLACEMENTS_PER_RECORD_MAX);
             if !indexes.is_empty() {
-                let targets = self.place_partitions(pool, indexes.len() as i32).into_iter().map(|target| target.shard);
+                let targets =
+                    self.place_partitions(pool, indexes.len() as i32).into_iter().map(|target| target.shard);
                 return Some(Command::Reassign {
                     topic: topic.id,
                     placements: indexes.into_iter().zip(targets).collect(),
@@ -66,7 +69,9 @@ impl Cluster {
             Some(_) if is_lost => {
                 // Prefer another broker, because the one that lost its disk may never return.
                 let holder = self.replicas(id).first().map_or(0, |replica| replica.broker);
-                let home = self.live_brokers_from(holder.saturating_add(1)).find(|broker| self.accepts_shards(*broker));
+                let home = self
+                    .live_brokers_from(holder.saturating_add(1))
+                    .find(|broker| self.accepts_shards(*broker));
                 match home.and_then(|home| self.unused_homed_id(1, home)) {
                     Some(successor) => removed(Some(successor)),
                     None => Decision::reply(Reply::Done),
@@ -106,7 +111,9 @@ impl Cluster {
     fn cancel_moves(&mut self, id: ShardId) {
         let mut by_topic = BTreeMap::<TopicId, Vec<(i32, ShardId)>>::new();
         for (partition, pending) in self.moves() {
-            if let Some(current) = self.partition(partition).filter(|current| current.shard == id || pending.to == id) {
+            if let Some(current) =
+                self.partition(partition).filter(|current| current.shard == id || pending.to == id)
+            {
                 by_topic.entry(partition.topic).or_default().push((partition.index, current.shard));
             }
         }

@@ -33,7 +33,8 @@ impl Cluster {
         let kept: BTreeSet<String> = others.map(|topic| topic_key(topic.id)).collect();
         let features = self.configs_of(&ConfigOwner::Features);
         let keys = features.keys().filter(|key| key.starts_with(RESTORING_TOPIC) && !kept.contains(*key));
-        let change = ConfigsChange::Incremental(keys.map(|key| (key.clone(), ConfigChange::Delete)).collect());
+        let change =
+            ConfigsChange::Incremental(keys.map(|key| (key.clone(), ConfigChange::Delete)).collect());
         Command::Configure { owner: ConfigOwner::Features, change }
     }
 
@@ -51,7 +52,8 @@ impl Cluster {
 impl Command {
     /// Returns the command that marks a topic, which is about to be created, as belonging to this restore.
     pub fn mark_topic(topic: TopicId, restore: &str) -> Self {
-        let change = ConfigsChange::Incremental(vec![(topic_key(topic), ConfigChange::Set(restore.to_owned()))]);
+        let change =
+            ConfigsChange::Incremental(vec![(topic_key(topic), ConfigChange::Set(restore.to_owned()))]);
         Self::Configure { owner: ConfigOwner::Features, change }
     }
 

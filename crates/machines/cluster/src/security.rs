@@ -234,8 +234,8 @@ impl SecurityChange {
             ACL_REMOVED => decode_acl(input).map(Self::RemoveAcl),
             CREDENTIAL_SET => {
                 let (user, mechanism) = (input.text()?, mechanism_of(input.u8()?)?);
-                let iterations =
-                    NonZeroU32::new(input.u32()?).ok_or(Corrupt::Malformed("a password without iterations"))?;
+                let iterations = NonZeroU32::new(input.u32()?)
+                    .ok_or(Corrupt::Malformed("a password without iterations"))?;
                 let (salt, stored_key, server_key) =
                     (input.bytes()?.into(), input.bytes()?.into(), input.bytes()?.into());
                 let credential = Credential { salt, iterations, stored_key, server_key };

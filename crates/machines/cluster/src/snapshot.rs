@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, SnapshotPair, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
 use klamm_model::{Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, TopicName, use_format_level};
 
 use crate::{

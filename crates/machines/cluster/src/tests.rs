@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use klamm_machine::{ReplayContext, Machine, DecideContext, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{DecideContext, Machine, PayloadReader, PayloadWriter, Record, ReplayContext};
 use klamm_model::{
     BrokerId, Epoch, FormatLevel, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName,
 };
 
 use crate::{
-    Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, CreateError, EffectKind,
-    AddPartitionsError, ListItems, NewTopic, Registration, Reply, version_with_levels,
+    AddPartitionsError, Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange,
+    CreateError, EffectKind, ListItems, NewTopic, Registration, Reply, version_with_levels,
 };
 
 mod balancing;
@@ -45,7 +45,8 @@ impl Harness {
             let mut out = PayloadWriter::default();
             record.encode(&mut out);
             assert!(out.len() as u64 <= space, "{} bytes for a record of {}", space, out.len());
-            let decoded = ClusterRecord::decode(&mut PayloadReader::new(out.finish().concat().into())).unwrap();
+            let decoded =
+                ClusterRecord::decode(&mut PayloadReader::new(out.finish().concat().into())).unwrap();
             assert_eq!(decoded, record);
             self.0.replay(&decoded, ReplayContext { slot: Slot(0), epoch: Epoch(1), time_ms: 0 });
         }
@@ -116,7 +117,11 @@ fn creating_and_deleting_topics_enqueues_effects() {
     assert!(matches!(&effect.kind, EffectKind::Create(partitions) if partitions.len() == 3));
     assert_eq!(harness.submit(Command::DeleteTopic(TopicId([1; 16]))), Reply::Deleted(true));
     assert_eq!(harness.submit(Command::DeleteTopic(TopicId([1; 16]))), Reply::Deleted(false));
-    assert_eq!((harness.0.topic_count(), harness.0.outbox().count()), (0, 3), "create, drop, forget the offsets");
+    assert_eq!(
+        (harness.0.topic_count(), harness.0.outbox().count()),
+        (0, 3),
+        "create, drop, forget the offsets"
+    );
     harness.submit(Command::EffectDone { sequence: 0 });
     harness.submit(Command::EffectDone { sequence: 0 });
     assert_eq!(harness.0.outbox().next().unwrap().1.kind, EffectKind::DropTopic);
@@ -139,7 +144,8 @@ fn a_topic_is_spread_over_owners_before_shards() {
         [(1, 1), (4, 1), (5, 2), (6, 2)].map(|(id, owner)| (ShardId(id), owner)).to_vec(),
     ));
     harness.create("a", 1, 5, StorageClass::Disk);
-    let shards: Vec<_> = harness.0.topic_named("a").unwrap().partitions.iter().map(|partition| partition.shard.0).collect();
+    let shards: Vec<_> =
+        harness.0.topic_named("a").unwrap().partitions.iter().map(|partition| partition.shard.0).collect();
     assert_eq!(shards, [1, 5, 4, 6, 1]);
 }
 
@@ -150,7 +156,11 @@ fn producer_ids_and_offsets_are_reserved_only_once() {
     assert!(first > 0 && !harness.0.has_issued_producer_id(first) && !harness.0.has_issued_producer_id(0));
     assert_eq!(harness.submit(Command::ReserveProducerIds { count: 1000 }), Reply::ProducerIds(first));
     assert_eq!(harness.submit(Command::ReserveProducerIds { count: 1000 }), Reply::ProducerIds(first + 1000));
-    assert!(harness.0.has_issued_producer_id(first) && harness.0.has_issued_producer_id(first + 1999) && !harness.0.has_issued_producer_id(first + 2000));
+    assert!(
+        harness.0.has_issued_producer_id(first)
+            && harness.0.has_issued_producer_id(first + 1999)
+            && !harness.0.has_issued_producer_id(first + 2000)
+    );
     assert!(!harness.0.has_issued_producer_id(0), "another cluster's, perhaps");
     harness.create("m", 9, 1, StorageClass::Memory);
     let partition = PartitionId { topic: TopicId([9; 16]), index: 0 };

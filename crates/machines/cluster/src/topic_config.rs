@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use klamm_model::{LevelTooLow, StorageClass};
 
-pub use form::{ValueType, InvalidValue};
+pub use form::{InvalidValue, ValueType};
 pub use table::{CONFIGS, Config, REPLICATION_FACTOR, STORAGE_CLASS};
 
 /// A topic's configuration overrides, by name. All other configurations have the broker's defaults.
@@ -155,7 +155,10 @@ mod tests {
     fn the_table_is_sorted_and_its_defaults_are_canonical() {
         assert!(CONFIGS.is_sorted_by_key(|config| config.name));
         for config in CONFIGS.iter().filter(|config| config.name != STORAGE_CLASS) {
-            assert_eq!(config.value_type.canonical(config.name, config.default).as_deref(), Ok(config.default));
+            assert_eq!(
+                config.value_type.canonical(config.name, config.default).as_deref(),
+                Ok(config.default)
+            );
         }
     }
 }

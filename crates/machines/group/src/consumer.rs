@@ -31,6 +31,6 @@ pub use request::{
 pub(crate) use request::{Operation, Outcome, Upgrade};
 pub(crate) use state::{ClassicMember, GroupHeader, MemberChange, PROTOCOLS_MAX};
 pub use state::{
-    ConsumerChange, ConsumerGroup, ConsumerMember, PartitionEpochs, MemberState, Partitions, Pattern, MemberProfile, MemberProgress,
-    TOPICS_MAX, TopicNames,
+    ConsumerChange, ConsumerGroup, ConsumerMember, MemberProfile, MemberProgress, MemberState,
+    PartitionEpochs, Partitions, Pattern, TOPICS_MAX, TopicNames,
 };

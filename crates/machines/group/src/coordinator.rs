@@ -37,7 +37,7 @@ use shares::ShareGroupEntry;
 use timers::Timer;
 
 pub use config::GroupConfig;
-pub use describe::{ClassicGroupDescription, DescribedMember, GroupType, GroupListing};
+pub use describe::{ClassicGroupDescription, DescribedMember, GroupListing, GroupType};
 pub use event::{
     Commit, DeleteOffsets, Event, Heartbeat, Join, Leave, Leaving, Protocol, Sync, Ticket, Token,
 };
@@ -63,11 +63,14 @@ impl Coordinator {
     pub fn load(epoch: Epoch, config: GroupConfig, groups: &Groups, now_ms: u64) -> (Self, Vec<Output>) {
         let (classic, consumers, shares, topics) = <_>::default();
         let context = Context::new(epoch, config, now_ms);
-        let mut coordinator = Self { groups: classic, consumers, shares, topics, context, expiry_cursor: None };
+        let mut coordinator =
+            Self { groups: classic, consumers, shares, topics, context, expiry_cursor: None };
         groups.iter().for_each(|(id, group)| coordinator.refresh_group(id, Some(group)));
         groups.share_groups().for_each(|(id, group)| coordinator.load_share(id, group));
         // A group that has only pending transactional offsets must be listed, deleted and expired like any other.
-        for id in groups.transactional.groups_with_pending_offsets().filter(|id| groups.get(id.as_str()).is_none()) {
+        for id in
+            groups.transactional.groups_with_pending_offsets().filter(|id| groups.get(id.as_str()).is_none())
+        {
             coordinator.groups.entry(id.clone()).or_default();
         }
         coordinator.schedule_expiry();
@@ -116,7 +119,8 @@ impl Coordinator {
                 Ok(mut handle) => handle.sync(token, sync),
             },
             Event::Heartbeat(token, heartbeat) => {
-                let result = self.group_handle(&heartbeat.group).and_then(|mut handle| handle.heartbeat(&heartbeat));
+                let result =
+                    self.group_handle(&heartbeat.group).and_then(|mut handle| handle.heartbeat(&heartbeat));
                 self.context.respond(token, Answer::Heartbeat(result));
             }
             Event::Leave(token, leave) => {

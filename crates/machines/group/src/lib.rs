@@ -38,22 +38,22 @@ pub use changes::GroupChange;
 pub use command::{Command, Committer, ExpiryScope, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,
-    ConsumerMember, ConsumerProgress, ConsumerReply, ConsumerRequest, PartitionEpochs, LEAVE_EPOCH, MemberState,
-    MigrationPolicy, Partitions, Pattern, MemberProfile, MemberProgress, Refusal, STATIC_LEAVE_EPOCH, TOPICS_MAX,
-    TopicLookup, TopicNames, Topics,
+    ConsumerMember, ConsumerProgress, ConsumerReply, ConsumerRequest, LEAVE_EPOCH, MemberProfile,
+    MemberProgress, MemberState, MigrationPolicy, PartitionEpochs, Partitions, Pattern, Refusal,
+    STATIC_LEAVE_EPOCH, TOPICS_MAX, TopicLookup, TopicNames, Topics,
 };
 pub use coordinator::{
-    Answer, Commit, Coordinator, DeleteOffsets, ClassicGroupDescription, DescribedMember, Event, GroupConfig, GroupState,
-    GroupType, Heartbeat, Join, JoinRefused, Joined, JoinedMember, Leave, Leaving, LeaveResult, GroupListing, Notice,
-    Output, Protocol, RemovalReason, Sync, Synced, Ticket, Token,
+    Answer, ClassicGroupDescription, Commit, Coordinator, DeleteOffsets, DescribedMember, Event, GroupConfig,
+    GroupListing, GroupState, GroupType, Heartbeat, Join, JoinRefused, Joined, JoinedMember, Leave,
+    LeaveResult, Leaving, Notice, Output, Protocol, RemovalReason, Sync, Synced, Ticket, Token,
 };
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};
 pub use record::GroupRecord;
 pub use share::{
     AcknowledgeError, Acknowledgement, Availability, DeadLetterCause, DeadLetters, Delivered, Delivery,
-    DeliveryRules, WindowSummary, PartitionDelivery, ShareChange, ShareGroup, ShareHeartbeat, ShareMember,
-    ShareOperation, ShareReply, ShareRequest, ShareTopic, Window,
+    DeliveryRules, PartitionDelivery, ShareChange, ShareGroup, ShareHeartbeat, ShareMember, ShareOperation,
+    ShareReply, ShareRequest, ShareTopic, Window, WindowSummary,
 };
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};
 pub use transactional::Transaction;

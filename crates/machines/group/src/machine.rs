@@ -5,12 +5,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{SPACE_AS_ENCODED, ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair};
+use klamm_machine::{
+    Corrupt, DecideContext, Decision, Machine, ReplayContext, SPACE_AS_ENCODED, SnapshotPair, SpaceError,
+};
 use klamm_model::{Bug, TopicId, TopicName, planted};
 
 use crate::{
-    Command, CommittedOffset, Committer, ExpiryScope, Generation, Group, GroupError, GroupId, GroupRecord, Groups,
-    NewOffset, Reply, Request, Transaction, snapshot, transactional,
+    Command, CommittedOffset, Committer, ExpiryScope, Generation, Group, GroupError, GroupId, GroupRecord,
+    Groups, NewOffset, Reply, Request, Transaction, snapshot, transactional,
 };
 
 type GroupDecision = Decision<GroupRecord, Reply>;
@@ -51,7 +53,9 @@ impl Group {
     fn due(&self, expiry: &ExpiryScope, wall_ms: i64, retention_ms: i64) -> Vec<(TopicName, i32)> {
         let since_ms = match expiry {
             ExpiryScope::Empty if self.has_members() => return Vec::new(),
-            ExpiryScope::Empty => (self.generation.is_some() || self.consumer.is_some()).then_some(self.since_ms),
+            ExpiryScope::Empty => {
+                (self.generation.is_some() || self.consumer.is_some()).then_some(self.since_ms)
+            }
             ExpiryScope::Subscribed(_) => None,
         };
         let is_subscribed = |topic: &TopicName| matches!(expiry, ExpiryScope::Subscribed(topics) if topics.contains(topic.as_str()));
@@ -61,7 +65,10 @@ impl Group {
         };
         let topics = self.offsets.iter().filter(|(topic, _)| !is_subscribed(topic));
         let partitions = topics.flat_map(|(topic, offsets)| {
-            offsets.iter().filter(|(_, offset)| is_expired(offset)).map(|(partition, _)| (topic.clone(), *partition))
+            offsets
+                .iter()
+                .filter(|(_, offset)| is_expired(offset))
+                .map(|(partition, _)| (topic.clone(), *partition))
         });
         partitions.collect()
     }
@@ -111,7 +118,12 @@ impl Groups {
         Decision::record(GroupRecord::OffsetsDeleted { group, partitions }, Reply::Done)
     }
 
-    fn expire(&self, candidates: Vec<(GroupId, ExpiryScope)>, retention_ms: i64, wall_ms: i64) -> GroupDecision {
+    fn expire(
+        &self,
+        candidates: Vec<(GroupId, ExpiryScope)>,
+        retention_ms: i64,
+        wall_ms: i64,
+    ) -> GroupDecision {
         let (mut offsets, mut groups, mut gone) = (Vec::new(), Vec::new(), Vec::new());
         for (id, expiry) in candidates {
             let is_open = self.transactional.has_pending_offsets(&id);
@@ -122,7 +134,8 @@ impl Groups {
             let mut expired = group.due(&expiry, wall_ms, retention_ms);
             // Keep offsets with a pending transactional commit: if the transaction aborts, its consumer resumes from the committed offset.
             expired.retain(|(topic, partition)| !self.transactional.is_unstable(&id, topic, *partition));
-            let all_expired = expired.len() == group.offsets.values().map(|offsets| offsets.len()).sum::<usize>();
+            let all_expired =
+                expired.len() == group.offsets.values().map(|offsets| offsets.len()).sum::<usize>();
             if all_expired && expiry == ExpiryScope::Empty && !group.has_members() && !is_open {
                 gone.push(id.clone());
                 groups.push(id);
@@ -149,7 +162,11 @@ impl Groups {
 
     /// Returns the groups that have offsets for a topic, each with those partitions. An offset matches by topic id, or by name alone if it
     /// was committed without an id.
-    fn groups_with_offsets_for(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, Vec<(TopicName, i32)>)> {
+    fn groups_with_offsets_for(
+        &self,
+        topic: &TopicName,
+        id: TopicId,
+    ) -> Vec<(GroupId, Vec<(TopicName, i32)>)> {
         let partitions_of = |(group, state): (&GroupId, &Arc<Group>)| {
             let offsets = state.offsets.get(topic)?.iter();
             let matching = offsets.filter(|(_, offset)| offset.topic_id.is_zero() || offset.topic_id == id);
@@ -229,7 +246,9 @@ impl Machine for Groups {
                 _ => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
             },
             Request::DeleteTopicOffsets { topic, id } => {
-                match self.groups_with_offsets_for(&topic, id).is_empty() && self.share_groups_with_topic(id).is_empty() {
+                match self.groups_with_offsets_for(&topic, id).is_empty()
+                    && self.share_groups_with_topic(id).is_empty()
+                {
                     true => Decision::reply(Reply::Done),
                     false => Decision::record(GroupRecord::TopicForgotten { topic, id }, Reply::Done),
                 }

@@ -18,7 +18,7 @@ mod wire;
 
 pub use delivery::{
     AcknowledgeError, Acknowledgement, Availability, DeadLetters, Delivered, Delivery, DeliveryRules,
-    WindowSummary, PartitionDelivery,
+    PartitionDelivery, WindowSummary,
 };
 pub use request::{ShareHeartbeat, ShareOperation, ShareReply, ShareRequest};
 pub use state::{ShareChange, ShareGroup, ShareMember, ShareTopic};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, SnapshotPair, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
 use klamm_model::{FormatLevel, PartitionId, TopicId, use_format_level};
 
 use crate::{
@@ -116,7 +116,12 @@ fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>)
         ));
     }
     for (topic, state) in group.topics() {
-        pairs.push(pair(SHARE_TOPIC, id, |key| key.raw(&topic.0), |out| out.i32(state.initial_partition_count)));
+        pairs.push(pair(
+            SHARE_TOPIC,
+            id,
+            |key| key.raw(&topic.0),
+            |out| out.i32(state.initial_partition_count),
+        ));
         for (index, window) in state.windows() {
             let partition = PartitionId { topic, index }.to_bytes();
             pairs.push(pair(SHARE_WINDOW, id, |key| key.raw(&partition), |out| put_window(out, window)));
@@ -165,7 +170,8 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             groups.share_mut(id).members.insert(codec::text(&mut key)?, share::codec::member(&mut input)?);
         }
         SHARE_TOPIC => {
-            groups.share_mut(id).topics.entry(TopicId(key.array()?)).or_default().initial_partition_count = input.i32()?
+            groups.share_mut(id).topics.entry(TopicId(key.array()?)).or_default().initial_partition_count =
+                input.i32()?
         }
         SHARE_WINDOW => {
             let PartitionId { topic, index } = PartitionId::from_bytes(key.array()?);

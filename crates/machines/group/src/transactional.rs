@@ -179,7 +179,8 @@ impl TransactionalOffsets {
         producer: ProducerId,
         input: &mut PayloadReader,
     ) -> Result<(), Corrupt> {
-        let mut writer = ProducerOffsets { ended: input.u64()?, changed_ms: input.i64()?, ..ProducerOffsets::default() };
+        let mut writer =
+            ProducerOffsets { ended: input.u64()?, changed_ms: input.i64()?, ..ProducerOffsets::default() };
         for _ in 0..input.count(45)? {
             let key = (codec::topic(input)?, input.i32()?);
             writer.offsets.insert(key, codec::offset(input)?);

@@ -104,7 +104,10 @@ impl Compaction {
     ) -> Self {
         let mut aborted = BTreeMap::<_, Vec<_>>::new();
         for transaction in transactions.aborted(0, until) {
-            aborted.entry(transaction.producer).or_default().push((transaction.first_offset, transaction.last_offset));
+            aborted
+                .entry(transaction.producer)
+                .or_default()
+                .push((transaction.first_offset, transaction.last_offset));
         }
         Self { last, aborted, until, now_ms, delete_retention_ms, next_horizon_ms: AtomicI64::new(i64::MAX) }
     }

@@ -1,7 +1,7 @@
 //! Ends transactions in a partition: a marker is appended, as in Kafka also where the partition has no record of the
 //! transaction. What comes again, or too late, changes nothing.
 
-use klamm_machine::{Corrupt, Decision, DecideContext, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, DecideContext, Decision, PayloadReader, PayloadWriter};
 use klamm_model::{Bug, PartitionId, ProducerEpoch, ProducerId, planted};
 use klamm_records::{EndTxnMarker, PatchedHead};
 
@@ -82,7 +82,12 @@ impl Partition {
 }
 
 impl Partitions {
-    pub(crate) fn end(&self, id: PartitionId, ending: Ending, now: DecideContext) -> Decision<PartitionRecord, Reply> {
+    pub(crate) fn end(
+        &self,
+        id: PartitionId,
+        ending: Ending,
+        now: DecideContext,
+    ) -> Decision<PartitionRecord, Reply> {
         let refuse = |error| Decision::reply(Reply::Ended(Err(error)));
         let Some(partition) = self.get(id) else { return refuse(EndError::UnknownPartition) };
         if partition.phase != Phase::Serving {

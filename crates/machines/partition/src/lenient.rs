@@ -1,6 +1,6 @@
 //! Replays a journal from which records were lost (`docs/adr/0027`). Without a loss, the result is that of `replay`.
 
-use klamm_machine::{ReplayContext, Machine as _};
+use klamm_machine::{Machine as _, ReplayContext};
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
 
 use crate::{Partition, PartitionRecord, Partitions, StoredBatch};

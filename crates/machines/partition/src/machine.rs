@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair, PayloadReader};
+use klamm_machine::{
+    Corrupt, DecideContext, Decision, Machine, PayloadReader, ReplayContext, SnapshotPair, SpaceError,
+};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, TopicId, planted};
 use klamm_records::PatchedHead;
 

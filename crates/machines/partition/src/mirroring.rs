@@ -4,7 +4,7 @@
 //! nothing, and adds nothing behind a producer's record. No producer of the source is remembered. The source has decided each batch, so
 //! only its aborted transactions are open here, until their markers come.
 
-use klamm_machine::{Decision, DecideContext};
+use klamm_machine::{DecideContext, Decision};
 use klamm_model::{Offset, PartitionId};
 use klamm_records::{EndTxnMarker, PatchedHead, ValidBatch};
 
@@ -133,7 +133,14 @@ impl Partition {
         }
     }
 
-    fn place(&self, id: PartitionId, batch: &ValidBatch, at: Offset, is_aborted: bool, now: DecideContext) -> Decided {
+    fn place(
+        &self,
+        id: PartitionId,
+        batch: &ValidBatch,
+        at: Offset,
+        is_aborted: bool,
+        now: DecideContext,
+    ) -> Decided {
         let (head, rest) = PatchedHead::assign_offset(batch, at, self.leader_epoch(now.epoch).leader_epoch());
         let after = self.mirrored_until(head.header().next_offset())?;
         let batch = StoredBatch {

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use klamm_machine::{Decision, DecideContext};
+use klamm_machine::{DecideContext, Decision};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, planted};
 use klamm_records::{PatchedHead, ValidBatch};
 

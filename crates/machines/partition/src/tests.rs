@@ -1,7 +1,7 @@
 //! The machine's rules, as short stories.
 
 use bytes::Bytes;
-use klamm_machine::{ReplayContext, Machine, DecideContext, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{DecideContext, Machine, PayloadReader, PayloadWriter, Record, ReplayContext};
 use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, ValidBatch, single, validate};
 
@@ -59,8 +59,10 @@ impl Story {
             let back = PartitionRecord::decode(&mut input).unwrap();
             input.finish().unwrap();
             assert_eq!(back, record);
-            self.machine
-                .replay(&back, ReplayContext { slot: Slot(self.slot), epoch: Epoch(self.epoch), time_ms: self.time_ms });
+            self.machine.replay(
+                &back,
+                ReplayContext { slot: Slot(self.slot), epoch: Epoch(self.epoch), time_ms: self.time_ms },
+            );
             self.slot += 1;
         }
         decision.reply

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join, stream};
-use klamm_machine::{Corrupt, Machine, SnapshotPair, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, Machine, PayloadReader, PayloadWriter, SnapshotPair};
 use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, SnapshotError, Snapshots};
 

@@ -1,6 +1,6 @@
 //! Reads a shard that another broker owns, and keeps up with it. The owner is not disturbed.
 
-use klamm_machine::{ReplayContext, Machine, PayloadReader, Record};
+use klamm_machine::{Machine, PayloadReader, Record, ReplayContext};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{Entry, EntryKind, Head, ReadError, ShardStore, Tail, entry::HEADER_BYTES, flatten};
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_machine::{ReplayContext, Corrupt, Machine, PayloadReader, Record};
+use klamm_machine::{Corrupt, Machine, PayloadReader, Record, ReplayContext};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
     AcquireError, Claim, CompressedSegment, Entry, EntryKind, Journal, Key, Ownership, SegmentError,

@@ -1,6 +1,6 @@
 //! Limits what the records of one drain of the queue may take of a full disk.
 
-use klamm_machine::{SPACE_AS_ENCODED, PayloadWriter, Record};
+use klamm_machine::{PayloadWriter, Record, SPACE_AS_ENCODED};
 use klamm_store::{Segments, entry::HEADER_BYTES};
 
 /// What to make room for, before a command is decided. One of unknown size mostly needs far less than this.

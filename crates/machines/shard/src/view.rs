@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{ReplayContext, Machine};
+use klamm_machine::{Machine, ReplayContext};
 use klamm_model::{PartitionId, Slot};
 use klamm_store::{BatchAt, CompressedSegment, Key, Merge, SegmentId, SegmentInfo, SpacePressure};
 use tokio::sync::Semaphore;

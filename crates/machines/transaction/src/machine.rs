@@ -1,7 +1,7 @@
 //! Decide and replay of transactions.
 
 use bytes::Bytes;
-use klamm_machine::{ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair};
+use klamm_machine::{Corrupt, DecideContext, Decision, Machine, ReplayContext, SnapshotPair, SpaceError};
 use klamm_model::{Bug, ProducerId, planted};
 
 use crate::{

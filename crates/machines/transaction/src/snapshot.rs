@@ -1,7 +1,7 @@
 //! The persisted form of transactions in snapshots, version 1: one pair for each transactional id.
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, SnapshotPair, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
 
 use crate::{
     Participants, Stage, Transaction, Transactions,

@@ -1,6 +1,6 @@
 //! The rules of transactional ids, request by request.
 
-use klamm_machine::{ReplayContext, Machine as _, DecideContext, PayloadReader, PayloadWriter, Record as _};
+use klamm_machine::{DecideContext, Machine as _, PayloadReader, PayloadWriter, Record as _, ReplayContext};
 use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 
 use crate::{
@@ -36,7 +36,8 @@ impl Story {
             let mut input = PayloadReader::new(out.finish().concat().into());
             assert_eq!(TransactionRecord::decode(&mut input).unwrap(), record);
             input.finish().unwrap();
-            self.machine.replay(&record, ReplayContext { slot: Slot(0), epoch: Epoch(1), time_ms: self.now_ms });
+            self.machine
+                .replay(&record, ReplayContext { slot: Slot(0), epoch: Epoch(1), time_ms: self.now_ms });
             let mut restored = Transactions::default();
             self.machine
                 .snapshot()

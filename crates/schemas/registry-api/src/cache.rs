@@ -94,7 +94,11 @@ impl SchemaCache {
     }
 
     /// Returns the parsed form of a stored schema, and parses it on a cache miss.
-    pub(crate) fn get_or_parse(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>, LoadError> {
+    pub(crate) fn get_or_parse(
+        &self,
+        registry: &Registry,
+        content: &Content,
+    ) -> Result<Arc<Schema>, LoadError> {
         if let Some((schema, _)) = self.0.get(&content.fingerprint) {
             return Ok(schema);
         }
@@ -133,7 +137,10 @@ impl SchemaCache {
         content: &Content,
         imports: Vec<Import>,
     ) -> Result<Arc<Schema>, LoadError> {
-        let imported_bytes = transitive_references(registry, &content.references)?.iter().map(|it| it.text.len()).sum::<usize>();
+        let imported_bytes = transitive_references(registry, &content.references)?
+            .iter()
+            .map(|it| it.text.len())
+            .sum::<usize>();
         let schema = Arc::new(Schema::parse(schema_type(content.format), &content.text, imports)?);
         self.0.insert(content.fingerprint, (schema.clone(), content.text.len() + imported_bytes));
         Ok(schema)
@@ -141,7 +148,10 @@ impl SchemaCache {
 }
 
 /// Returns the transitive closure of `references`. Each schema appears once, after the schemas that it references.
-fn transitive_references<'a>(registry: &'a Registry, references: &[Reference]) -> Result<Vec<&'a Content>, LoadError> {
+fn transitive_references<'a>(
+    registry: &'a Registry,
+    references: &[Reference],
+) -> Result<Vec<&'a Content>, LoadError> {
     let (mut ordered, mut seen, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
     let mut stack: Vec<_> = references.iter().map(|reference| (reference.guid, false)).collect();
     while let Some((guid, references_visited)) = stack.pop() {
@@ -158,7 +168,11 @@ fn transitive_references<'a>(registry: &'a Registry, references: &[Reference]) -
             }
             stack.push((guid, true));
             stack.extend(
-                content.references.iter().filter(|reference| !seen.contains(&reference.guid)).map(|reference| (reference.guid, false)),
+                content
+                    .references
+                    .iter()
+                    .filter(|reference| !seen.contains(&reference.guid))
+                    .map(|reference| (reference.guid, false)),
             );
         }
     }

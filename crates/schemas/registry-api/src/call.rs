@@ -45,8 +45,9 @@ impl Call<'_> {
         check: fn(&str) -> Result<(), names::InvalidName>,
     ) -> Result<String> {
         let name = names::qualify(self.context(), raw_name);
-        check(&name)
-            .map_err(|error| Code::InvalidSubject.with(format!("'{raw_name:.100}' is not a valid name: {error}")))?;
+        check(&name).map_err(|error| {
+            Code::InvalidSubject.with(format!("'{raw_name:.100}' is not a valid name: {error}"))
+        })?;
         self.require(action, &name).map(|()| name)
     }
 
@@ -71,7 +72,12 @@ impl Call<'_> {
     }
 
     /// Submits a command on `scope` to the controller. If it succeeds, writes `description` to the audit log.
-    pub(crate) async fn submit_and_audit(&self, command: Command, scope: &str, description: &str) -> Result<()> {
+    pub(crate) async fn submit_and_audit(
+        &self,
+        command: Command,
+        scope: &str,
+        description: &str,
+    ) -> Result<()> {
         match self.host.submit(command).await? {
             Outcome::Done => {
                 self.host.audit(description, if scope.is_empty() { names::DEFAULT } else { scope });
@@ -151,7 +157,9 @@ pub(crate) fn find_version<'a>(
     include_deleted: bool,
 ) -> Result<&'a Version> {
     let found = match number {
-        Some(number) => registry.version(subject, number).filter(|version| include_deleted || !version.deleted),
+        Some(number) => {
+            registry.version(subject, number).filter(|version| include_deleted || !version.deleted)
+        }
         None => registry.latest(subject),
     };
     found.ok_or_else(|| match registry.has_subject(subject, include_deleted) {

@@ -6,7 +6,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use klamm_registry::{CONTENT_BYTES_MAX, Content, Format, Guid, Reference, Registry, Version, RequestedVersion, names};
+use klamm_registry::{
+    CONTENT_BYTES_MAX, Content, Format, Guid, Reference, Registry, RequestedVersion, Version, names,
+};
 use klamm_schema::{
     Import, Schema, SchemaType,
     limits::{IMPORTS_MAX, SCHEMA_BYTES_MAX},
@@ -63,7 +65,9 @@ pub(crate) struct Candidate {
 impl Candidate {
     /// Applies the stricter validation for new schemas, which imports skip.
     pub(crate) fn check_as_new(&self) -> Result<()> {
-        self.schema.check_as_new().map_err(|reason| Code::InvalidSchema.with(format!("Invalid schema: {reason}")))
+        self.schema
+            .check_as_new()
+            .map_err(|reason| Code::InvalidSchema.with(format!("Invalid schema: {reason}")))
     }
 }
 
@@ -89,7 +93,12 @@ impl SubmittedSchema {
             guid: match body.take::<String>("guid", invalid)?.filter(|text| !text.is_empty()) {
                 Some(text) => {
                     let guid = text.parse::<klamm_schema::Guid>();
-                    Some(guid.map_err(|reason| invalid.with(format!("the field 'guid' is malformed: {reason}")))?.0)
+                    Some(
+                        guid.map_err(|reason| {
+                            invalid.with(format!("the field 'guid' is malformed: {reason}"))
+                        })?
+                        .0,
+                    )
                 }
                 None => None,
             },
@@ -161,13 +170,17 @@ impl SubmittedSchema {
         };
         let mut schema = parse(&self.text, imports.clone())?;
         let [mut content, without_inherited] = contents(&schema, &references);
-        let mut matches = [&without_inherited, &content].map(|variant| stored_guid(registry, subject, variant)).to_vec();
+        let mut matches =
+            [&without_inherited, &content].map(|variant| stored_guid(registry, subject, variant)).to_vec();
         if call.query.normalize || registry.normalize(subject) == Some(true) {
             schema = parse(&schema.normalized(), imports)?;
             references.sort_by(|a, b| a.name.cmp(&b.name));
             references.dedup();
             let [normalized, without_inherited] = contents(&schema, &references);
-            matches.splice(..0, [&without_inherited, &normalized].map(|variant| stored_guid(registry, subject, variant)));
+            matches.splice(
+                ..0,
+                [&without_inherited, &normalized].map(|variant| stored_guid(registry, subject, variant)),
+            );
             content = normalized;
         }
         check_size("the schema as it is stored", content.text.len(), SCHEMA_BYTES_MAX)?;
@@ -195,15 +208,18 @@ impl SubmittedSchema {
                 return Err(invalid(&format!("needs a name of 1 to {REFERENCE_NAME_BYTES_MAX} bytes")));
             }
             let target = names::qualify(context, subject);
-            names::check_subject(&target).map_err(|reason| invalid(&format!("names no subject: {reason}")))?;
+            names::check_subject(&target)
+                .map_err(|reason| invalid(&format!("names no subject: {reason}")))?;
             call.require(Action::Read, &target)?;
-            let found =
-                find_version(registry, &target, Some(*version).filter(|number| *number != -1), include_deleted)
-                    .map_err(|_| {
-                        invalid(&format!(
-                            "names version {version} of subject '{target}', which does not exist"
-                        ))
-                    })?;
+            let found = find_version(
+                registry,
+                &target,
+                Some(*version).filter(|number| *number != -1),
+                include_deleted,
+            )
+            .map_err(|_| {
+                invalid(&format!("names version {version} of subject '{target}', which does not exist"))
+            })?;
             let guid = found.content.guid();
             if guid_by_name.insert(name.clone(), guid).is_some_and(|other| other != guid) {
                 return Err(invalid("names two schemas"));
@@ -231,9 +247,14 @@ impl SubmittedSchema {
             add(json.as_deref().map(canonical_json).unwrap_or_default().as_bytes());
         }
         for reference in references {
-            [reference.name.as_bytes(), reference.subject.as_bytes(), &reference.version.to_be_bytes(), &reference.guid]
-                .into_iter()
-                .for_each(&mut add);
+            [
+                reference.name.as_bytes(),
+                reference.subject.as_bytes(),
+                &reference.version.to_be_bytes(),
+                &reference.guid,
+            ]
+            .into_iter()
+            .for_each(&mut add);
         }
         let [metadata, rule_set] = opaque.clone();
         Content {
@@ -253,7 +274,8 @@ fn stored_guid(registry: &Registry, subject: &str, content: &Content) -> Guid {
     if registry.uses_in_subject(content.guid(), subject).next().is_some() {
         return content.guid();
     }
-    let mut stored = registry.versions(subject).rev().take(TEXT_COMPARISONS_MAX).map(|version| &*version.content);
+    let mut stored =
+        registry.versions(subject).rev().take(TEXT_COMPARISONS_MAX).map(|version| &*version.content);
     stored.find(|stored| equal_except_fingerprint(stored, content)).unwrap_or(content).guid()
 }
 
@@ -284,9 +306,8 @@ fn canonical_json(json: &str) -> String {
 
 fn check_size(description: &str, bytes: usize, bytes_max: usize) -> Result<()> {
     match bytes > bytes_max {
-        true => {
-            Err(Code::SchemaTooLarge.with(format!("{description} has {bytes} bytes, and the limit is {bytes_max}")))
-        }
+        true => Err(Code::SchemaTooLarge
+            .with(format!("{description} has {bytes} bytes, and the limit is {bytes_max}"))),
         false => Ok(()),
     }
 }

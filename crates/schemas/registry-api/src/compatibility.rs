@@ -18,7 +18,8 @@ const COMPARE_MS_MAX: i64 = 30_000;
 
 /// Handles `POST /compatibility/subjects/{subject}/versions` and `POST /compatibility/subjects/{subject}/versions/{version}`.
 pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -> Result {
-    let (subject, number) = (call.authorize_subject(subject, Action::Read)?, number.map(parse_version_number).transpose()?);
+    let (subject, number) =
+        (call.authorize_subject(subject, Action::Read)?, number.map(parse_version_number).transpose()?);
     let submitted = SubmittedSchema::parse(call.body)?;
     let registry = call.caught_up_image().await?;
     let level = registry.level(&subject);

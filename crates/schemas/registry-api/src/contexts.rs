@@ -37,8 +37,9 @@ pub(crate) async fn delete(call: &Call<'_>, raw_name: &str) -> Result {
 pub(crate) fn parse(raw_name: &str) -> Result<String> {
     let name = raw_name.trim_matches(':');
     let context = names::qualify("", &format!(":.{}:", name.strip_prefix('.').unwrap_or(name)));
-    let invalid =
-        |reason: &str| Code::InvalidSubject.with(format!("'{raw_name:.100}' is not a valid context: {reason}"));
+    let invalid = |reason: &str| {
+        Code::InvalidSubject.with(format!("'{raw_name:.100}' is not a valid context: {reason}"))
+    };
     if name.contains(':') {
         return Err(invalid("it has a colon"));
     }

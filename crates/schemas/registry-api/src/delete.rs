@@ -57,6 +57,10 @@ pub(crate) async fn version(call: &Call<'_>, subject: &str, number: &str) -> Res
 async fn delete(call: &Call<'_>, subject: &str, versions: Vec<(i32, i32)>, description: &str) -> Result<()> {
     let permanent = call.query.permanent;
     let command = Command::Delete(Deletion { subject: subject.to_owned(), versions, permanent });
-    call.submit_and_audit(command, subject, &format!("delete {description}{}", if permanent { " permanently" } else { "" }))
-        .await
+    call.submit_and_audit(
+        command,
+        subject,
+        &format!("delete {description}{}", if permanent { " permanently" } else { "" }),
+    )
+    .await
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_registry::{Preconditions, Command, Content, Mode, Outcome, Registration, Registry, names};
+use klamm_registry::{Command, Content, Mode, Outcome, Preconditions, Registration, Registry, names};
 use serde_json::json;
 
 use crate::{
@@ -73,7 +73,12 @@ pub(crate) async fn register(call: &Call<'_>, subject: &str) -> Result {
         .with(format!("subject '{subject}' changed during each of {ATTEMPTS_MAX} attempts; try again")))
 }
 
-async fn plan(call: &Call<'_>, registry: &Registry, subject: &str, submitted: &SubmittedSchema) -> Result<RegistrationPlan> {
+async fn plan(
+    call: &Call<'_>,
+    registry: &Registry,
+    subject: &str,
+    submitted: &SubmittedSchema,
+) -> Result<RegistrationPlan> {
     let is_importing = registry.mode(subject) == Mode::Import;
     // Go clients send the id 0 to mean that there is no id.
     let id = submitted.id.filter(|id| *id > 0 || is_importing);
@@ -81,14 +86,19 @@ async fn plan(call: &Call<'_>, registry: &Registry, subject: &str, submitted: &S
     let candidate =
         offload(call.host, || submitted.to_candidate(call, registry, subject, latest, is_importing)).await?;
     let (context, guid) = (names::split(subject).0, submitted.guid.filter(|_| is_importing && id.is_some()));
-    let found = candidate
-        .matches
-        .iter()
-        .find_map(|own| registry.find_registered(subject, *own, id, submitted.version).zip(registry.content(own)));
+    let found = candidate.matches.iter().find_map(|own| {
+        registry.find_registered(subject, *own, id, submitted.version).zip(registry.content(own))
+    });
     if let Some((found, content)) = found
-        && guid.is_none_or(|guid| registry.needs_imported_guid(context, found.id, content.guid(), guid) == Ok(false))
+        && guid.is_none_or(|guid| {
+            registry.needs_imported_guid(context, found.id, content.guid(), guid) == Ok(false)
+        })
     {
-        return Ok(RegistrationPlan::Found { id: found.id, version: found.version, content: content.clone() });
+        return Ok(RegistrationPlan::Found {
+            id: found.id,
+            version: found.version,
+            content: content.clone(),
+        });
     }
     // The imported id may already be bound to the same schema, with a fingerprint that another release computed.
     let bound = id.and_then(|id| registry.content(&registry.guid_of(context, id)?));
@@ -103,7 +113,8 @@ async fn plan(call: &Call<'_>, registry: &Registry, subject: &str, submitted: &S
         offload(call.host, || candidate.check_as_new()).await?;
         let level = registry.level(subject);
         let versions: Vec<_> = registry.versions_to_check(subject, level).collect();
-        let reasons = compatibility::incompatibilities(call, registry, &candidate.schema, subject, &versions).await?;
+        let reasons =
+            compatibility::incompatibilities(call, registry, &candidate.schema, subject, &versions).await?;
         if !reasons.is_empty() {
             let details = if call.may_read(subject) {
                 reasons.join("; ")

@@ -35,8 +35,9 @@ pub(crate) async fn list(call: &Call<'_>) -> Result {
                 "the listed schemas have more than {LISTING_BYTES_MAX} bytes; read them in pages, with 'offset' and 'limit'"
             )));
         }
-        let views =
-            page.into_iter().map(|(subject, version)| SchemaResponse::from_version(call, &registry, subject, version));
+        let views = page
+            .into_iter()
+            .map(|(subject, version)| SchemaResponse::from_version(call, &registry, subject, version));
         Ok(Response::json(&views.collect::<Result<Vec<_>>>()?))
     })
 }
@@ -45,12 +46,18 @@ pub(crate) async fn list(call: &Call<'_>) -> Result {
 pub(crate) async fn by_id(call: &Call<'_>, id: &str, only_text: bool) -> Result {
     let (scope, id) = (lookup_scope(call), parse_id(id)?);
     let (context, name) = names::split(&scope);
-    let searches_all_contexts = call.prefix.is_none() && !name.is_empty() && call.query.subject.as_deref() == Some(name);
+    let searches_all_contexts =
+        call.prefix.is_none() && !name.is_empty() && call.query.subject.as_deref() == Some(name);
     let respond = |registry: &Registry, found: SchemaUse| {
         let (context, own_name) = names::split(found.subject);
         let content = registry.guid_of(context, id).and_then(|guid| registry.content(&guid));
-        let mut view =
-            SchemaResponse::from_content(call, registry, context, id, content.ok_or_else(|| not_found_or_denied(call, None, id))?)?;
+        let mut view = SchemaResponse::from_content(
+            call,
+            registry,
+            context,
+            id,
+            content.ok_or_else(|| not_found_or_denied(call, None, id))?,
+        )?;
         (view.subject, view.version) = (own_name == name).then_some((found.subject, found.version)).unzip();
         view.max_id = call.query.fetch_max_id.then(|| registry.id_max(context));
         Ok(view.respond(only_text))
@@ -66,7 +73,9 @@ pub(crate) async fn by_id(call: &Call<'_>, id: &str, only_text: bool) -> Result 
         {
             return Some(response);
         }
-        for other in registry.contexts().take_while(|_| searches_all_contexts).filter(|other| !other.is_empty()) {
+        for other in
+            registry.contexts().take_while(|_| searches_all_contexts).filter(|other| !other.is_empty())
+        {
             // A lagging image may miss a match in a context that takes precedence, so catch up before searching other contexts.
             if !is_caught_up {
                 return None;
@@ -84,7 +93,8 @@ pub(crate) async fn by_id(call: &Call<'_>, id: &str, only_text: bool) -> Result 
         return response;
     }
     let registry = call.caught_up_image().await?;
-    find(&registry, true).unwrap_or_else(|| Err(not_found_or_denied(call, uses_of_id(&registry, context, id).next(), id)))
+    find(&registry, true)
+        .unwrap_or_else(|| Err(not_found_or_denied(call, uses_of_id(&registry, context, id).next(), id)))
 }
 
 /// GET /schemas/ids/{id}/subjects and /schemas/ids/{id}/versions
@@ -127,8 +137,9 @@ pub(crate) async fn by_guid(call: &Call<'_>, text: &str) -> Result {
         return response;
     }
     let registry = call.caught_up_image().await?;
-    find(&registry)
-        .unwrap_or_else(|| Err(not_found_or_denied(call, registry.uses(registry.own_guid(guid)).next(), text)))
+    find(&registry).unwrap_or_else(|| {
+        Err(not_found_or_denied(call, registry.uses(registry.own_guid(guid)).next(), text))
+    })
 }
 
 /// GET /schemas/guids/{guid}/ids
@@ -160,7 +171,8 @@ fn lookup_scope(call: &Call) -> String {
 }
 
 fn uses_of_id<'a>(registry: &'a Registry, context: &'a str, id: i32) -> impl Iterator<Item = SchemaUse<'a>> {
-    let uses = registry.guid_of(context, id).into_iter().flat_map(|guid| registry.uses_in_context(guid, context));
+    let uses =
+        registry.guid_of(context, id).into_iter().flat_map(|guid| registry.uses_in_context(guid, context));
     uses.filter(move |found| found.id == id)
 }
 

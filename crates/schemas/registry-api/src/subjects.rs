@@ -18,8 +18,10 @@ use crate::{
 pub(crate) async fn list(call: &Call<'_>) -> Result {
     let registry = call.caught_up_image().await?;
     klamm_env::busy(|| {
-        let subjects =
-            call.list_subjects(&registry, ":*:").into_iter().filter(|(_, is_live)| call.query.includes(!is_live));
+        let subjects = call
+            .list_subjects(&registry, ":*:")
+            .into_iter()
+            .filter(|(_, is_live)| call.query.includes(!is_live));
         Ok(Response::json(&call.query.page(subjects.map(|(name, _)| name))))
     })
 }
@@ -49,7 +51,8 @@ pub(crate) async fn referenced_by(call: &Call<'_>, subject: &str, number: &str) 
     let (subject, number) = (call.authorize_subject(subject, Action::Read)?, parse_version_number(number)?);
     let registry = call.caught_up_image().await?;
     let referrers = registry.referrers(&subject, find_version(&registry, &subject, number, true)?.number);
-    let listed = referrers.filter(|(name, referrer)| call.query.includes(referrer.deleted) && call.may_read(name));
+    let listed =
+        referrers.filter(|(name, referrer)| call.query.includes(referrer.deleted) && call.may_read(name));
     Ok(Response::json(&call.query.page(listed.map(|(_, referrer)| referrer.id).collect::<BTreeSet<_>>())))
 }
 
@@ -64,8 +67,9 @@ pub(crate) async fn look_up(call: &Call<'_>, subject: &str) -> Result {
     })
     .await?;
     let find = |deleted: bool| {
-        let newest =
-            |guid: &_| registry.uses_in_subject(*guid, &subject).filter(|found| found.deleted == deleted).last();
+        let newest = |guid: &_| {
+            registry.uses_in_subject(*guid, &subject).filter(|found| found.deleted == deleted).last()
+        };
         registry.version(&subject, candidate.matches.iter().find_map(newest)?.version)
     };
     respond(call, &registry, &subject, find(false).or_else(|| find(true).filter(|_| deleted)))
@@ -83,7 +87,8 @@ pub(crate) async fn with_metadata(call: &Call<'_>, subject: &str) -> Result {
         let metadata =
             version.content.metadata.as_deref().and_then(|json| serde_json::from_str::<Value>(json).ok());
         let mut required = query.keys.iter().zip(&query.values);
-        metadata.is_some_and(|metadata| required.all(|(key, value)| metadata["properties"][&**key] == **value))
+        metadata
+            .is_some_and(|metadata| required.all(|(key, value)| metadata["properties"][&**key] == **value))
     };
     let found =
         registry.versions(&subject).filter(|version| query.includes(version.deleted)).rfind(has_properties);

@@ -14,11 +14,11 @@ use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 
 use crate::{
-    error::{Error, none_if_not_found, none_if_missing_or_unsupported},
+    error::{Error, none_if_missing_or_unsupported, none_if_not_found},
     rights::Permissions,
     subject::{context_prefix, escaped},
     transport::Transport,
-    wire::{Definition, ListedSchema, Registered, SubjectVersion, CompatibilityResponse},
+    wire::{CompatibilityResponse, Definition, ListedSchema, Registered, SubjectVersion},
 };
 
 const IN_FLIGHT_MAX: usize = 8;
@@ -123,7 +123,8 @@ impl Api {
 
     /// Returns the prefixes of all contexts except the default context.
     pub(crate) async fn contexts(&self) -> Result<Vec<String>, Error> {
-        let names: Vec<String> = none_if_missing_or_unsupported(self.get("/contexts").await)?.unwrap_or_default();
+        let names: Vec<String> =
+            none_if_missing_or_unsupported(self.get("/contexts").await)?.unwrap_or_default();
         Ok(names.iter().map(|name| context_prefix(name)).filter(|prefix| !prefix.is_empty()).collect())
     }
 
@@ -136,7 +137,11 @@ impl Api {
     /// Returns the sorted subjects of all contexts. Soft-deleted subjects are included if `include_deleted` is true.
     pub async fn subjects(&self, include_deleted: bool) -> Result<Vec<String>, Error> {
         let wildcard = self.all_contexts_parameter().await?;
-        Ok(self.get_all_pages(&format!("/subjects?deleted={include_deleted}{wildcard}")).await?.into_iter().collect())
+        Ok(self
+            .get_all_pages(&format!("/subjects?deleted={include_deleted}{wildcard}"))
+            .await?
+            .into_iter()
+            .collect())
     }
 
     /// Returns the ids and GUIDs of all schemas in all contexts.
@@ -151,10 +156,14 @@ impl Api {
     /// Fetches the schema `id` in `context`, which is a prefix such as `:.east:`, or empty for the default context.
     pub(crate) async fn definition(&self, context: &str, id: SchemaId) -> Result<Option<Definition>, Error> {
         let definition: Option<Definition> = match id {
-            SchemaId::Guid(guid) => none_if_missing_or_unsupported(self.get(&format!("/schemas/guids/{guid}")).await),
+            SchemaId::Guid(guid) => {
+                none_if_missing_or_unsupported(self.get(&format!("/schemas/guids/{guid}")).await)
+            }
             SchemaId::Id(..0) => Ok(None),
             // Omit the `subject` parameter: some registries require the schema to belong to that subject, and a record's schema need not.
-            SchemaId::Id(id) if context.is_empty() => none_if_not_found(self.get(&format!("/schemas/ids/{id}")).await),
+            SchemaId::Id(id) if context.is_empty() => {
+                none_if_not_found(self.get(&format!("/schemas/ids/{id}")).await)
+            }
             SchemaId::Id(id) => {
                 none_if_not_found(self.get(&format!("/schemas/ids/{id}?subject={}", escaped(context))).await)
             }
@@ -171,7 +180,8 @@ impl Api {
         let ids: Vec<IdInContext> = match id {
             SchemaId::Id(id) => vec![IdInContext { context: context.to_owned(), id }],
             SchemaId::Guid(guid) => {
-                none_if_missing_or_unsupported(self.get(&format!("/schemas/guids/{guid}/ids")).await)?.unwrap_or_default()
+                none_if_missing_or_unsupported(self.get(&format!("/schemas/guids/{guid}/ids")).await)?
+                    .unwrap_or_default()
             }
         };
         let mut subjects = Vec::new();
@@ -181,7 +191,8 @@ impl Api {
             if !context.is_empty() {
                 target = format!("{target}&subject={}", escaped(&context));
             }
-            let uses: Vec<SchemaUse> = none_if_missing_or_unsupported(self.get(&target).await)?.unwrap_or_default();
+            let uses: Vec<SchemaUse> =
+                none_if_missing_or_unsupported(self.get(&target).await)?.unwrap_or_default();
             subjects.extend(uses.into_iter().map(|found| found.subject));
         }
         Ok(subjects)
@@ -203,7 +214,9 @@ impl Api {
         if let Some(rights) = &self.1 {
             rights.require_subject(subject)?;
         }
-        none_if_not_found(self.get(&format!("{}?deleted={include_deleted}", version_target(subject, version))).await)
+        none_if_not_found(
+            self.get(&format!("{}?deleted={include_deleted}", version_target(subject, version))).await,
+        )
     }
 
     async fn version_numbers(&self, subject: &str, include_deleted: bool) -> Result<BTreeSet<i32>, Error> {
@@ -215,7 +228,8 @@ impl Api {
     pub async fn versions(&self, subject: &str, include_deleted: bool) -> Result<Vec<SubjectVersion>, Error> {
         // List the live versions second, so that a version registered between the two calls is not mistaken for a deleted one.
         let numbers = self.version_numbers(subject, include_deleted).await?;
-        let live = if include_deleted { self.version_numbers(subject, false).await? } else { numbers.clone() };
+        let live =
+            if include_deleted { self.version_numbers(subject, false).await? } else { numbers.clone() };
         let mut all = Vec::new();
         for number in numbers {
             let version = self.version(subject, Some(number), include_deleted).await?;
@@ -263,7 +277,8 @@ impl Api {
         definition: &Definition,
     ) -> Result<Vec<String>, Error> {
         let one_version_target = format!("/compatibility{}?verbose=true", version_target(subject, version));
-        let all_versions_target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
+        let all_versions_target =
+            format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
         let verdict = match version {
             Some(_) => None,
             None => none_if_missing_or_unsupported(self.post(&all_versions_target, json!(definition)).await)?,

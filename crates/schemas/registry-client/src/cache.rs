@@ -108,7 +108,8 @@ impl Cache {
     pub(crate) fn set_listing(&mut self, ids: Vec<SchemaId>, now: Duration) {
         let numbers = ids.iter().filter_map(|id| if let SchemaId::Id(id) = id { Some(*id) } else { None });
         let highest = numbers.max().unwrap_or(0);
-        self.listing = Some(IdListing { ids: ids.into_iter().collect(), highest, expires: now + FAILURE_TTL });
+        self.listing =
+            Some(IdListing { ids: ids.into_iter().collect(), highest, expires: now + FAILURE_TTL });
     }
 
     /// Returns true if a fresh listing shows that `id` does not exist.

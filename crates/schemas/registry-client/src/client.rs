@@ -158,7 +158,10 @@ impl RegistryClient {
         let cache = self.cache.lock();
         cache.schema(context, id).map(Ok).or_else(|| {
             let now = self.clock.monotonic();
-            cache.failure(context, id, now).or_else(|| cache.rules_out(id, now).then(|| unknown_schema_error(id))).map(Err)
+            cache
+                .failure(context, id, now)
+                .or_else(|| cache.rules_out(id, now).then(|| unknown_schema_error(id)))
+                .map(Err)
         })
     }
 

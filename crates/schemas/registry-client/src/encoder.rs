@@ -74,8 +74,9 @@ impl Encoders {
         let found = registry.version(&subject, version).await?;
         let version = found.ok_or_else(|| Error::no_version(&subject, version))?;
         if message.is_some() {
-            let invalid =
-                |reason| Error::Invalid(format!("version {} of subject {subject}: {reason}", version.version));
+            let invalid = |reason| {
+                Error::Invalid(format!("version {} of subject {subject}: {reason}", version.version))
+            };
             if version.schema.kind() != SchemaType::Protobuf {
                 return Err(invalid("only Protobuf schemas have messages to choose from".to_owned()));
             }

@@ -56,13 +56,16 @@ fn parse(text: &str) -> Result<(Url, Option<Vec<u8>>), UrlError> {
     if rest.contains("://") {
         return Err(UrlError::List);
     }
-    let (credentials, address) = rest.rsplit_once('@').map_or((None, rest), |(credentials, address)| (Some(credentials), address));
+    let (credentials, address) =
+        rest.rsplit_once('@').map_or((None, rest), |(credentials, address)| (Some(credentials), address));
     let url = Url::parse(&format!("{scheme}://{address}"))?;
     if url.query().is_some() || url.fragment().is_some() {
         return Err(UrlError::QueryOrFragment);
     }
     let decoded = |credentials: &str| {
-        percent_decode_str(credentials).chain((!credentials.contains(':')).then_some(b':')).collect::<Vec<_>>()
+        percent_decode_str(credentials)
+            .chain((!credentials.contains(':')).then_some(b':'))
+            .collect::<Vec<_>>()
     };
     Ok((url, credentials.map(decoded)))
 }
@@ -98,7 +101,8 @@ impl Endpoint {
             response_bytes_max: RESPONSE_BYTES_MAX,
             idle_connections_max: IDLE_CONNECTIONS_MAX,
         };
-        let authorization = credentials.map(|credentials| format!("Basic {}", BASE64_STANDARD.encode(credentials)));
+        let authorization =
+            credentials.map(|credentials| format!("Basic {}", BASE64_STANDARD.encode(credentials)));
         Ok(Self { client: Client::new(env, options), url, authorization })
     }
 

@@ -33,7 +33,8 @@ pub(crate) async fn parse(
 ) -> Result<(Arc<Schema>, usize), Error> {
     let mut bytes = definition.schema.len();
     let mut current = PendingSchema { key: (context.to_owned(), 0), definition, imports: Vec::new() };
-    let (mut referrers, mut parsed) = (Vec::<PendingSchema>::new(), HashMap::<VersionKey, Arc<Schema>>::new());
+    let (mut referrers, mut parsed) =
+        (Vec::<PendingSchema>::new(), HashMap::<VersionKey, Arc<Schema>>::new());
     loop {
         let Some(reference) = current.definition.references.get(current.imports.len()) else {
             let PendingSchema { key, definition, imports } = current;
@@ -67,7 +68,8 @@ pub(crate) async fn parse(
         let version = api.version(&key.0, number, number.is_some()).await?;
         let definition = version.ok_or_else(|| invalid_reference(&key, "does not exist"))?.definition;
         bytes += definition.schema.len();
-        referrers.push(std::mem::replace(&mut current, PendingSchema { key, definition, imports: Vec::new() }));
+        referrers
+            .push(std::mem::replace(&mut current, PendingSchema { key, definition, imports: Vec::new() }));
     }
 }
 

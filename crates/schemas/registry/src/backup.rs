@@ -78,7 +78,9 @@ impl Registry {
                     stack.push((subject.clone(), version, true));
                     for reference in &version.content.references {
                         let target = qualify(split(&subject).0, &reference.subject);
-                        stack.extend(self.version(&target, reference.version).map(|found| (target, found, false)));
+                        stack.extend(
+                            self.version(&target, reference.version).map(|found| (target, found, false)),
+                        );
                     }
                 }
             }
@@ -135,7 +137,8 @@ impl Registry {
                 check_subject(subject)?;
                 let context = split(subject).0;
                 let content = self.guid_of(context, id).and_then(|guid| self.content(&guid));
-                let is_complete = content.is_some_and(|content| self.references_resolve(context, content, true));
+                let is_complete =
+                    content.is_some_and(|content| self.references_resolve(context, content, true));
                 match self.version(subject, number) {
                     None if is_complete && number > 0 => Ok(true),
                     None => Err(RestoreError::IncompleteVersion { subject: subject.clone(), number }),

@@ -177,7 +177,9 @@ impl Command {
     pub fn space_bytes(&self) -> Option<u64> {
         let bytes = match self {
             Self::Restore(piece) => piece.len(),
-            Self::Register(registration) => registration.content.bytes() + 3 * registration.subject.len() + 4 * REPLACED_VERSIONS_MAX,
+            Self::Register(registration) => {
+                registration.content.bytes() + 3 * registration.subject.len() + 4 * REPLACED_VERSIONS_MAX
+            }
             // A soft deletion counts as freeing space too, because it must precede a permanent deletion.
             Self::Delete(_) => return None,
             Self::Configure { scope, .. } | Self::SetMode { scope, .. } => scope.len(),

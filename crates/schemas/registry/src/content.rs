@@ -66,7 +66,8 @@ impl Content {
 
     /// Returns an upper bound on the content's encoded size, in bytes.
     pub fn bytes(&self) -> usize {
-        let references = self.references.iter().map(|reference| reference.name.len() + reference.subject.len() + 32);
+        let references =
+            self.references.iter().map(|reference| reference.name.len() + reference.subject.len() + 32);
         let opaque = self.metadata.iter().chain(&self.rule_set).map(String::len);
         64 + self.text.len() + references.chain(opaque).sum::<usize>()
     }

@@ -89,7 +89,9 @@ impl Registry {
         if registration.content.bytes() > CONTENT_BYTES_MAX {
             return Err(Refusal::Invalid(format!("the schema has more than {CONTENT_BYTES_MAX} bytes")));
         }
-        if let Some(SchemaUse { id, version, .. }) = self.find_registered(subject, guid, registration.id, registration.version) {
+        if let Some(SchemaUse { id, version, .. }) =
+            self.find_registered(subject, guid, registration.id, registration.version)
+        {
             let edit = self.imported_guid_edit(&registration)?;
             if edit.is_some() {
                 self.check_mode(subject, is_import)?;
@@ -97,7 +99,9 @@ impl Registry {
             return Ok((edit.into_iter().collect(), Outcome::Registered { id, version }));
         }
         self.check_mode(subject, is_import)?;
-        if !self.references_resolve(context, &registration.content, is_import) || !is_import && !self.preconditions_hold(&registration) {
+        if !self.references_resolve(context, &registration.content, is_import)
+            || !is_import && !self.preconditions_hold(&registration)
+        {
             return Ok((Vec::new(), Outcome::Stale));
         }
         let id = self.choose_id(context, guid, registration.id)?;
@@ -118,7 +122,8 @@ impl Registry {
             created_ms: registration.now_ms,
         });
         // As in Confluent's registry, registering a schema again replaces the subject's soft-deleted versions of that schema.
-        let replaced = self.uses_in_subject(guid, subject).filter(|old| !is_import && old.deleted && old.id == id);
+        let replaced =
+            self.uses_in_subject(guid, subject).filter(|old| !is_import && old.deleted && old.id == id);
         let replaced = replaced.filter(|old| self.referrers(subject, old.version).next().is_none());
         let numbers: Vec<_> = replaced.map(|old| old.version).take(REPLACED_VERSIONS_MAX).collect();
         if !numbers.is_empty() {
@@ -137,9 +142,13 @@ impl Registry {
         Ok(is_new.then(|| Edit::ImportedGuid { context: context.to_owned(), id, guid }))
     }
 
-    fn preconditions_hold(&self, Registration { subject, content, preconditions, .. }: &Registration) -> bool {
+    fn preconditions_hold(
+        &self,
+        Registration { subject, content, preconditions, .. }: &Registration,
+    ) -> bool {
         let latest = self.latest(subject).map(|latest| &latest.content);
-        let to_check = self.versions_to_check(subject, preconditions.level).map(|version| version.content.guid());
+        let to_check =
+            self.versions_to_check(subject, preconditions.level).map(|version| version.content.guid());
         self.level(subject) == preconditions.level
             && self.lenient(subject).unwrap_or(false) == preconditions.lenient
             && to_check.eq(preconditions.checked.iter().copied())
@@ -171,10 +180,12 @@ impl Registry {
         match registration.version {
             RequestedVersion::Any | RequestedVersion::Latest => next,
             RequestedVersion::Number(..1) => Err(Refusal::Invalid("versions start at 1".into())),
-            RequestedVersion::Number(number) if registration.id.is_some() => match self.version(&registration.subject, number) {
-                Some(old) if old.id != id => Err(Refusal::VersionTaken(number)),
-                _ => Ok(number),
-            },
+            RequestedVersion::Number(number) if registration.id.is_some() => {
+                match self.version(&registration.subject, number) {
+                    Some(old) if old.id != id => Err(Refusal::VersionTaken(number)),
+                    _ => Ok(number),
+                }
+            }
             RequestedVersion::Number(number) => {
                 next.and_then(|next| if next == number { Ok(next) } else { Err(Refusal::NotNext(next)) })
             }
@@ -183,15 +194,18 @@ impl Registry {
 
     fn delete(&self, Deletion { subject, versions, permanent }: Deletion) -> DecideResult {
         let should_delete = |&(number, id): &(i32, i32)| {
-            self.version(&subject, number).is_some_and(|current| current.id == id && current.deleted == permanent)
+            self.version(&subject, number)
+                .is_some_and(|current| current.id == id && current.deleted == permanent)
         };
-        let numbers: BTreeSet<_> = versions.into_iter().filter(should_delete).map(|(number, _)| number).collect();
+        let numbers: BTreeSet<_> =
+            versions.into_iter().filter(should_delete).map(|(number, _)| number).collect();
         if numbers.is_empty() {
             return Ok((Vec::new(), Outcome::Done));
         }
         self.check_writable(&subject)?;
         for &number in &numbers {
-            let mut referrers = self.referrers(&subject, number).filter(|(_, referrer)| permanent || !referrer.deleted);
+            let mut referrers =
+                self.referrers(&subject, number).filter(|(_, referrer)| permanent || !referrer.deleted);
             if referrers.any(|(name, referrer)| name != subject || !numbers.contains(&referrer.number)) {
                 return Err(Refusal::Referenced(number));
             }

@@ -40,7 +40,13 @@ impl Registry {
     ///
     /// # Errors
     /// If `guid` identifies a different schema, or the id was imported with a different GUID.
-    pub fn needs_imported_guid(&self, context: &str, id: i32, own: Guid, guid: Guid) -> Result<bool, GuidConflict> {
+    pub fn needs_imported_guid(
+        &self,
+        context: &str,
+        id: i32,
+        own: Guid,
+        guid: Guid,
+    ) -> Result<bool, GuidConflict> {
         let resolved = self.0.own_guids.get(&guid).copied().or_else(|| self.content(&guid).map(|_| guid));
         match self.imported_guid(context, id) {
             _ if resolved.is_some_and(|resolved| resolved != own) => {

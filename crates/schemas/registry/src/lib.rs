@@ -20,7 +20,7 @@ mod snapshot;
 mod state;
 
 pub use change::Change;
-pub use command::{Preconditions, Command, Deletion, Outcome, Refusal, Registration, RequestedVersion};
+pub use command::{Command, Deletion, Outcome, Preconditions, Refusal, Registration, RequestedVersion};
 pub use content::{CONTENT_BYTES_MAX, Content, Format, Guid, Reference, Version};
 pub use guids::GuidConflict;
 pub use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};

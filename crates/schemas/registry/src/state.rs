@@ -159,13 +159,21 @@ impl Registry {
     }
 
     /// Like [`Self::uses`], but returns only the versions in `context`.
-    pub fn uses_in_context<'a>(&'a self, guid: Guid, context: &'a str) -> impl Iterator<Item = SchemaUse<'a>> {
+    pub fn uses_in_context<'a>(
+        &'a self,
+        guid: Guid,
+        context: &'a str,
+    ) -> impl Iterator<Item = SchemaUse<'a>> {
         let from = if context.is_empty() { Name::default() } else { context.into() };
         self.0.uses_from(guid, from).take_while(move |found| split(found.subject).0 == context)
     }
 
     /// Like [`Self::uses`], but returns only the versions of `subject`.
-    pub fn uses_in_subject<'a>(&'a self, guid: Guid, subject: &'a str) -> impl Iterator<Item = SchemaUse<'a>> {
+    pub fn uses_in_subject<'a>(
+        &'a self,
+        guid: Guid,
+        subject: &'a str,
+    ) -> impl Iterator<Item = SchemaUse<'a>> {
         self.0.uses_from(guid, self.0.subject_key(subject)).take_while(move |found| found.subject == subject)
     }
 
@@ -186,7 +194,9 @@ impl Registry {
     pub(crate) fn references_resolve(&self, context: &str, content: &Content, include_deleted: bool) -> bool {
         content.references.iter().all(|reference| {
             let target = self.version(&qualify(context, &reference.subject), reference.version);
-            target.is_some_and(|target| target.content.guid() == reference.guid && (include_deleted || !target.deleted))
+            target.is_some_and(|target| {
+                target.content.guid() == reference.guid && (include_deleted || !target.deleted)
+            })
         })
     }
 
@@ -233,7 +243,12 @@ impl State {
 
     fn uses_from(&self, guid: Guid, subject: Name) -> impl Iterator<Item = SchemaUse<'_>> {
         let from = self.uses.range(use_key(guid, subject, 0)..).take_while(move |(key, _)| key.0 == guid);
-        from.map(|((_, _, subject, version), &(id, deleted))| SchemaUse { subject, version: *version, id, deleted })
+        from.map(|((_, _, subject, version), &(id, deleted))| SchemaUse {
+            subject,
+            version: *version,
+            id,
+            deleted,
+        })
     }
 
     /// Applies one edit. An edit that fails changes nothing. A salvage skips the snapshot pairs that fail with
@@ -252,14 +267,17 @@ impl State {
             }
             Edit::ImportedGuid { context, id, guid } => {
                 let own = self.ids.get(context.as_str()).and_then(|ids| ids.get(id));
-                self.own_guids
-                    .insert(*guid, *own.ok_or(Corrupt::MissingReferent("an imported GUID of an id that is not there"))?);
+                self.own_guids.insert(
+                    *guid,
+                    *own.ok_or(Corrupt::MissingReferent("an imported GUID of an id that is not there"))?,
+                );
                 self.imported_guids.entry(context.as_str().into()).or_default().insert(*id, *guid);
             }
             &Edit::Version { ref subject, number, id, deleted, created_ms } => {
                 let guid = self.ids.get(split(subject).0).and_then(|ids| ids.get(&id));
                 let content = guid.and_then(|guid| self.contents.get(guid)).cloned();
-                let content = content.ok_or(Corrupt::MissingReferent("a version of a schema that is not there"))?;
+                let content =
+                    content.ok_or(Corrupt::MissingReferent("a version of a schema that is not there"))?;
                 let name = self.subject_key(subject);
                 // The version number can belong to another schema only if the change that removed that version was lost.
                 let old = self.versions.get(&(name.clone(), number));
@@ -327,7 +345,9 @@ impl State {
     /// Returns the entries of the `referrers` index for the references that `version` makes.
     fn referrer_entries(&self, subject: &Name, version: &Version) -> Vec<(VersionKey, VersionKey)> {
         let targets = version.content.references.iter();
-        let targets = targets.map(|reference| (self.subject_key(&qualify(split(subject).0, &reference.subject)), reference.version));
+        let targets = targets.map(|reference| {
+            (self.subject_key(&qualify(split(subject).0, &reference.subject)), reference.version)
+        });
         targets.map(|target| (target, (subject.clone(), version.number))).collect()
     }
 }

@@ -48,8 +48,9 @@ impl ProtobufSchema {
         let Some(descriptor) = decode_base64_descriptor(text) else {
             return Self::from_compiled(text.to_owned(), &compile::from_text(text, imports)?);
         };
-        let print =
-            |preload_meta| print::file(&compile::from_descriptor(&descriptor, imports, preload_meta)?, Style::Stored);
+        let print = |preload_meta| {
+            print::file(&compile::from_descriptor(&descriptor, imports, preload_meta)?, Style::Stored)
+        };
         let text = print(false).or_else(|error| print(true).map_err(|_| error))?;
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(InvalidSchema(format!(

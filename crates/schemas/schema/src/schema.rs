@@ -219,8 +219,12 @@ impl Schema {
     fn compare(&self, writer: &Self, policy: Policy) -> Vec<String> {
         let mut reasons = match (&self.parsed, &writer.parsed) {
             (ParsedSchema::Avro(reader), ParsedSchema::Avro(writer)) => reader.incompatibilities(writer),
-            (ParsedSchema::Protobuf(reader), ParsedSchema::Protobuf(writer)) => reader.incompatibilities(writer),
-            (ParsedSchema::Json(reader), ParsedSchema::Json(writer)) => reader.incompatibilities(writer, policy),
+            (ParsedSchema::Protobuf(reader), ParsedSchema::Protobuf(writer)) => {
+                reader.incompatibilities(writer)
+            }
+            (ParsedSchema::Json(reader), ParsedSchema::Json(writer)) => {
+                reader.incompatibilities(writer, policy)
+            }
             _ => vec![format!(
                 "the reader is {}, and the writer is {}",
                 self.kind().name(),
@@ -251,8 +255,12 @@ impl Schema {
             &self.parsed,
             reader.filter(|reader| !std::ptr::eq(*reader, self)).map(|reader| &reader.parsed),
         ) {
-            (ParsedSchema::Avro(writer), Some(ParsedSchema::Avro(reader))) => writer.decode(body, Some(reader)),
-            (ParsedSchema::Protobuf(writer), Some(ParsedSchema::Protobuf(reader))) => writer.decode(body, Some(reader)),
+            (ParsedSchema::Avro(writer), Some(ParsedSchema::Avro(reader))) => {
+                writer.decode(body, Some(reader))
+            }
+            (ParsedSchema::Protobuf(writer), Some(ParsedSchema::Protobuf(reader))) => {
+                writer.decode(body, Some(reader))
+            }
             (ParsedSchema::Avro(writer), _) => writer.decode(body, None),
             (ParsedSchema::Protobuf(writer), _) => writer.decode(body, None),
             (ParsedSchema::Json(writer), _) => writer.decode(body),

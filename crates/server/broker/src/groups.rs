@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use klamm_env::Env;
 use klamm_group::{
-    Answer, ConsumerConfig, ClassicGroupDescription, Event, GroupConfig, GroupState, GroupType, GroupListing, Token,
+    Answer, ClassicGroupDescription, ConsumerConfig, Event, GroupConfig, GroupListing, GroupState, GroupType,
+    Token,
 };
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
@@ -78,7 +79,10 @@ impl GroupShard {
     }
 
     /// Groups as the coordinator knows them; None for those that are not there.
-    pub(crate) async fn describe(&self, groups: Vec<String>) -> Result<Vec<Option<ClassicGroupDescription>>, ErrorCode> {
+    pub(crate) async fn describe(
+        &self,
+        groups: Vec<String>,
+    ) -> Result<Vec<Option<ClassicGroupDescription>>, ErrorCode> {
         self.send(|reply| Asked::Describe(groups, reply)).await
     }
 

@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::future::join_all;
 use klamm_cluster::{
-    Cluster, Command, IdTaken, Registration, Reply, BrokerStatus,
+    BrokerStatus, Cluster, Command, IdTaken, Registration, Reply,
     balancing::{Balancer, CounterReading},
 };
 use klamm_env::{CLOCK_SKEW_MAX_MS, LogLimit, watch};

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use klamm_cluster::{Cluster, Command, IdTaken, BrokerStatus};
+use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken};
 use klamm_env::{Backoff, LogLimit};
 use klamm_model::{BrokerId, Bug, Epoch, FormatLevel, ShardId, Slot, planted};
 use klamm_peer::{PeerError, Unreachable};

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use klamm_broker::Parts;
-use klamm_cluster::{Cluster, Command, IdTaken, Registration, Reply, BrokerStatus};
+use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken, Registration, Reply};
 use klamm_env::{Backoff, Env, Listener};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
 use klamm_peer::{Limits, Member as Peer, PeerAddress, PeerError, Peers, Secret};
@@ -351,7 +351,11 @@ async fn begin(
         // Before the cluster begins, so that a crash between the two leaves none at another level.
         commands.push(Command::RaiseFormatLevel(settings.initial_format_level));
     }
-    commands.push(Command::Initialize { id: env.entropy.bytes16(), classes: settings.classes.clone(), groups });
+    commands.push(Command::Initialize {
+        id: env.entropy.bytes16(),
+        classes: settings.classes.clone(),
+        groups,
+    });
     commands.extend(settings.classes.iter().map(|class| Command::EnsureShards(*class, 1)));
     // Nobody else can have come to a store that is not shared.
     let is_alone = !stores.are_shared();

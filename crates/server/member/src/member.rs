@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_broker::{Broker, KINDS_FROM, Others};
-use klamm_cluster::{Cluster, Command, BrokerStatus};
+use klamm_cluster::{BrokerStatus, Cluster, Command};
 use klamm_env::{Backoff, ClusterTime};
 use klamm_machine::PayloadReader;
 use klamm_model::{BrokerId, Replica, ShardId, StorageClass};

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use klamm_cluster::{Cluster, Command, BrokerStatus};
+use klamm_cluster::{BrokerStatus, Cluster, Command};
 use klamm_model::{BrokerId, Epoch, ShardId};
 use klamm_shard::{Shard, ShardError};
 use tokio::time::timeout;

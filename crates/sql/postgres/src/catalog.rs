@@ -35,8 +35,8 @@ impl Dialect for PostgresDialect {
         // `setup_pg_catalog` replaces the session's type planner with its own, so save ours and chain the two.
         let session_planner = SessionStateBuilder::new_from_existing(context.state()).type_planner().take();
         setup_pg_catalog(context, CATALOG, EmptyContextProvider).map_err(|error| *error)?;
-        let state =
-            SessionStateBuilder::new_from_existing(context.state()).with_type_planner(Arc::new(ChainedTypePlanner(session_planner)));
+        let state = SessionStateBuilder::new_from_existing(context.state())
+            .with_type_planner(Arc::new(ChainedTypePlanner(session_planner)));
         *context.state_ref().write() = state.build();
         let user = caller.name().trim_start_matches("User:").to_owned();
         for (name, text) in [
@@ -83,7 +83,8 @@ impl Dialect for PostgresDialect {
             ["from" | "join", table] => table.starts_with("pg_"),
             _ => false,
         };
-        if !matches!(words.first(), Some(&("select" | "with"))) || !words.windows(2).any(is_system_reference) {
+        if !matches!(words.first(), Some(&("select" | "with"))) || !words.windows(2).any(is_system_reference)
+        {
             return None;
         }
         if let Some(equivalent) = reflection::replacement_query(statement) {
@@ -97,7 +98,9 @@ impl Dialect for PostgresDialect {
             .replace("typreceive != 0", "typreceive != '-'")
             .replace("typsend != 0", "typsend != '-'");
         // JDBC qualifies each operator with its schema. Strip the qualification.
-        let unqualify = |text: String, operator: &&str| text.replace(&format!("OPERATOR(pg_catalog.{operator})"), operator);
+        let unqualify = |text: String, operator: &&str| {
+            text.replace(&format!("OPERATOR(pg_catalog.{operator})"), operator)
+        };
         self.0.parse(&["=", "<>", "~", "!~", "~~", "||"].iter().fold(text, unqualify)).ok()?.pop()
     }
 }

@@ -30,8 +30,8 @@ use crate::{
     decode,
     local::Command,
     reflection, types,
-    upload::{UPLOAD_BYTES_MAX, CopyUpload},
-    wire::{Input, MESSAGE_BYTES_MAX, Output, Wire, sql_to_wire_error, user_error, stale_plan_error},
+    upload::{CopyUpload, UPLOAD_BYTES_MAX},
+    wire::{Input, MESSAGE_BYTES_MAX, Output, Wire, sql_to_wire_error, stale_plan_error, user_error},
 };
 
 /// The memory limit for one connection's prepared statements. Each is charged for its text plus [`STATEMENT_OVERHEAD_BYTES`].
@@ -93,7 +93,11 @@ impl QueryHandler {
                     continue;
                 }
                 // Discard the remaining messages of a `COPY` that has already failed.
-                Ok(FrontendMessage::CopyData(_) | FrontendMessage::CopyDone(_) | FrontendMessage::CopyFail(_)) => continue,
+                Ok(
+                    FrontendMessage::CopyData(_)
+                    | FrontendMessage::CopyDone(_)
+                    | FrontendMessage::CopyFail(_),
+                ) => continue,
                 Ok(_) if skips_to_sync => continue,
                 Ok(message) => message,
                 Err(error) => return output.send_error("FATAL", error).await,
@@ -119,7 +123,12 @@ impl QueryHandler {
     }
 
     /// Handles one message. If it starts a `COPY … FROM STDIN`, also receives and inserts the rows that follow.
-    async fn handle_with_upload(&mut self, message: FrontendMessage, input: &mut Input, output: &mut Output) -> PgWireResult<()> {
+    async fn handle_with_upload(
+        &mut self,
+        message: FrontendMessage,
+        input: &mut Input,
+        output: &mut Output,
+    ) -> PgWireResult<()> {
         tokio::select! { biased;
             outcome = self.handle_message(message, output) => outcome?,
             disconnected = input.closed() => return Err(disconnected.into()),
@@ -152,8 +161,11 @@ impl QueryHandler {
         if self.transaction_has_writes.is_none() {
             self.portals.clear();
         }
-        let status =
-            if self.transaction_has_writes.is_some() { TransactionStatus::Transaction } else { TransactionStatus::Idle };
+        let status = if self.transaction_has_writes.is_some() {
+            TransactionStatus::Transaction
+        } else {
+            TransactionStatus::Idle
+        };
         output.send(BackendMessage::ReadyForQuery(ReadyForQuery::new(status))).await
     }
 
@@ -188,7 +200,9 @@ impl QueryHandler {
             FrontendMessage::Parse(parse) => {
                 self.prepare(parse).await.map(|()| BackendMessage::ParseComplete(ParseComplete::new()))?
             }
-            FrontendMessage::Bind(bind) => self.bind(bind).map(|()| BackendMessage::BindComplete(BindComplete::new()))?,
+            FrontendMessage::Bind(bind) => {
+                self.bind(bind).map(|()| BackendMessage::BindComplete(BindComplete::new()))?
+            }
             FrontendMessage::Describe(describe) if describe.target_type == TARGET_TYPE_BYTE_STATEMENT => {
                 let prepared = self.prepared_statement(&describe.name)?;
                 output
@@ -206,8 +220,11 @@ impl QueryHandler {
                     (&portal.command, &portal.columns, &portal.cursor)
                     && !statement.words().starts_with(&["explain"])
                 {
-                    let result =
-                        self.session.run(statement.clone(), portal.values.clone()).await.map_err(sql_to_wire_error)?;
+                    let result = self
+                        .session
+                        .run(statement.clone(), portal.values.clone())
+                        .await
+                        .map_err(sql_to_wire_error)?;
                     if portal.formats.len() > 1 {
                         portal.check_columns(&result)?;
                     }
@@ -262,11 +279,14 @@ impl QueryHandler {
         for (declared, oid) in declared.iter_mut().zip(&parse.type_oids) {
             *declared = Type::from_oid(*oid).filter(|known| *known != Type::UNKNOWN).or(declared.take());
         }
-        let declared_arrow_types = declared.iter().map(|declared| types::arrow_type(declared.as_ref()?)).collect();
+        let declared_arrow_types =
+            declared.iter().map(|declared| types::arrow_type(declared.as_ref()?)).collect();
         let description = match &command {
-            Command::Sql(statement) => {
-                self.session.describe(statement.clone(), declared_arrow_types).await.map_err(sql_to_wire_error)?
-            }
+            Command::Sql(statement) => self
+                .session
+                .describe(statement.clone(), declared_arrow_types)
+                .await
+                .map_err(sql_to_wire_error)?,
             _ => Description::default(),
         };
         let inferred = description.parameters.iter().enumerate();
@@ -287,7 +307,8 @@ impl QueryHandler {
         {
             return Err(user_error("54000", "the connection has too many prepared statements; close some"));
         }
-        self.statements.insert(parse.name, Arc::new(PreparedStatement { command, description, parameters, bytes }));
+        self.statements
+            .insert(parse.name, Arc::new(PreparedStatement { command, description, parameters, bytes }));
         Ok(())
     }
 
@@ -296,7 +317,8 @@ impl QueryHandler {
         if self.portals.len() == PORTALS_MAX {
             return Err(user_error("54000", "the connection has too many open results; close some"));
         }
-        let PreparedStatement { command, description, parameters, .. } = &*self.prepared_statement(&bind.statement_name)?;
+        let PreparedStatement { command, description, parameters, .. } =
+            &*self.prepared_statement(&bind.statement_name)?;
         let values = decode::parameters(&bind, parameters)?;
         self.portals.insert(
             bind.portal_name,
@@ -323,7 +345,9 @@ impl Portal {
                 .collect()
         };
         match &self.columns {
-            Some(expected) if wire_columns(expected) != wire_columns(result.schema()) => Err(stale_plan_error()),
+            Some(expected) if wire_columns(expected) != wire_columns(result.schema()) => {
+                Err(stale_plan_error())
+            }
             _ => Ok(()),
         }
     }

@@ -84,7 +84,8 @@ impl CopyStatement {
             "SELECT {} FROM {table_name}",
             if names.is_empty() { "*".to_owned() } else { names.join(", ") }
         );
-        let query = Statement::one(query.map_or(&select_from_table, |(query, _)| query)).map_err(sql_to_wire_error)?;
+        let query = Statement::one(query.map_or(&select_from_table, |(query, _)| query))
+            .map_err(sql_to_wire_error)?;
         if !matches!(
             query.words().first(),
             Some(&("select" | "with" | "values" | "from" | "show" | "explain" | "describe"))
@@ -99,8 +100,9 @@ impl CopyStatement {
 
 impl CopyLayout {
     fn from_options(options: &[CopyOption], legacy: &[CopyLegacyOption]) -> PgWireResult<Self> {
-        let unsupported =
-            |option: &dyn ToString| user_error("0A000", format!("COPY does not support {}", option.to_string()));
+        let unsupported = |option: &dyn ToString| {
+            user_error("0A000", format!("COPY does not support {}", option.to_string()))
+        };
         let (mut format, mut delimiter, mut quote, mut null, mut has_header) =
             (CopyFormat::Text, None, '"', None, false);
         for option in options {
@@ -140,7 +142,8 @@ impl CopyLayout {
                 other => return Err(unsupported(other)),
             }
         }
-        let (default_delimiter, default_null) = if format == CopyFormat::Csv { (',', "") } else { ('\t', "\\N") };
+        let (default_delimiter, default_null) =
+            if format == CopyFormat::Csv { (',', "") } else { ('\t', "\\N") };
         let delimiter = delimiter.unwrap_or(default_delimiter);
         let is_allowed =
             |symbol: char| symbol.is_ascii() && !symbol.is_ascii_alphanumeric() && !"\\\r\n".contains(symbol);
@@ -167,7 +170,10 @@ impl CopyLayout {
         if self.format == CopyFormat::Binary {
             let mut out = Vec::new();
             out.put_i16(columns.len() as i16);
-            return columns.iter().try_for_each(|column| column.write_length_prefixed(row, &mut out)).map(|()| out);
+            return columns
+                .iter()
+                .try_for_each(|column| column.write_length_prefixed(row, &mut out))
+                .map(|()| out);
         }
         let cell = |column: &ColumnEncoder| {
             let mut text = Vec::new();

@@ -58,7 +58,10 @@ impl Cursor {
             sent += rows.len();
             for row in rows {
                 output
-                    .enqueue(BackendMessage::DataRow(DataRow::new(BytesMut::from(Bytes::from(row)), formats.len() as i16)))
+                    .enqueue(BackendMessage::DataRow(DataRow::new(
+                        BytesMut::from(Bytes::from(row)),
+                        formats.len() as i16,
+                    )))
                     .await?;
             }
         }
@@ -67,7 +70,11 @@ impl Cursor {
 
     /// Sends all rows as the data of a `COPY … TO STDOUT`. As in PostgreSQL, each row is one message, and the binary header is part of the
     /// first. ADBC depends on that.
-    pub(crate) async fn send_copy_data(mut self, layout: &CopyLayout, output: &mut Output) -> PgWireResult<()> {
+    pub(crate) async fn send_copy_data(
+        mut self,
+        layout: &CopyLayout,
+        output: &mut Output,
+    ) -> PgWireResult<()> {
         let (width, is_binary) = (self.schema().fields().len(), layout.format == CopyFormat::Binary);
         let response = CopyOutResponse::new(is_binary.into(), width as i16, vec![is_binary.into(); width]);
         output.enqueue(BackendMessage::CopyOutResponse(response)).await?;
@@ -111,7 +118,8 @@ impl Cursor {
         let encoded = self.result.aside(move || {
             let columns = encode::columns(&rows.slice(0, count), &formats)?;
             let written = (0..count).map(|row| write(&columns, row)).collect::<PgWireResult<_>>()?;
-            let truncated: Vec<_> = columns.into_iter().filter(ColumnEncoder::lost_nanos).map(|column| column.name).collect();
+            let truncated: Vec<_> =
+                columns.into_iter().filter(ColumnEncoder::lost_nanos).map(|column| column.name).collect();
             PgWireResult::Ok((written, truncated))
         });
         let (written, truncated) = encoded.await.map_err(sql_to_wire_error)??;

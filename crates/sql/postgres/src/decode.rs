@@ -67,11 +67,18 @@ pub(crate) fn parameters(bind: &Bind, pg_types: &[Type]) -> PgWireResult<Vec<Sca
     }
     let formats = types::binary_flags(&bind.parameter_format_codes, pg_types.len())?;
     let decode_one = |index: usize| {
-        let values = column(&[bind.parameters[index].as_deref().map(<[u8]>::to_vec)], &pg_types[index], formats[index])?;
+        let values = column(
+            &[bind.parameters[index].as_deref().map(<[u8]>::to_vec)],
+            &pg_types[index],
+            formats[index],
+        )?;
         ScalarValue::try_from_array(&values, 0).map_err(ValueError::Scalar)
     };
     let invalid = |index: usize, reason: ValueError| {
-        user_error("22P02", format!("the parameter ${} is not a valid {}: {reason}", index + 1, pg_types[index]))
+        user_error(
+            "22P02",
+            format!("the parameter ${} is not a valid {}: {reason}", index + 1, pg_types[index]),
+        )
     };
     (0..pg_types.len()).map(|index| decode_one(index).map_err(|reason| invalid(index, reason))).collect()
 }
@@ -79,8 +86,10 @@ pub(crate) fn parameters(bind: &Bind, pg_types: &[Type]) -> PgWireResult<Vec<Sca
 pub(crate) fn column(cells: &[RawValue], pg_type: &Type, is_binary: bool) -> Result<ArrayRef, ValueError> {
     let data_type = types::arrow_type(pg_type).ok_or(ValueError::UnsupportedType)?;
     if let Some(item) = &types::element_type(pg_type) {
-        let lists: Vec<_> = parse_each(cells, |cell| if is_binary { binary_array_elements(cell) } else { text_array_elements(cell) })
-            .map_err(ValueError::MalformedArray)?;
+        let lists: Vec<_> = parse_each(cells, |cell| {
+            if is_binary { binary_array_elements(cell) } else { text_array_elements(cell) }
+        })
+        .map_err(ValueError::MalformedArray)?;
         let offsets = OffsetBuffer::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));
         let nulls = lists.iter().map(Option::is_some).collect();
         let items = column(&lists.into_iter().flatten().flatten().collect::<Vec<_>>(), item, is_binary)?;
@@ -124,7 +133,9 @@ fn from_binary(cells: &[RawValue], pg_type: &Type, data_type: &DataType) -> Resu
         Type::INT2 => parse_fixed_width::<Int16Type, 2>(cells, |bytes| Some(i16::from_be_bytes(bytes)))?,
         Type::INT4 => parse_fixed_width::<Int32Type, 4>(cells, |bytes| Some(i32::from_be_bytes(bytes)))?,
         Type::INT8 => parse_fixed_width::<Int64Type, 8>(cells, |bytes| Some(i64::from_be_bytes(bytes)))?,
-        Type::OID => parse_fixed_width::<Int64Type, 4>(cells, |bytes| Some(u32::from_be_bytes(bytes).into()))?,
+        Type::OID => {
+            parse_fixed_width::<Int64Type, 4>(cells, |bytes| Some(u32::from_be_bytes(bytes).into()))?
+        }
         Type::FLOAT4 => parse_fixed_width::<Float32Type, 4>(cells, |bytes| Some(f32::from_be_bytes(bytes)))?,
         Type::FLOAT8 => parse_fixed_width::<Float64Type, 8>(cells, |bytes| Some(f64::from_be_bytes(bytes)))?,
         Type::NUMERIC => return Ok(exact_numbers(&parse_each::<_, Vec<_>>(cells, numeric::decode)?)?),
@@ -134,9 +145,9 @@ fn from_binary(cells: &[RawValue], pg_type: &Type, data_type: &DataType) -> Resu
                 .filter(|days| is_finite((*days).into(), i32::MAX.into()))?
                 .checked_add(EPOCH_DAYS)
         })?,
-        Type::TIME => {
-            parse_fixed_width::<Time64NanosecondType, 8>(cells, |bytes| i64::from_be_bytes(bytes).checked_mul(1000))?
-        }
+        Type::TIME => parse_fixed_width::<Time64NanosecondType, 8>(cells, |bytes| {
+            i64::from_be_bytes(bytes).checked_mul(1000)
+        })?,
         Type::TIMESTAMP | Type::TIMESTAMPTZ => parse_fixed_width::<Int64Type, 8>(cells, |bytes| {
             Some(i64::from_be_bytes(bytes))
                 .filter(|micros| is_finite(*micros, i64::MAX))?

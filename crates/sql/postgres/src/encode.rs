@@ -40,14 +40,19 @@ pub(crate) struct ColumnEncoder {
 
 /// Creates an encoder for each column of `rows`. `formats` has one flag per column, which is true for the binary format.
 pub(crate) fn columns(rows: &RecordBatch, formats: &[bool]) -> PgWireResult<Vec<ColumnEncoder>> {
-    let rows = as_text(rows, |data_type| types::postgres_equivalent(data_type).is_none()).map_err(sql_to_wire_error)?;
+    let rows = as_text(rows, |data_type| types::postgres_equivalent(data_type).is_none())
+        .map_err(sql_to_wire_error)?;
     let inputs = rows.schema_ref().fields().iter().zip(rows.columns()).zip(formats);
-    inputs.map(|((field, values), is_binary)| {
-        ColumnEncoder::new(field.name(), values, *is_binary, Rc::default()).map_err(|error| {
-            user_error("22000", format!("the column {} can't be sent: {error}; cast it to text", field.name()))
+    inputs
+        .map(|((field, values), is_binary)| {
+            ColumnEncoder::new(field.name(), values, *is_binary, Rc::default()).map_err(|error| {
+                user_error(
+                    "22000",
+                    format!("the column {} can't be sent: {error}; cast it to text", field.name()),
+                )
+            })
         })
-    })
-    .collect()
+        .collect()
 }
 
 impl ColumnEncoder {
@@ -62,7 +67,12 @@ impl ColumnEncoder {
             DataType::Null => strict_cast(values, &DataType::Utf8)?,
             _ => Arc::clone(values),
         };
-        Ok(Self { name: name.to_owned(), write: value_writer(&values, is_binary, &lost_nanos)?, values, lost_nanos })
+        Ok(Self {
+            name: name.to_owned(),
+            write: value_writer(&values, is_binary, &lost_nanos)?,
+            values,
+            lost_nanos,
+        })
     }
 
     /// Returns true if any value written so far was truncated to microseconds.
@@ -107,7 +117,11 @@ fn put(out: &mut Vec<u8>, bytes: impl AsRef<[u8]>) -> Option<()> {
     out.write_all(bytes.as_ref()).ok()
 }
 
-fn value_writer(values: &ArrayRef, is_binary: bool, lost_nanos: &Rc<Cell<bool>>) -> Result<ValueWriter, ArrowError> {
+fn value_writer(
+    values: &ArrayRef,
+    is_binary: bool,
+    lost_nanos: &Rc<Cell<bool>>,
+) -> Result<ValueWriter, ArrowError> {
     let pg_type = types::wire_type(values.data_type());
     if let Some(item) = &types::element_type(&pg_type) {
         return array_writer(values, item, is_binary, lost_nanos);
@@ -134,13 +148,21 @@ fn value_writer(values: &ArrayRef, is_binary: bool, lost_nanos: &Rc<Cell<bool>>)
         Type::FLOAT4 => {
             let typed = cast_to_primitive::<Float32Type>(values)?;
             Box::new(move |row, out| {
-                if is_binary { put(out, typed.value(row).to_be_bytes()) } else { write_float(typed.value(row), out) }
+                if is_binary {
+                    put(out, typed.value(row).to_be_bytes())
+                } else {
+                    write_float(typed.value(row), out)
+                }
             })
         }
         Type::FLOAT8 => {
             let typed = cast_to_primitive::<Float64Type>(values)?;
             Box::new(move |row, out| {
-                if is_binary { put(out, typed.value(row).to_be_bytes()) } else { write_float(typed.value(row), out) }
+                if is_binary {
+                    put(out, typed.value(row).to_be_bytes())
+                } else {
+                    write_float(typed.value(row), out)
+                }
             })
         }
         Type::NUMERIC => decimal_writer(values, is_binary)?,
@@ -210,7 +232,12 @@ fn time_writer(
     // Splits the value in a row into months, days and nanoseconds.
     let parts: Box<dyn Fn(usize) -> (i32, i32, i128)> = match values.data_type() {
         DataType::Time32(_) => {
-            return time_writer(&strict_cast(values, &DataType::Time64(TimeUnit::Microsecond))?, pg_type, is_binary, lost_nanos);
+            return time_writer(
+                &strict_cast(values, &DataType::Time64(TimeUnit::Microsecond))?,
+                pg_type,
+                is_binary,
+                lost_nanos,
+            );
         }
         DataType::Timestamp(unit, _) | DataType::Time64(unit) | DataType::Duration(unit) => {
             let unit_nanos = match unit {
@@ -304,9 +331,10 @@ fn array_writer(
     lost_nanos: &Rc<Cell<bool>>,
 ) -> Result<ValueWriter, ArrowError> {
     let lists = match values.data_type() {
-        DataType::LargeList(field) | DataType::FixedSizeList(field, _) => {
-            strict_cast(values, &DataType::List(Arc::new(Field::new_list_field(field.data_type().clone(), true))))?
-        }
+        DataType::LargeList(field) | DataType::FixedSizeList(field, _) => strict_cast(
+            values,
+            &DataType::List(Arc::new(Field::new_list_field(field.data_type().clone(), true))),
+        )?,
         _ => Arc::clone(values),
     };
     let (lists, oid) = (lists.as_list::<i32>().clone(), item.oid());

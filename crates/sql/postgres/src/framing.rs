@@ -18,7 +18,11 @@ pub(crate) enum FrameError {
 
 /// Returns true if `bytes` starts with a complete, well-formed message. `has_kind` is false for the first messages of a connection, which
 /// have no type byte.
-pub(crate) fn has_complete_message(mut bytes: &[u8], has_kind: bool, bytes_max: usize) -> Result<bool, FrameError> {
+pub(crate) fn has_complete_message(
+    mut bytes: &[u8],
+    has_kind: bool,
+    bytes_max: usize,
+) -> Result<bool, FrameError> {
     let (Ok(kind), Ok(length)) = (has_kind.then(|| bytes.try_get_u8()).transpose(), bytes.try_get_u32())
     else {
         return Ok(false);
@@ -42,9 +46,12 @@ impl RemainingBytes<'_> {
             None => self.skip_startup(),
             Some(b'Q' | b'p' | b'f') => self.skip_cstring(),
             Some(b'P') => self.skip_cstring()?.skip_cstring()?.skip_list(|rest| rest.skip(4)),
-            Some(b'B') => {
-                self.skip_cstring()?.skip_cstring()?.skip_list(|rest| rest.skip(2))?.skip_list(Self::skip_value)?.skip_list(|rest| rest.skip(2))
-            }
+            Some(b'B') => self
+                .skip_cstring()?
+                .skip_cstring()?
+                .skip_list(|rest| rest.skip(2))?
+                .skip_list(Self::skip_value)?
+                .skip_list(|rest| rest.skip(2)),
             Some(b'C' | b'D') => self.skip(1)?.skip_cstring(),
             Some(b'E') => self.skip_cstring()?.skip(4),
             Some(b'H' | b'S' | b'X' | b'c') => Some(self),

@@ -86,8 +86,12 @@ impl Postgres {
             cancel_signals: Mutex::default(),
         });
         let serve = move |connection, peer| Arc::clone(&server).serve_connection(connection, peer);
-        let on_accept_error = |error| tracing::warn!(%error, "cannot accept PostgreSQL connections; trying again");
-        Ok(Self { task: tokio::spawn(serve_each(listener, CONNECTIONS_MAX, serve, on_accept_error)), address })
+        let on_accept_error =
+            |error| tracing::warn!(%error, "cannot accept PostgreSQL connections; trying again");
+        Ok(Self {
+            task: tokio::spawn(serve_each(listener, CONNECTIONS_MAX, serve, on_accept_error)),
+            address,
+        })
     }
 
     /// Returns the address that the server listens on.
@@ -106,8 +110,9 @@ impl Server {
     async fn serve_connection(self: Arc<Self>, connection: Box<dyn Connection>, peer: SocketAddr) {
         let cancel = Arc::default();
         let served = async {
-            let admitted =
-                timeout(LOGIN_TIMEOUT, self.admit(connection, peer, &cancel)).await.map_err(io::Error::from)?;
+            let admitted = timeout(LOGIN_TIMEOUT, self.admit(connection, peer, &cancel))
+                .await
+                .map_err(io::Error::from)?;
             let Some((mut wire, identity)) = admitted? else { return Ok(()) };
             let caller = Caller { principal: Some(identity.principal.to_text()), from: peer.ip() };
             let session = self.database.session(caller, Some(self.dialect.clone()));

@@ -60,11 +60,16 @@ impl Command {
             ["set", ..] if let Some(warning) = unapplied_set_warning(&statement.to_string()) => {
                 Self::UnappliedSet(warning)
             }
-            ["set" | "reset" | "savepoint" | "release" | "unlisten", ..] => Self::Ignored(command_tag(&statement, 0)),
+            ["set" | "reset" | "savepoint" | "release" | "unlisten", ..] => {
+                Self::Ignored(command_tag(&statement, 0))
+            }
             ["show", words @ ..]
                 if let Some((name, value)) = setting(words.join("_").trim_end_matches("_level")) =>
             {
-                Self::Sql(Statement::one(&format!("SELECT '{value}' AS {}", quoted(name))).map_err(sql_to_wire_error)?)
+                Self::Sql(
+                    Statement::one(&format!("SELECT '{value}' AS {}", quoted(name)))
+                        .map_err(sql_to_wire_error)?,
+                )
             }
             _ => Self::Sql(statement),
         })
@@ -73,8 +78,10 @@ impl Command {
 
 fn unapplied_set_warning(text: &str) -> Option<String> {
     let is = |word: &str, known: &str| word.eq_ignore_ascii_case(known);
-    let words =
-        text.split(|character: char| character.is_whitespace() || character == '=').filter(|word| !word.is_empty()).skip(1);
+    let words = text
+        .split(|character: char| character.is_whitespace() || character == '=')
+        .filter(|word| !word.is_empty())
+        .skip(1);
     match &words
         .skip_while(|word| is(word, "session") || is(word, "local"))
         .filter(|word| !is(word, "to"))

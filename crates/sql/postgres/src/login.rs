@@ -67,17 +67,27 @@ impl Server {
             None => self.authenticate(&mut wire, &startup, peer).await,
         };
         match caller {
-            Ok(caller) => self.complete_login(&mut wire, &startup, cancel).await.map(|()| Some((wire, caller))),
+            Ok(caller) => {
+                self.complete_login(&mut wire, &startup, cancel).await.map(|()| Some((wire, caller)))
+            }
             Err(error) => wire.output.send_error("FATAL", error).await.map(|()| None),
         }
     }
 
-    async fn authenticate(&self, wire: &mut Wire, startup: &Startup, peer: SocketAddr) -> PgWireResult<Identity> {
+    async fn authenticate(
+        &self,
+        wire: &mut Wire,
+        startup: &Startup,
+        peer: SocketAddr,
+    ) -> PgWireResult<Identity> {
         let unknown: Vec<_> =
             startup.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
         if startup.protocol_number_minor != 0 || !unknown.is_empty() {
             wire.output
-                .enqueue(BackendMessage::NegotiateProtocolVersion(NegotiateProtocolVersion::new(3 << 16, unknown)))
+                .enqueue(BackendMessage::NegotiateProtocolVersion(NegotiateProtocolVersion::new(
+                    3 << 16,
+                    unknown,
+                )))
                 .await?;
         }
         let mut identity = self.broker.authenticate(Proof::None, peer).await;
@@ -98,7 +108,12 @@ impl Server {
         identity.map_err(|error| user_error("28P01", error.to_string()))
     }
 
-    async fn complete_login(&self, wire: &mut Wire, startup: &Startup, cancel: &Arc<Notify>) -> PgWireResult<()> {
+    async fn complete_login(
+        &self,
+        wire: &mut Wire,
+        startup: &Startup,
+        cancel: &Arc<Notify>,
+    ) -> PgWireResult<()> {
         let random = self.env.entropy.u64();
         let (id, secret) = ((random >> 33) as i32, random as i32);
         self.cancel_signals.lock().retain(|_, cancel| cancel.strong_count() > 0);
@@ -107,7 +122,10 @@ impl Server {
         wire.output.enqueue(BackendMessage::Authentication(Authentication::Ok)).await?;
         for (name, value) in SETTINGS {
             wire.output
-                .enqueue(BackendMessage::ParameterStatus(ParameterStatus::new(name.to_owned(), value.to_owned())))
+                .enqueue(BackendMessage::ParameterStatus(ParameterStatus::new(
+                    name.to_owned(),
+                    value.to_owned(),
+                )))
                 .await?;
         }
         for (name, value) in &startup.parameters {
@@ -115,6 +133,8 @@ impl Server {
                 wire.output.warn(&warning).await?;
             }
         }
-        wire.output.enqueue(BackendMessage::BackendKeyData(BackendKeyData::new(id, SecretKey::I32(secret)))).await
+        wire.output
+            .enqueue(BackendMessage::BackendKeyData(BackendKeyData::new(id, SecretKey::I32(secret))))
+            .await
     }
 }

@@ -187,9 +187,9 @@ fn string_array(values: impl Iterator<Item = impl AsRef<str>>) -> ArrayRef {
 
 fn list_columns(tables: &[Relation]) -> NamedArrays {
     let all = || {
-        tables
-            .iter()
-            .flat_map(|table| (1..).zip(&table.columns).map(move |(position, field)| (table, position, field)))
+        tables.iter().flat_map(|table| {
+            (1..).zip(&table.columns).map(move |(position, field)| (table, position, field))
+        })
     };
     vec![
         ("relation", string_array(all().map(|(table, ..)| &table.name))),

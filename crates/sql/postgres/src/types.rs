@@ -53,7 +53,11 @@ pub(crate) fn postgres_equivalent(data_type: &DataType) -> Option<Type> {
         D::Interval(_) | D::Duration(_) => Type::INTERVAL,
         D::Dictionary(_, values) => return postgres_equivalent(values),
         D::List(element) | D::LargeList(element) | D::FixedSizeList(element, _) => {
-            let element = if element.data_type().is_null() { Type::TEXT } else { postgres_equivalent(element.data_type())? };
+            let element = if element.data_type().is_null() {
+                Type::TEXT
+            } else {
+                postgres_equivalent(element.data_type())?
+            };
             TYPES.into_iter().find(|(known, ..)| *known == element)?.1
         }
         _ => return None,
@@ -138,7 +142,15 @@ pub(crate) fn row_description(schema: &Schema, codes: &[i16]) -> PgWireResult<Ro
                 _ => -1,
             };
             let name = field.name().replace('\0', "\\0");
-            FieldDescription::new(name, 0, 0, wire_type(field.data_type()).oid(), -1, modifier, is_binary.into())
+            FieldDescription::new(
+                name,
+                0,
+                0,
+                wire_type(field.data_type()).oid(),
+                -1,
+                modifier,
+                is_binary.into(),
+            )
         });
     Ok(RowDescription::new(fields.collect()))
 }

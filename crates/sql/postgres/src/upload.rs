@@ -10,7 +10,7 @@ use datafusion::arrow::{
 use pgwire::error::PgWireResult;
 
 use crate::{
-    copy::{BINARY_HEADER, BINARY_TRAILER, ESCAPES, CopyFormat, CopyLayout},
+    copy::{BINARY_HEADER, BINARY_TRAILER, CopyFormat, CopyLayout, ESCAPES},
     decode::{self, RawValue, ValueError},
     encode::strict_cast,
     types,
@@ -67,7 +67,10 @@ impl CopyUpload {
             count += 1;
             let row = if is_binary { read_binary_row(&mut rest) } else { self.read_line(&mut rest) };
             let row = row.filter(|row| row.len() == width).ok_or_else(|| {
-                user_error("22P04", format!("row {count} of COPY is malformed, or does not have {width} values"))
+                user_error(
+                    "22P04",
+                    format!("row {count} of COPY is malformed, or does not have {width} values"),
+                )
             })?;
             cells.iter_mut().zip(row).for_each(|(column, cell)| column.push(cell));
             if count % BATCH_ROWS == 0 {
@@ -94,13 +97,19 @@ impl CopyUpload {
     fn decode_batch(&self, cells: &[Vec<RawValue>], rows_before: usize) -> PgWireResult<RecordBatch> {
         let columns = self.columns.fields().iter().zip(cells).map(|(field, cells)| {
             let read = |cells: &[RawValue]| {
-                let values =
-                    decode::column(cells, &types::wire_type(field.data_type()), self.layout.format == CopyFormat::Binary)?;
+                let values = decode::column(
+                    cells,
+                    &types::wire_type(field.data_type()),
+                    self.layout.format == CopyFormat::Binary,
+                )?;
                 strict_cast(&values, field.data_type()).map_err(ValueError::Cast)
             };
             read(cells).map_err(|reason| {
                 let row = rows_before + 1 + cells.chunks(1).position(|one| read(one).is_err()).unwrap_or(0);
-                user_error("22P02", format!("row {row} of COPY does not fit the column {}: {reason}", field.name()))
+                user_error(
+                    "22P02",
+                    format!("row {row} of COPY does not fit the column {}: {reason}", field.name()),
+                )
             })
         });
         RecordBatch::try_new(Arc::clone(&self.columns), columns.collect::<PgWireResult<_>>()?)

@@ -11,8 +11,8 @@ use klamm_sql::ErrorKind;
 use pgwire::{
     error::{ErrorInfo, PgWireError, PgWireResult},
     messages::{
-        DecodeContext, PgWireBackendMessage as BackendMessage, PgWireFrontendMessage as FrontendMessage, ProtocolVersion,
-        response::CommandComplete,
+        DecodeContext, PgWireBackendMessage as BackendMessage, PgWireFrontendMessage as FrontendMessage,
+        ProtocolVersion, response::CommandComplete,
     },
 };
 use tokio::{
@@ -52,7 +52,12 @@ impl Wire {
         let (reading, writing) = split(connection);
         let decode_context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
         Self {
-            input: Input { stream: reading, bytes: BytesMut::new(), decode_context, bytes_max: LOGIN_BYTES_MAX },
+            input: Input {
+                stream: reading,
+                bytes: BytesMut::new(),
+                decode_context,
+                bytes_max: LOGIN_BYTES_MAX,
+            },
             output: Output { stream: writing, bytes: BytesMut::new() },
         }
     }
@@ -66,8 +71,12 @@ impl Wire {
 
 impl Input {
     pub(crate) async fn next(&mut self) -> PgWireResult<FrontendMessage> {
-        while !has_complete_message(&self.bytes, !self.decode_context.awaiting_frontend_startup, self.bytes_max)
-            .map_err(|error| user_error("08P01", error.to_string()))?
+        while !has_complete_message(
+            &self.bytes,
+            !self.decode_context.awaiting_frontend_startup,
+            self.bytes_max,
+        )
+        .map_err(|error| user_error("08P01", error.to_string()))?
         {
             self.read().await?;
         }

@@ -192,7 +192,12 @@ impl Column {
                 let (items, inner) = items.finish()?;
                 let row = |item_index: usize| offsets.partition_point(|end| *end as usize <= item_index) - 1;
                 faults.extend(inner.into_iter().map(|fault| Fault { row: row(fault.row), ..fault }));
-                Arc::new(ListArray::try_new(Arc::clone(item), OffsetBuffer::new(offsets.into()), items, nulls)?)
+                Arc::new(ListArray::try_new(
+                    Arc::clone(item),
+                    OffsetBuffer::new(offsets.into()),
+                    items,
+                    nulls,
+                )?)
             }
             (Values::Objects(object), DataType::Struct(fields)) => {
                 let (columns, inner) = object.finish(is_valid.len())?;
@@ -227,7 +232,9 @@ impl Fault {
         let (column, value) = (excerpt(self.column.as_bytes()), &self.value);
         match &self.kind {
             FaultKind::Misfit(data_type) | FaultKind::Rounded(data_type) => {
-                format!("the column {column} was inferred as {data_type}, and {location} has the value {value}")
+                format!(
+                    "the column {column} was inferred as {data_type}, and {location} has the value {value}"
+                )
             }
             FaultKind::NewField => format!("{location} has the field {column}, which was not inferred"),
         }

@@ -87,7 +87,14 @@ fn function(
     body: impl Fn(&Call) -> Result<ArrayRef> + Send + Sync + 'static,
 ) -> ScalarUDF {
     let signature = Signature::user_defined(Volatility::Immutable);
-    Function { usage, parameter_types: parameter_types.to_vec(), result_type, signature, body: Box::new(body) }.into()
+    Function {
+        usage,
+        parameter_types: parameter_types.to_vec(),
+        result_type,
+        signature,
+        body: Box::new(body),
+    }
+    .into()
 }
 
 /// The arguments of one call of a scalar function, for a batch of rows.
@@ -154,7 +161,9 @@ impl ScalarUDFImpl for Function {
     }
 
     fn coerce_types(&self, given: &[DataType]) -> Result<Vec<DataType>> {
-        if given.len() < self.parameter_types.len() || given.len() > self.parameter_types.len() && !self.usage.contains('…') {
+        if given.len() < self.parameter_types.len()
+            || given.len() > self.parameter_types.len() && !self.usage.contains('…')
+        {
             return plan_err!("expected {}", self.usage);
         }
         let expected = self.parameter_types.iter().chain(self.parameter_types.last().into_iter().cycle());

@@ -75,9 +75,9 @@ fn missing_struct_field(error: &DataFusionError) -> Option<String> {
 
 fn case_variants<'a>(columns: &'a [Column], table: Option<&str>, name: &str) -> Vec<&'a str> {
     let lower = name.to_lowercase();
-    let of_table = columns
-        .iter()
-        .filter(|column| table.is_none() || column.relation.as_ref().map(|relation| relation.table()) == table);
+    let of_table = columns.iter().filter(|column| {
+        table.is_none() || column.relation.as_ref().map(|relation| relation.table()) == table
+    });
     let mut found: Vec<_> = of_table
         .map(|column| &*column.name)
         .filter(|other| *other != name && other.to_lowercase() == lower)

@@ -75,7 +75,11 @@ impl<'a> Number<'a> {
 
     /// Returns the number as a double, or `None` if the double would have different digits.
     pub fn to_exact_f64(&self) -> Option<f64> {
-        let value = self.text.parse::<f64>().ok().filter(|value| value.is_normal() || self.significant_count() == 0)?;
+        let value = self
+            .text
+            .parse::<f64>()
+            .ok()
+            .filter(|value| value.is_normal() || self.significant_count() == 0)?;
         let is_same = |text: &str| Number::parse(text).is_some_and(|other| self.has_same_digits(&other));
         // Some programs print more digits of a double than are needed to distinguish it from its neighbors.
         let is_printed_long = || {
@@ -83,8 +87,10 @@ impl<'a> Number<'a> {
                 && self.significant_count() <= 24
                 && is_same(&format!("{value:.*e}", self.significant_count() - 1))
         };
-        (self.significant_count() <= DOUBLE_DIGITS || is_same(zmij::Buffer::new().format(value)) || is_printed_long())
-            .then_some(value)
+        (self.significant_count() <= DOUBLE_DIGITS
+            || is_same(zmij::Buffer::new().format(value))
+            || is_printed_long())
+        .then_some(value)
     }
 
     /// Returns the value times 10 to the power of `scale`, rounded to an integer, and whether it is exact. Halves round away from zero.

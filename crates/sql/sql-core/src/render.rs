@@ -114,7 +114,9 @@ impl Renderer {
     pub fn new(form: ResultFormat, schema: &SchemaRef) -> Result<Self> {
         let names: Vec<_> = schema.fields().iter().map(|field| field.name().clone()).collect();
         let (writer, buffer) = match form {
-            ResultFormat::Arrow => (FormatWriter::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)), Vec::new()),
+            ResultFormat::Arrow => {
+                (FormatWriter::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)), Vec::new())
+            }
             ResultFormat::Json => {
                 let columns = json::keys(schema.fields())
                     .into_iter()
@@ -145,7 +147,9 @@ impl Renderer {
             FormatWriter::Frame(frame) => out.extend(frame.push(cells(rows)?).bytes()),
             FormatWriter::Csv(csv) => out.extend(csv.rows(rows)?.bytes()),
             FormatWriter::Ndjson => out.append(&mut json::lines(rows)?),
-            FormatWriter::Markdown => cells(rows)?.iter().for_each(|row| out.extend(markdown::row(row).bytes())),
+            FormatWriter::Markdown => {
+                cells(rows)?.iter().for_each(|row| out.extend(markdown::row(row).bytes()))
+            }
             FormatWriter::Json { has_rows } => {
                 for line in json::lines(rows)?.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
                     out.extend(std::mem::replace(has_rows, true).then_some(b','));

@@ -203,12 +203,18 @@ fn check_size(tokens: &[(usize, Token)]) -> Result<()> {
                 depth -= 1;
                 values_list.take_if(|(list_depth, _)| *list_depth > depth);
             }
-            Token::Comma => count = values_list.filter(|(list_depth, _)| *list_depth == depth).map_or(count, |(_, before)| before),
+            Token::Comma => {
+                count = values_list
+                    .filter(|(list_depth, _)| *list_depth == depth)
+                    .map_or(count, |(_, before)| before)
+            }
             Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => {}
             token => {
                 count += 1;
                 values_list.take_if(|(list_depth, _)| *list_depth == depth);
-                if values_list.is_none() && matches!(token, Token::Word(word) if word.keyword == Keyword::VALUES) {
+                if values_list.is_none()
+                    && matches!(token, Token::Word(word) if word.keyword == Keyword::VALUES)
+                {
                     values_list = Some((depth, count));
                 }
             }

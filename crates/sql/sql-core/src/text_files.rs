@@ -63,7 +63,9 @@ pub fn read_all(
     let decode = |piece: Piece| {
         let Rows { batch, misfits, new_fields } = decoder.decode(&piece, warnings)?;
         match misfits.iter().chain(&new_fields).next() {
-            Some(fault) => datafusion::common::exec_err!("{}", fault.contradiction(&piece.location(fault.row))),
+            Some(fault) => {
+                datafusion::common::exec_err!("{}", fault.contradiction(&piece.location(fault.row)))
+            }
             None => Ok(batch),
         }
     };

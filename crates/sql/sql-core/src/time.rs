@@ -59,7 +59,9 @@ impl Time {
     pub(crate) fn any(text: &str) -> Option<Self> {
         Self::rfc3339(text)
             .or_else(|| any_date(text))
-            .or_else(|| Self::from_epoch_number(&Number::parse(text).filter(|number| number.whole_digits() >= 10)?))
+            .or_else(|| {
+                Self::from_epoch_number(&Number::parse(text).filter(|number| number.whole_digits() >= 10)?)
+            })
             .or_else(|| Some(Self { nanos: parse_with_arrow(text)?, is_exact: true, has_zone: false }))
     }
 
@@ -125,7 +127,10 @@ fn parse_with_arrow(text: &str) -> Option<i128> {
 
 /// Guesses the unit of a number since the epoch. Returns the exponent for which the unit is 10 to that power nanoseconds.
 fn guess_unit_exponent(number: i64) -> u32 {
-    [9, 3, 0].into_iter().find(|digits| PLAUSIBLE_EPOCH_S.contains(&(number / 10_i64.pow(9 - digits)))).unwrap_or(6)
+    [9, 3, 0]
+        .into_iter()
+        .find(|digits| PLAUSIBLE_EPOCH_S.contains(&(number / 10_i64.pow(9 - digits))))
+        .unwrap_or(6)
 }
 
 /// Converts timestamps, RFC 3339 strings or numbers since the epoch to event times, truncated to milliseconds. Other values, and times
@@ -141,7 +146,9 @@ pub fn event_times(column: &dyn Array) -> Result<TimestampNanosecondArray> {
                 9 => number * 1000,
                 digits => number / 10_i64.pow(6 - digits),
             };
-            cast(column, &DataType::Int64)?.as_primitive::<Int64Type>().unary_opt(|number| valid(convert(number)))
+            cast(column, &DataType::Int64)?
+                .as_primitive::<Int64Type>()
+                .unary_opt(|number| valid(convert(number)))
         }
         other if other.is_numeric() => {
             let convert = |number: f64| match guess_unit_exponent(number as i64) {

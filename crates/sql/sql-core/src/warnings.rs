@@ -20,7 +20,9 @@ impl Warnings {
     /// Adds `count` occurrences to a warning, which is displayed as `{message}: {count}, such as {example}`.
     pub fn count(&self, message: &str, count: usize, example: impl FnOnce() -> String) {
         if count > 0 {
-            self.update(message, |occurrences| occurrences.get_or_insert_with(|| (0, example())).0 += count as u64);
+            self.update(message, |occurrences| {
+                occurrences.get_or_insert_with(|| (0, example())).0 += count as u64
+            });
         }
     }
 
@@ -50,9 +52,9 @@ impl Warnings {
         let mut all = self.lock();
         match all.iter().position(|warning| warning.message == message) {
             Some(index) => change(&mut all[index].occurrences),
-            None if all.len() < KINDS_MAX => {
-                change(&mut all.push_mut(Warning { message: message.to_owned(), occurrences: None }).occurrences)
-            }
+            None if all.len() < KINDS_MAX => change(
+                &mut all.push_mut(Warning { message: message.to_owned(), occurrences: None }).occurrences,
+            ),
             None if all.len() == KINDS_MAX => {
                 all.push(Warning { message: "there are further warnings".to_owned(), occurrences: None });
             }
@@ -79,7 +81,11 @@ pub fn excerpt(value: &[u8]) -> String {
 fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() { printable.extend(character.escape_default()) } else { printable.push(character) }
+        if character.is_control() {
+            printable.extend(character.escape_default())
+        } else {
+            printable.push(character)
+        }
     }
     printable
 }

@@ -140,7 +140,9 @@ impl WindowExpander {
             let Some(window) = Window::from_table(table)? else { continue };
             let assigns_after_filter =
                 self.assigner == Assigner::Caller || matches!(window.shape, WindowShape::Session { .. });
-            if assigns_after_filter && (mentions_window_column(&select.selection) || mentions_window_column(&select.from)) {
+            if assigns_after_filter
+                && (mentions_window_column(&select.selection) || mentions_window_column(&select.from))
+            {
                 return plan_err!(
                     "{START} and {END} are known only after GROUP BY here; put the condition in HAVING"
                 );

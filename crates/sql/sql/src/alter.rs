@@ -130,7 +130,8 @@ impl Scope {
             let default = new.defaults.get(column);
             let value = default.map_or(Ok(lit(ScalarValue::Null)), |sql| self.default_value(sql))?;
             let value = cast(value, data_type.clone()).alias(column);
-            if self.evaluates_to_null(&value).await? && !field.is_nullable() && has_rows(rows.clone()).await? {
+            if self.evaluates_to_null(&value).await? && !field.is_nullable() && has_rows(rows.clone()).await?
+            {
                 return plan_err!(
                     "the column {column} is NOT NULL, and {} has rows: give it a DEFAULT",
                     new.table

@@ -128,7 +128,8 @@ impl View {
                 })
                 .await?;
         }
-        let staged = StagedData::start(&scope.shared, EntryData { id: view.id.clone(), is_view: true }).await?;
+        let staged =
+            StagedData::start(&scope.shared, EntryData { id: view.id.clone(), is_view: true }).await?;
         results::create(&scope.shared.store()?.table(&view.id), &pipeline.schema, emit).await?;
         let configs = vec![
             compact(),

@@ -21,7 +21,7 @@ use crate::{
     shared::{Limits, Shared},
     store::{Store, StoreFiles},
     threads::ThreadPool,
-    view_metrics::{ViewMetricsRegistry, ViewMetrics},
+    view_metrics::{ViewMetrics, ViewMetricsRegistry},
 };
 
 /// The configuration of a `Database`.

@@ -174,7 +174,8 @@ impl ChangesTable {
 impl ChangeSource {
     fn parser(&self, projected: &Fields, shape: Shape) -> Parser {
         let declared = projected.iter().filter_map(|field| self.declared.find(field.name()));
-        let types = declared.map(|(_, field)| ConnectType::from_declared(field.data_type(), self.has_base64_decimals));
+        let types = declared
+            .map(|(_, field)| ConnectType::from_declared(field.data_type(), self.has_base64_decimals));
         Parser::new(projected.clone(), (!self.declared.is_empty()).then(|| types.collect()), shape)
     }
 
@@ -185,9 +186,12 @@ impl ChangeSource {
         let mut partitions = client.partitions(topic, None).await.map_err(broker_error)?;
         partitions.truncate(SAMPLE_PARTITIONS_MAX);
         for (partition, offset) in client.tail(&partitions, SAMPLE_RECORDS).await.map_err(broker_error)? {
-            for record in client.read(&partition, offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records
+            for record in
+                client.read(&partition, offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records
             {
-                self.reject_registry_framing(record.value.as_deref(), || format!("{partition} offset {}", record.offset))?;
+                self.reject_registry_framing(record.value.as_deref(), || {
+                    format!("{partition} offset {}", record.offset)
+                })?;
                 let _ = parser.event(record.value.as_deref(), 0);
             }
         }
@@ -206,7 +210,8 @@ impl ChangeSource {
 
     async fn records(&self, state: &dyn Session) -> Result<Arc<dyn ExecutionPlan>> {
         let schema = self.topic.schema();
-        let projection = scan::TOPIC_COLUMNS.iter().map(|name| schema.index_of(name)).collect::<Result<_, _>>()?;
+        let projection =
+            scan::TOPIC_COLUMNS.iter().map(|name| schema.index_of(name)).collect::<Result<_, _>>()?;
         self.topic.scan(state, Some(&projection), &[], None).await
     }
 
@@ -273,7 +278,8 @@ impl TableProvider for ChangesTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let source = &self.source;
         if source.progress.guesses.writes() && source.declared.is_empty() {
-            source.check_assumed_columns(&source.infer_from_all_events(state).await?, self.schema.fields())?;
+            source
+                .check_assumed_columns(&source.infer_from_all_events(state).await?, self.schema.fields())?;
         }
         let scan = Scan {
             source: Arc::clone(source),

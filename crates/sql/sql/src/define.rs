@@ -131,7 +131,8 @@ impl Scope {
             }
         }
         for name in found {
-            let remove_entry = remove_entry(Arc::clone(&self.shared), self.caller.clone(), name.clone(), if_exists);
+            let remove_entry =
+                remove_entry(Arc::clone(&self.shared), self.caller.clone(), name.clone(), if_exists);
             let dropped = with_lock(&self.shared, name, remove_entry).await?;
             self.discard(dropped).await?;
         }
@@ -169,7 +170,9 @@ fn name_in_use(name: &str, if_exists: IfExists, kind: &str) -> Result<()> {
 fn may_define(name: &str, if_exists: IfExists, old: Option<&Entry>, may_delete: Result<()>) -> Result<bool> {
     match old {
         None => Ok(true),
-        Some(old) if if_exists != IfExists::Replace => name_in_use(name, if_exists, old.kind()).map(|()| false),
+        Some(old) if if_exists != IfExists::Replace => {
+            name_in_use(name, if_exists, old.kind()).map(|()| false)
+        }
         Some(Entry::Materialized(_)) => plan_err!("{name} is a materialized view: DROP it first"),
         Some(_) => may_delete.map(|()| true),
     }
@@ -210,7 +213,12 @@ async fn publish(
 }
 
 /// Removes a catalog entry, and returns its data. The caller must hold the lock of the name.
-async fn remove_entry(shared: Arc<Shared>, caller: Caller, name: String, if_exists: bool) -> Result<Option<EntryData>> {
+async fn remove_entry(
+    shared: Arc<Shared>,
+    caller: Caller,
+    name: String,
+    if_exists: bool,
+) -> Result<Option<EntryData>> {
     let store = shared.store()?;
     let entry = match store.entry(&name).await? {
         Some(entry) => entry,

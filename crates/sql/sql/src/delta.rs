@@ -96,8 +96,9 @@ impl Delta {
         let mut retries = 0;
         loop {
             let table = self.load().await?;
-            let is_compaction_due =
-                table.version().is_some_and(|version| (version + 1).is_multiple_of(COMPACTION_INTERVAL_VERSIONS));
+            let is_compaction_due = table
+                .version()
+                .is_some_and(|version| (version + 1).is_multiple_of(COMPACTION_INTERVAL_VERSIONS));
             match write(table).await {
                 Err(error) if is_commit_conflict(&error) && retries < WRITE_RETRIES_MAX => retries += 1,
                 written => {
@@ -178,7 +179,8 @@ pub(crate) fn upsert(
     commit: CommitProperties,
 ) -> Result<MergeBuilder> {
     let (schema, state) = (table.snapshot()?.schema(), Arc::new(rows.clone().into_parts().0));
-    let values = || schema.fields().map(|field| (Column::from_name(field.name()), source_column(field.name())));
+    let values =
+        || schema.fields().map(|field| (Column::from_name(field.name()), source_column(field.name())));
     let writer = table_writer_properties(&table)?;
     let merge = table
         .merge(rows, is_match)

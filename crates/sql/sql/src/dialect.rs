@@ -56,7 +56,8 @@ impl Relation {
                     expr_to_sql(table.get_column_default(field.name())?).ok()?.to_string(),
                 ))
             });
-            let (primary_key, indexes) = table.downcast_ref::<StoredTable>().map(StoredTable::keys).unwrap_or_default();
+            let (primary_key, indexes) =
+                table.downcast_ref::<StoredTable>().map(StoredTable::keys).unwrap_or_default();
             Some(Self { name, defaults: defaults.collect(), columns, primary_key, indexes })
         };
         schema.table_names().into_iter().filter_map(describe).collect()

@@ -24,7 +24,9 @@ impl Scope {
         match action {
             Action::Run(plan) => return Box::pin(self.run(*plan)).await,
             Action::Show(show) => return Box::pin(show.rows(self)).await.map(single_batch_stream),
-            Action::Create { name, if_exists, object } => Box::pin(self.create(&name, if_exists, object)).await?,
+            Action::Create { name, if_exists, object } => {
+                Box::pin(self.create(&name, if_exists, object)).await?
+            }
             Action::Drop { names, if_exists } => Box::pin(self.drop_all(&names, if_exists)).await?,
             Action::AddColumns(new) => Box::pin(self.add_columns(new)).await?,
             Action::CreateIndex(new) => Box::pin(self.create_index(&new)).await?,

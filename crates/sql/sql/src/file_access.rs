@@ -24,7 +24,8 @@ pub(crate) struct FileStores {
 
 impl FileStores {
     pub(crate) fn new(access: FileAccess, open: Arc<OpenStore>, runtime: Arc<RuntimeEnv>) -> Result<Self> {
-        let parse_prefix = |location: &String| ListingTableUrl::parse(format!("{}/", location.trim_end_matches('/')));
+        let parse_prefix =
+            |location: &String| ListingTableUrl::parse(format!("{}/", location.trim_end_matches('/')));
         let allowed = match access {
             FileAccess::All => None,
             FileAccess::Below(locations) => Some(locations.iter().map(parse_prefix).collect::<Result<_>>()?),
@@ -48,7 +49,8 @@ impl FileStores {
         }
         let bucket = url.object_store();
         if self.runtime.object_store(&bucket).is_err() {
-            let (store, _) = (self.open)(bucket.as_str()).map_err(|reason| ErrorKind::Invalid.because(reason))?;
+            let (store, _) =
+                (self.open)(bucket.as_str()).map_err(|reason| ErrorKind::Invalid.because(reason))?;
             self.runtime.register_object_store(bucket.as_ref(), Arc::new(CompatStore(store)));
         }
         Ok(url)

@@ -112,15 +112,15 @@ fn external_table_request(table: &CreateExternalTable) -> Result<Option<FileRequ
     }
     let mut options = ReadOptions::default();
     for (name, value) in &table.options {
-        let is_supported = match name.strip_prefix("format.").filter(|_| matches!(format, Some(Format::Text(_))))
-        {
-            // Klamm's reader detects compression and newlines in values by itself.
-            Some("compression" | "newlines_in_values") => true,
-            // DataFusion also accepts a character's numeric code here, so leave this table to its reader.
-            Some("delimiter" | "quote" | "escape") if value.parse::<u8>().is_ok() => false,
-            Some(name) => options.try_set(name, value)?,
-            None => false,
-        };
+        let is_supported =
+            match name.strip_prefix("format.").filter(|_| matches!(format, Some(Format::Text(_)))) {
+                // Klamm's reader detects compression and newlines in values by itself.
+                Some("compression" | "newlines_in_values") => true,
+                // DataFusion also accepts a character's numeric code here, so leave this table to its reader.
+                Some("delimiter" | "quote" | "escape") if value.parse::<u8>().is_ok() => false,
+                Some(name) => options.try_set(name, value)?,
+                None => false,
+            };
         if !is_supported {
             return Ok(None);
         }

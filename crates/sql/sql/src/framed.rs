@@ -41,8 +41,9 @@ impl DecodeContext {
         let decoding = Arc::new(self);
         let signatures = [2, 3].map(|count| TypeSignature::Exact(vec![DataType::Utf8; count]));
         let signature = Signature::one_of(signatures.to_vec(), Volatility::Immutable);
-        [Side::Key, Side::Value]
-            .map(|side| DecodeFunction { side, signature: signature.clone(), decoding: Arc::clone(&decoding) }.into())
+        [Side::Key, Side::Value].map(|side| {
+            DecodeFunction { side, signature: signature.clone(), decoding: Arc::clone(&decoding) }.into()
+        })
     }
 
     /// Fetches a schema from the registry. The outer error fails the statement; the inner error means that only this record is invalid.

@@ -18,7 +18,7 @@ use datafusion::{
 };
 use deltalake_core::DeltaTable;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use klamm_sql_core::{quoted, normalized_name};
+use klamm_sql_core::{normalized_name, quoted};
 use serde_json::{Value, json};
 
 use crate::{
@@ -222,7 +222,9 @@ impl Scope {
                 .and_then(|table| Ok((Properties::of(&table)?, table.snapshot()?.snapshot().arrow_schema())))
             {
                 Ok((properties, _)) if properties.indexes.is_empty() => {}
-                Ok((properties, schema)) => all.push(IndexedTable { name, id: definition.id, schema, properties }),
+                Ok((properties, schema)) => {
+                    all.push(IndexedTable { name, id: definition.id, schema, properties })
+                }
                 Err(error) => self
                     .progress
                     .warnings
@@ -248,7 +250,8 @@ impl Scope {
     pub(crate) fn with_used_indexes(&self, plans: SendableRecordBatchStream) -> SendableRecordBatchStream {
         let found = self.resolved.lock();
         let tables = found.tables.values().filter_map(|table| table.downcast_ref::<StoredTable>());
-        let (uses, schema): (Vec<_>, _) = (tables.flat_map(StoredTable::used_indexes).collect(), plans.schema());
+        let (uses, schema): (Vec<_>, _) =
+            (tables.flat_map(StoredTable::used_indexes).collect(), plans.schema());
         let columns = [StringArray::from(vec!["index"; uses.len()]), StringArray::from(uses)];
         let rows =
             RecordBatch::try_new(Arc::clone(&schema), columns.map(|column| Arc::new(column) as _).into());

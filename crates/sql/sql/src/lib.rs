@@ -71,8 +71,8 @@ pub use file_access::FileAccess;
 pub use host::{Access, Caller, Host, OverClient};
 pub use json_parameter::{ParameterError, parameter, raw_parameter};
 pub use klamm_sql_core::{
-    ColumnSchema, ResultFormat, Renderer, Statement, TableSchema, UnknownResultFormat, as_text, json::values as json_rows,
-    quoted, terminal,
+    ColumnSchema, Renderer, ResultFormat, Statement, TableSchema, UnknownResultFormat, as_text,
+    json::values as json_rows, quoted, terminal,
 };
 pub use parameters::{InexactNumber, exact_numbers};
 pub use progress::Progress;

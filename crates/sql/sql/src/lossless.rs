@@ -53,7 +53,8 @@ pub(crate) fn check_table_insert(rows: &mut Arc<LogicalPlan>, warnings: &Arc<War
             && !from.is_numeric()
         {
             let (name, warnings) = (alias.name.clone(), Arc::clone(warnings));
-            let check = move |values: &ArrayRef, to: &DataType| count_truncated_times(values, to, &name, &warnings);
+            let check =
+                move |values: &ArrayRef, to: &DataType| count_truncated_times(values, to, &name, &warnings);
             *cast.expr = with_check(Expr::clone(&cast.expr), &from, &to, check);
         }
     }

@@ -20,7 +20,9 @@ impl Options {
             other => return plan_err!("expected WITH (name = 'value', …), and found {other}"),
         };
         let read = |option| match option {
-            SqlOption::KeyValue { key, value: Expr::Value(value) } if known.contains(&&*normalized_name(&key)) => {
+            SqlOption::KeyValue { key, value: Expr::Value(value) }
+                if known.contains(&&*normalized_name(&key)) =>
+            {
                 Ok((normalized_name(&key), value.clone().into_string().unwrap_or_else(|| value.to_string())))
             }
             other => plan_err!(

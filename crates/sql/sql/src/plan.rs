@@ -100,7 +100,12 @@ impl Scope {
                 let plan = self.plan_text(&statement.to_string()).await?;
                 self.external_table(&plan).await?;
                 let entry = Entry::External { statement: statement.to_string() };
-                return create_action(&table.name, table.or_replace, table.if_not_exists, NewObject::Entry(entry));
+                return create_action(
+                    &table.name,
+                    table.or_replace,
+                    table.if_not_exists,
+                    NewObject::Entry(entry),
+                );
             }
             Parsed::Statement(ansi) => match &**ansi {
                 Ansi::CreateTable(table) => return Box::pin(self.plan_table(table)).await,
@@ -184,7 +189,9 @@ impl Scope {
 
     /// Plans an `INSERT` of JSON objects. A column that appears in none of the objects gets its default.
     pub(crate) async fn plan_insert(&self, name: &str, rows: &[Value]) -> Result<Action> {
-        let Some(table) = self.resolve_insert_target(name).await? else { return Err(self.not_found(name).await) };
+        let Some(table) = self.resolve_insert_target(name).await? else {
+            return Err(self.not_found(name).await);
+        };
         let schema = table.schema();
         let is_given = |name: &str| {
             table.get_column_default(name).is_none() || rows.iter().any(|row| row.get(name).is_some())
@@ -207,7 +214,12 @@ impl Scope {
     }
 }
 
-fn create_action(name: &ObjectName, or_replace: bool, if_not_exists: bool, object: NewObject) -> Result<Action> {
+fn create_action(
+    name: &ObjectName,
+    or_replace: bool,
+    if_not_exists: bool,
+    object: NewObject,
+) -> Result<Action> {
     let if_exists = match (or_replace, if_not_exists) {
         (false, false) => IfExists::Fail,
         (false, true) => IfExists::Keep,

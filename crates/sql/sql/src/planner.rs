@@ -21,7 +21,7 @@ use datafusion::{
     },
 };
 use klamm_sql_core::{
-    exact, names, operators, normalized_name, visit,
+    exact, names, normalized_name, operators, visit,
     windows::{self, Assigner, Window},
 };
 
@@ -133,7 +133,9 @@ impl Scope {
             let fields = topic.map_or(table.schema().fields().clone(), TopicTable::fields);
             Some((fields.iter().map(|field| field.name().clone()).collect(), topic.is_some()))
         });
-        hidden::hide(&mut parsed, |name| Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields()));
+        hidden::hide(&mut parsed, |name| {
+            Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields())
+        });
         let windows = windows::expand(&mut parsed, assigner)?;
         match Box::pin(names::plan(&state, parsed)).await {
             Ok(plan) => {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use datafusion::{catalog::TableProvider, common::plan_err, datasource::ViewTable, error::Result};
 use futures_util::{FutureExt as _, future::BoxFuture};
 
-use crate::{Access, debezium::ChangesTable, entry::Entry, scope::Scope, table::StoredTable, topic::TopicTable};
+use crate::{
+    Access, debezium::ChangesTable, entry::Entry, scope::Scope, table::StoredTable, topic::TopicTable,
+};
 
 /// The maximum nesting depth of views that are built on other views.
 const DEPTH_MAX: usize = 16;

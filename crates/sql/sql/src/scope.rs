@@ -81,7 +81,8 @@ impl Scope {
         let client = shared.host.client(caller);
         let registry = client.as_ref().map(|client| shared.registry(caller, client));
         if let Some(registry) = registry.clone() {
-            let warnings = (!Arc::ptr_eq(runtime, &shared.view_runtime)).then(|| Arc::clone(&progress.warnings));
+            let warnings =
+                (!Arc::ptr_eq(runtime, &shared.view_runtime)).then(|| Arc::clone(&progress.warnings));
             let decoding =
                 DecodeContext { shared: Arc::clone(shared), caller: caller.clone(), registry, warnings };
             decoding.functions().into_iter().for_each(|function| context.register_udf(function));
@@ -128,7 +129,9 @@ impl Scope {
     /// Returns the catalog entry of a name. An entry that the caller may not describe is reported as absent.
     pub(crate) async fn entry(&self, name: &str) -> Result<Option<Entry>> {
         match &self.shared.store {
-            Some(store) if is_valid_name(name) && self.is_allowed(Access::Describe, name) => store.entry(name).await,
+            Some(store) if is_valid_name(name) && self.is_allowed(Access::Describe, name) => {
+                store.entry(name).await
+            }
             _ => Ok(None),
         }
     }

@@ -15,7 +15,8 @@ use tokio::{
 };
 
 use crate::{
-    Access, Caller, ErrorKind, Host, caches::Caches, file_access::FileStores, store::Store, view_metrics::ViewMetricsRegistry,
+    Access, Caller, ErrorKind, Host, caches::Caches, file_access::FileStores, store::Store,
+    view_metrics::ViewMetricsRegistry,
 };
 
 /// The topic whose ACLs govern access to files, since Kafka has no resource type for files. The topic need not exist.
@@ -91,7 +92,8 @@ impl Shared {
     ) -> Result<ListingTableUrl> {
         if !self.host.allows(caller, access, FILES_TOPIC) {
             let principal = caller.name();
-            let message = format!("{principal} lacks the right {access:?} for files: allow it on topic:{FILES_TOPIC}");
+            let message =
+                format!("{principal} lacks the right {access:?} for files: allow it on topic:{FILES_TOPIC}");
             return Err(ErrorKind::Denied.because(message));
         }
         self.files.admit(location)

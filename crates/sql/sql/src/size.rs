@@ -37,7 +37,11 @@ impl VisitorMut for CteScanCounter {
         for named in query.with.iter().flat_map(|with| &with.cte_tables) {
             let mut scans = 1;
             visit_relations(&named.query, |table| {
-                scans += table.0.last().and_then(|name| self.0.get(&normalized_name(name.as_ident()?))).unwrap_or(&1);
+                scans += table
+                    .0
+                    .last()
+                    .and_then(|name| self.0.get(&normalized_name(name.as_ident()?)))
+                    .unwrap_or(&1);
                 if scans > NODES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
             self.0.insert(normalized_name(&named.alias.name), scans);

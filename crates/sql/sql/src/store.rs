@@ -92,7 +92,12 @@ impl Store {
         };
         let objects: Arc<dyn ObjectStore> = Arc::new(CompatStore(Arc::new(PrefixStore::new(bucket, prefix))));
         runtime.register_object_store(&Url::parse(ROOT).expect("it is a URL"), Arc::clone(&objects));
-        Ok(Self { objects, is_folder: folder.is_some() && root_location.is_some(), root_location, tables: Mutex::default() })
+        Ok(Self {
+            objects,
+            is_folder: folder.is_some() && root_location.is_some(),
+            root_location,
+            tables: Mutex::default(),
+        })
     }
 
     pub(crate) fn files(&self) -> StoreFiles {

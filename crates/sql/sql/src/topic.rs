@@ -105,7 +105,10 @@ impl TopicTable {
         }
         // Use the stored columns if the caller may not read the topic, because the cached ones would reveal field names from its records.
         // Do the same if the topic was deleted, so that the table can still be described.
-        if layout.inference.is_none() || !scope.is_allowed(Access::Read, topic) || !scope.has_topic(topic).await? {
+        if layout.inference.is_none()
+            || !scope.is_allowed(Access::Read, topic)
+            || !scope.has_topic(topic).await?
+        {
             return Self::pinned(scope, topic, layout).await;
         }
         let learner = Learner::new(scope, table, topic).await?;
@@ -172,8 +175,9 @@ impl TopicTable {
     /// has found one.
     pub(crate) fn mixed_type_explanations(&self) -> Vec<String> {
         let Some(inference) = &self.layout.inference else { return Vec::new() };
-        let is_mixed =
-            |name: &&String| inference.field(name).is_some_and(|field| !field.text_fallback_warnings(name).is_empty());
+        let is_mixed = |name: &&String| {
+            inference.field(name).is_some_and(|field| !field.text_fallback_warnings(name).is_empty())
+        };
         let reason =
             |name: &String| match self.learner.as_ref().and_then(|learner| learner.contradiction(name)) {
                 Some(contradiction) => format!("{contradiction}, so it is text"),
@@ -208,7 +212,11 @@ impl TopicTable {
         self.scan_of(projection, distribute_ranges(ranges, READERS_PER_CORE * cores))?.verify().await
     }
 
-    fn scan_of(&self, projection: Option<&Vec<usize>>, reader_ranges: Vec<Vec<PartitionRange>>) -> Result<Scan> {
+    fn scan_of(
+        &self,
+        projection: Option<&Vec<usize>>,
+        reader_ranges: Vec<Vec<PartitionRange>>,
+    ) -> Result<Scan> {
         Ok(Scan {
             client: self.client.clone(),
             progress: Arc::clone(&self.progress),
@@ -236,7 +244,8 @@ impl TopicTable {
         let (min_offset, max_offset) = bounds.offsets;
         let range = |partition: TopicPartition| {
             let from = start_offsets[&partition].max(min_offset.unwrap_or(i64::MIN));
-            let to = ends[&partition].min(max_offset.map_or(i64::MAX, |max_offset| max_offset.saturating_add(1)));
+            let to =
+                ends[&partition].min(max_offset.map_or(i64::MAX, |max_offset| max_offset.saturating_add(1)));
             (from < to).then_some((partition, from, to))
         };
         Ok(partitions.into_iter().filter_map(range).collect())
@@ -259,8 +268,9 @@ fn distribute_ranges(ranges: Vec<PartitionRange>, readers: usize) -> Vec<Vec<Par
     let cut = |(partition, from, to): PartitionRange| {
         let count = ((to - from) / READER_RECORDS_MIN).clamp(1, pieces_max);
         let at = move |piece| from + (to - from) / count * piece;
-        (0..count)
-            .map(move |piece| (partition.clone(), at(piece), if piece + 1 == count { to } else { at(piece + 1) }))
+        (0..count).map(move |piece| {
+            (partition.clone(), at(piece), if piece + 1 == count { to } else { at(piece + 1) })
+        })
     };
     ranges.into_iter().flat_map(cut).map(|range| vec![range]).collect()
 }
@@ -292,10 +302,18 @@ impl TableProvider for TopicTable {
             1 => 1,
             cores => READERS_PER_CORE * cores,
         };
-        let mut scan =
-            Scan { filter: bounds.filter(), limit, ..self.scan_of(projection, distribute_ranges(ranges, readers))? };
+        let mut scan = Scan {
+            filter: bounds.filter(),
+            limit,
+            ..self.scan_of(projection, distribute_ranges(ranges, readers))?
+        };
         if self.layout.format == Format::Json && self.layout.inference.is_none() && filters.is_empty() {
-            let unseen = UnseenColumns::new(&self.name, self.fields(), scan.decoder.schema(), scan.reader_ranges.len());
+            let unseen = UnseenColumns::new(
+                &self.name,
+                self.fields(),
+                scan.decoder.schema(),
+                scan.reader_ranges.len(),
+            );
             scan.unseen = Some(Arc::new(unseen));
         }
         if self.progress.guesses.writes() {

@@ -53,7 +53,8 @@ pub(crate) async fn decompress(name: String, payload: GetResultPayload) -> Resul
     };
     // Use a synchronous decoder, because DataFusion's asynchronous ones stop after the first zstd frame.
     let input = InputBuffer(Arc::new(Mutex::new(Some(start.into()))));
-    let decompressor = Decompressor { name, decoder: compression.convert_read(input.clone())?, input, compressed };
+    let decompressor =
+        Decompressor { name, decoder: compression.convert_read(input.clone())?, input, compressed };
     Ok(stream::try_unfold(decompressor, Decompressor::next).boxed())
 }
 

@@ -17,15 +17,17 @@ use crate::topic::hidden;
 /// result.
 pub(crate) fn uses_entire_objects(plan: &LogicalPlan) -> Result<bool> {
     any_expr(plan, |expr, schema| {
-        is_table_field(expr).then(|| matches!(expr.get_type(schema), Ok(DataType::Struct(_) | DataType::List(_))))
+        is_table_field(expr)
+            .then(|| matches!(expr.get_type(schema), Ok(DataType::Struct(_) | DataType::List(_))))
     })
 }
 
 /// Returns whether the analyzed plan converts a timestamp column to text. That text is in UTC, so it differs from the text in the records.
 pub(crate) fn uses_timestamps_as_text(plan: &LogicalPlan) -> Result<bool> {
     any_expr(plan, |expr, schema| {
-        let is_time =
-            |expr: &Expr| is_table_field(expr) && matches!(expr.get_type(schema), Ok(DataType::Timestamp(..)));
+        let is_time = |expr: &Expr| {
+            is_table_field(expr) && matches!(expr.get_type(schema), Ok(DataType::Timestamp(..)))
+        };
         let found = match expr {
             Expr::Cast(Cast { expr: inner, .. }) | Expr::TryCast(TryCast { expr: inner, .. }) => {
                 is_time(inner) && expr.get_type(schema).is_ok_and(|to| to.is_string())
@@ -43,7 +45,9 @@ fn is_table_field(expr: &Expr) -> bool {
         Expr::Column(column) => {
             !column.name.contains('(') && ![hidden::TIMESTAMP, START, END].contains(&&*column.name)
         }
-        Expr::ScalarFunction(call) => call.name() == "get_field" && call.args.first().is_some_and(is_table_field),
+        Expr::ScalarFunction(call) => {
+            call.name() == "get_field" && call.args.first().is_some_and(is_table_field)
+        }
         _ => false,
     }
 }

@@ -25,7 +25,8 @@ pub(crate) struct ViewMetricsRegistry(Mutex<BTreeMap<String, ViewMetrics>>);
 impl ViewMetricsRegistry {
     /// Returns the metrics of all views, with one entry for each view name.
     pub(crate) fn all(&self) -> Vec<ViewMetrics> {
-        let by_name = BTreeMap::from_iter(self.0.lock().values().map(|view| (view.name.clone(), view.clone())));
+        let by_name =
+            BTreeMap::from_iter(self.0.lock().values().map(|view| (view.name.clone(), view.clone())));
         by_name.into_values().collect()
     }
 

@@ -171,7 +171,8 @@ impl BlockCache {
         if self.is_in_flight(name, first) {
             // The reader is catching up with the store, so start another request in parallel.
             let limit = next.end.min(next.start + READ_AHEAD_BLOCKS_MAX);
-            let is_unclaimed = |block: &u64| !self.is_cached(name, *block) && !self.is_in_flight(name, *block);
+            let is_unclaimed =
+                |block: &u64| !self.is_cached(name, *block) && !self.is_in_flight(name, *block);
             if let Some(first) = (first..limit).find(is_unclaimed) {
                 self.spawn_read(blobs, name, first..next.end.min(first + REQUEST_BLOCKS), total);
             }
@@ -202,9 +203,9 @@ impl BlockCache {
         let Ok(permit) = Arc::clone(&self.read_ahead_budget).try_acquire_many_owned(count) else { return };
         let (cache, blobs, name) = (Arc::clone(self), Arc::clone(blobs), Arc::clone(name));
         // Errors are ignored here. A reader that needs the blocks fetches them again and gets the error itself.
-        tokio::spawn(
-            async move { cache.load_blocks(&blobs, &name, total, numbers, Some(permit)).await.map(drop) },
-        );
+        tokio::spawn(async move {
+            cache.load_blocks(&blobs, &name, total, numbers, Some(permit)).await.map(drop)
+        });
     }
 
     /// Returns true if another task is currently loading the block.
@@ -377,13 +378,17 @@ mod tests {
     /// Reads these ranges of one blob from a slow store, block by block. Returns the MiB fetched, the number of gets, and the peak number
     /// of gets in flight.
     async fn read_parts(parts: impl Iterator<Item = Range<u64>>) -> (u64, u64, u64) {
-        let store = Arc::new(CountingBlobs { latency: Some(Duration::from_millis(50)), ..CountingBlobs::default() });
+        let store =
+            Arc::new(CountingBlobs { latency: Some(Duration::from_millis(50)), ..CountingBlobs::default() });
         let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
         let cache = BlockCache::new(64 << 20);
         for part in parts {
             for at in part.clone().step_by(BLOCK_BYTES as usize) {
-                let request =
-                    ReadRequest { range: at..at + BLOCK_BYTES, within: part.clone(), total: 48 * BLOCK_BYTES };
+                let request = ReadRequest {
+                    range: at..at + BLOCK_BYTES,
+                    within: part.clone(),
+                    total: 48 * BLOCK_BYTES,
+                };
                 assert_eq!(
                     value_bytes(&cache.read(&blobs, &name, request).await.unwrap()) as u64,
                     BLOCK_BYTES

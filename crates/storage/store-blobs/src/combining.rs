@@ -12,7 +12,7 @@ use klamm_store::{
 
 use crate::{
     RemoteShard,
-    parts::{Part, BlobName},
+    parts::{BlobName, Part},
     segments::{MergeBuffer, io},
     table::StoredSegment,
 };
@@ -200,7 +200,11 @@ impl RemoteShard {
         Ok(())
     }
 
-    async fn kept_batches(&self, stored: &StoredSegment, merge: &Merge) -> Result<Vec<PartBatches>, SegmentError> {
+    async fn kept_batches(
+        &self,
+        stored: &StoredSegment,
+        merge: &Merge,
+    ) -> Result<Vec<PartBatches>, SegmentError> {
         match self.batches_by_part(stored, Some(merge)).await {
             Err(error) if error.is_damage(self) && self.heal_part(stored, None).await? => {
                 self.batches_by_part(stored, Some(merge)).await

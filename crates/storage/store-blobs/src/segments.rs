@@ -23,8 +23,8 @@ use klamm_store::{
 use crate::{
     RemoteShard,
     blocks::{BlockError, ReadRequest},
-    parts::{Part, BlobName},
-    table::{ManifestEntryError, StoredSegment, SegmentTable},
+    parts::{BlobName, Part},
+    table::{ManifestEntryError, SegmentTable, StoredSegment},
 };
 
 /// The largest number of entries in flight that any `Pace` allows.
@@ -202,7 +202,11 @@ impl RemoteShard {
     }
 
     /// Replaces a segment's index, and optionally one of its parts, with other replicas. Returns true if either was replaced.
-    pub(crate) async fn heal_part(&self, stored: &StoredSegment, part: Option<&Part>) -> Result<bool, SegmentError> {
+    pub(crate) async fn heal_part(
+        &self,
+        stored: &StoredSegment,
+        part: Option<&Part>,
+    ) -> Result<bool, SegmentError> {
         let mut is_healed = false;
         if let Some(part) = part {
             let name = self.segment_name(&part.blob_name);
@@ -521,7 +525,9 @@ impl Segments for RemoteShard {
                     true => vec![self.index_name(&stored.blob_name)],
                     false => stored.parts.iter().map(|part| self.segment_name(&part.blob_name)).collect(),
                 });
-            check.missing.extend(expected.filter(|name| !present.contains(&**name)).map(|name| name.to_string()));
+            check
+                .missing
+                .extend(expected.filter(|name| !present.contains(&**name)).map(|name| name.to_string()));
             let epoch = self.epoch();
             let used = if is_index { self.table.lock().indexes() } else { self.table.lock().parts() };
             // Skip blobs of the current epoch, which may still be in the middle of a write. If they stay unfinished, the next owner deletes

@@ -17,7 +17,7 @@ use klamm_store::{
     index::{IndexError, decode_directory, directory_bytes, encode_directory},
 };
 
-use crate::parts::{self, Part, BlobName};
+use crate::parts::{self, BlobName, Part};
 
 /// A key-value pair of a checkpoint's manifest: the segment's id, and the rest of its metadata.
 type ManifestPair = (Bytes, Bytes);
@@ -139,7 +139,8 @@ impl StoredSegment {
         let id = SegmentId { first: Slot(key.get_u64()), generation: key.get_u32() };
         let (end, epoch, serial) = (value.get_u64(), Epoch(value.get_u32()), value.get_u32());
         let (data_bytes, index_bytes) = (value.get_u64(), value.get_u64());
-        let parts = parts::decode(&mut value, data_bytes).map_err(|error| ManifestEntryError::Parts(id, error))?;
+        let parts =
+            parts::decode(&mut value, data_bytes).map_err(|error| ManifestEntryError::Parts(id, error))?;
         let extents = decode_directory(&value, data_bytes.saturating_add(index_bytes))
             .map_err(|error| ManifestEntryError::Directory(id, error))?;
         let slots = id.first..Slot(end);

@@ -51,7 +51,10 @@ impl Tiers {
     /// Drops the cached listings, because another owner may have changed the stores. Pending deletes are retained.
     pub(crate) fn invalidate(&self) {
         let mut known = self.contents.lock();
-        *known = TierContents { pending_deletes: std::mem::take(&mut known.pending_deletes), ..TierContents::default() };
+        *known = TierContents {
+            pending_deletes: std::mem::take(&mut known.pending_deletes),
+            ..TierContents::default()
+        };
     }
 
     /// Lists both stores, unless that was already done. `bytes` has the expected size of each blob; a copy of another size is ignored.
@@ -67,7 +70,8 @@ impl Tiers {
         self.check_marker(cluster).await?;
         let (near, far) = (self.near.list(folder).await?, self.far.list(folder).await?);
         let names = |infos: Vec<BlobInfo>| {
-            let complete = infos.into_iter().filter(|info| bytes.get(info.name.as_str()) == Some(&info.bytes));
+            let complete =
+                infos.into_iter().filter(|info| bytes.get(info.name.as_str()) == Some(&info.bytes));
             complete.map(|info| info.name)
         };
         let mut known = self.contents.lock();
@@ -80,7 +84,8 @@ impl Tiers {
     /// Checks that the far store belongs to this cluster, and that it is the one that the other brokers use. Writes the markers on first
     /// use.
     async fn check_marker(&self, cluster: [u8; 16]) -> Result<(), BlobError> {
-        let (found, is_marked) = (self.far.get(MARKER_NAME).await?, self.near.get(MARKER_NAME).await?.is_some());
+        let (found, is_marked) =
+            (self.far.get(MARKER_NAME).await?, self.near.get(MARKER_NAME).await?.is_some());
         match found {
             Some(found) if found[..] != cluster => {
                 return Err(BlobError(
@@ -198,7 +203,11 @@ impl Blobs for Tiers {
 
 impl RemoteShard {
     /// Copies each segment to the far store, and evicts the segments that are past their local retention from the near store.
-    pub(crate) async fn copy_and_evict(&self, tiers: &Tiers, tiering: Tiering<'_>) -> Result<(), SegmentError> {
+    pub(crate) async fn copy_and_evict(
+        &self,
+        tiers: &Tiers,
+        tiering: Tiering<'_>,
+    ) -> Result<(), SegmentError> {
         let segments: Vec<_> =
             self.table.lock().current().filter(|stored| stored.data_bytes > 0).cloned().collect();
         let names_of = |stored: &Arc<StoredSegment>| -> Vec<Arc<str>> {

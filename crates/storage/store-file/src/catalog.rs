@@ -160,8 +160,13 @@ mod tests {
         let key = |slot: u64| Key { epoch: Epoch(1), slot: Slot(slot) };
         let mut catalog = Catalog::default();
         for first in 0..100 {
-            let file =
-                JournalFile { slots_end: None, end: 0, handle: None, sealed: None, keys: KeyIndex::default() };
+            let file = JournalFile {
+                slots_end: None,
+                end: 0,
+                handle: None,
+                sealed: None,
+                keys: KeyIndex::default(),
+            };
             catalog.insert(Slot(first), file);
             assert!(catalog.get_mut(Slot(first)).unwrap().keys.insert(key(first), 0, 96));
         }

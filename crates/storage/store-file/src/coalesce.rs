@@ -37,7 +37,8 @@ pub(crate) struct FileRead {
 impl FileRead {
     /// Adds a batch that starts at or after all earlier ones. It may be a duplicate, because a forked topic shares batches with its source.
     fn push(&mut self, location: BatchLocation) {
-        let (end, gap) = (location.position + location.bytes, location.bytes.clamp(GAP_BYTES_MIN, GAP_BYTES_MAX));
+        let (end, gap) =
+            (location.position + location.bytes, location.bytes.clamp(GAP_BYTES_MIN, GAP_BYTES_MAX));
         match self.ranges.last_mut() {
             Some(last) if location.position <= last.end + gap => {
                 self.bytes += end.saturating_sub(last.end);
@@ -57,7 +58,10 @@ pub(crate) fn coalesce(mut locations: Vec<BatchLocation>) -> Vec<FileRead> {
     locations.sort_unstable_by_key(|location| (location.id, location.position));
     let mut reads: Vec<FileRead> = Vec::new();
     for location in locations {
-        if reads.last().is_none_or(|read| read.id != location.id || read.bytes + location.bytes > READ_BYTES_MAX) {
+        if reads
+            .last()
+            .is_none_or(|read| read.id != location.id || read.bytes + location.bytes > READ_BYTES_MAX)
+        {
             reads.push(FileRead { id: location.id, ranges: Vec::new(), locations: Vec::new(), bytes: 0 });
         }
         reads.last_mut().expect("there is one now").push(location);
@@ -73,11 +77,8 @@ mod tests {
 
     /// Coalesces batches given as (file, position, bytes), and returns the number of ranges and the bytes of each call.
     fn calls(batches: impl IntoIterator<Item = (u64, u64, u64)>) -> Vec<(usize, u64)> {
-        let locations = batches.into_iter().enumerate().map(|(request_index, (file, position, bytes))| BatchLocation {
-            id: SegmentId::sealed(Slot(file)),
-            position,
-            bytes,
-            request_index,
+        let locations = batches.into_iter().enumerate().map(|(request_index, (file, position, bytes))| {
+            BatchLocation { id: SegmentId::sealed(Slot(file)), position, bytes, request_index }
         });
         let reads = coalesce(locations.collect());
         for read in &reads {

@@ -97,7 +97,10 @@ impl FileStore {
     async fn put_entry(&self, key: Key, value: Value, written: Written) -> Result<(), PutError> {
         if let Err(error) = validate_entry(self.shared.shard, key, &value) {
             if self.shared.is_key_taken(key) {
-                self.shared.wait_until_durable().await.map_err(|error| PutError::Refused(error.to_string()))?;
+                self.shared
+                    .wait_until_durable()
+                    .await
+                    .map_err(|error| PutError::Refused(error.to_string()))?;
                 return Err(PutError::Exists);
             }
             return Err(PutError::Refused(format!("these are not the bytes of {key:?}: {error}")));

@@ -107,7 +107,9 @@ impl OpenError {
     ) -> Self {
         match error {
             FormatError::Newer(found) => Self::Newer { path, what, found, known },
-            FormatError::Damaged(reason) => Self::Damaged { path, position, what: format!("{what}: {reason}") },
+            FormatError::Damaged(reason) => {
+                Self::Damaged { path, position, what: format!("{what}: {reason}") }
+            }
         }
     }
 }

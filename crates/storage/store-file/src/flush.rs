@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::{
     error::{is_disk_full, is_resource_exhausted},
-    load::{WriteLoad, WINDOW},
+    load::{WINDOW, WriteLoad},
     shared::Shared,
     staged::{self, Staged},
 };
@@ -71,7 +71,11 @@ async fn flush_with_retries(
                 notify_waiters(shared, staged.ticket);
                 return Ok(());
             }
-            Err(error) if is_disk_full(&error) || (is_resource_exhausted(&error) && staged.rename.is_some()) => error,
+            Err(error)
+                if is_disk_full(&error) || (is_resource_exhausted(&error) && staged.rename.is_some()) =>
+            {
+                error
+            }
             Err(error) => return Err(error),
         };
         // Another program may have filled the disk since the last measurement.
@@ -104,7 +108,10 @@ async fn flush(
 ) -> io::Result<()> {
     let mut blocks = match tail.take() {
         Some((first, blocks)) if first == staged.first => blocks,
-        _ => staged::append_state(shared.gate.clone(), &shared.unsealed_handle(staged.first)?, staged.position).await?,
+        _ => {
+            staged::append_state(shared.gate.clone(), &shared.unsealed_handle(staged.first)?, staged.position)
+                .await?
+        }
     };
     assert_eq!(blocks.end(), staged.position, "entries lie back to back");
     // Zeros are written ahead only into the space reported here, so reporting none disables them under heavy load.
@@ -134,7 +141,10 @@ fn notify_waiters(shared: &Shared, ticket: u64) {
         if writer.stop_reason.is_some() {
             return;
         }
-        assert!(writer.synced_ticket <= ticket && ticket <= writer.staged_ticket, "the synced ticket never decreases");
+        assert!(
+            writer.synced_ticket <= ticket && ticket <= writer.staged_ticket,
+            "the synced ticket never decreases"
+        );
         writer.synced_ticket = ticket;
         let count = writer.waiters.partition_point(|waiter| waiter.ticket <= ticket);
         writer.waiters.drain(..count).collect()

@@ -65,7 +65,11 @@ pub fn chunk_path(name: &str) -> String {
 }
 
 /// Lists the journal files and merged segments in a shard's directory, sorted by id. A missing directory counts as empty.
-pub async fn list_files(disk: &dyn Disk, folder: &Path, shard: ShardId) -> Result<Vec<ListedFile>, OpenError> {
+pub async fn list_files(
+    disk: &dyn Disk,
+    folder: &Path,
+    shard: ShardId,
+) -> Result<Vec<ListedFile>, OpenError> {
     let names = list(disk, &folder.join("journal")).await?;
     let mut ids: Vec<_> = names.iter().filter_map(|file| name::segment_id(file)).collect();
     ids.sort_unstable();

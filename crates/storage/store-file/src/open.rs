@@ -27,7 +27,7 @@ use crate::{
     },
     keys::KeyIndex,
     open_merged::open_merged,
-    scan::{ScanResult, ScanError, entry_bytes, is_takeover, scan},
+    scan::{ScanError, ScanResult, entry_bytes, is_takeover, scan},
     store::RecoveredState,
 };
 
@@ -103,7 +103,8 @@ impl FileStore {
         for (number, file) in files.iter().enumerate() {
             let following = files.get(number + 1).map(|file| file.first);
             let slots_end = file.trailer.as_ref().map(|trailer| trailer.slots.end).or(following);
-            let (journal_file, scanned) = recover_file(&disk, shard, head, file, slots_end, &mut report).await?;
+            let (journal_file, scanned) =
+                recover_file(&disk, shard, head, file, slots_end, &mut report).await?;
             catalog.insert(file.first, journal_file);
             if slots_end.is_none() {
                 active = scanned.map(|(handle, scan)| (file, handle, scan));

@@ -23,8 +23,11 @@ pub(crate) async fn open_merged(
     head: Option<Slot>,
     ids: &BTreeSet<SegmentId>,
 ) -> Result<(Vec<(SegmentId, Trailer)>, BTreeSet<SegmentId>), OpenError> {
-    let inspections =
-        ids.iter().filter(|id| id.generation > 0).map(|id| read_merged_trailer(disk, journal, shard, head, *id)).collect();
+    let inspections = ids
+        .iter()
+        .filter(|id| id.generation > 0)
+        .map(|id| read_merged_trailer(disk, journal, shard, head, *id))
+        .collect();
     let mut merged = inspect_all(inspections).await?;
     let is_replaced = |id: &SegmentId| {
         merged

@@ -19,7 +19,7 @@ use crate::{
     keys::KeyIndex,
     shared::Shared,
     staged::Staged,
-    writer::{SyncResponse, AllocationNeed, Put, SpareFile, SyncWaiter, QueuedOperation, Writer},
+    writer::{AllocationNeed, Put, QueuedOperation, SpareFile, SyncResponse, SyncWaiter, Writer},
 };
 
 /// The error message for a roll that fails because the disk has no space for the next file.
@@ -39,7 +39,9 @@ impl Shared {
         }
         match self.try_stage(&mut writer, put) {
             Some(put) => writer.queue.push_back(QueuedOperation::Put(put)),
-            None if self.allocation_paused.load(Ordering::Relaxed) || matches!(writer.proactive_need(), AllocationNeed::Nothing) => {
+            None if self.allocation_paused.load(Ordering::Relaxed)
+                || matches!(writer.proactive_need(), AllocationNeed::Nothing) =>
+            {
                 return;
             }
             None => {}
@@ -100,7 +102,10 @@ impl Shared {
                     let reserve = self.options.reserve();
                     if !writer.has_space_for(bytes, reserve) {
                         writer.queue.push_front(QueuedOperation::Reservation { bytes, done });
-                        return AllocationNeed::Space { bytes_min: bytes + reserve, bytes_total: bytes + reserve };
+                        return AllocationNeed::Space {
+                            bytes_min: bytes + reserve,
+                            bytes_total: bytes + reserve,
+                        };
                     }
                     let _ = done.send(());
                 }
@@ -109,8 +114,11 @@ impl Shared {
                     let result = if at == writer.first { Ok(()) } else { Err(SegmentError::Io(message())) };
                     let _ = done.send(result);
                 }
-                Some(QueuedOperation::Roll { at, done }) if writer.refused_slot_min.is_some_and(|slot| slot < at) => {
-                    let message = "an entry before the next file was refused, and is not there yet".to_owned();
+                Some(QueuedOperation::Roll { at, done })
+                    if writer.refused_slot_min.is_some_and(|slot| slot < at) =>
+                {
+                    let message =
+                        "an entry before the next file was refused, and is not there yet".to_owned();
                     let _ = done.send(Err(SegmentError::Io(message)));
                 }
                 Some(roll @ QueuedOperation::Roll { .. }) if writer.torn || writer.resizing => {
@@ -136,7 +144,9 @@ impl Shared {
     pub(crate) fn refuse_next(&self, reason: &str) {
         let mut writer = self.writer.lock();
         match writer.queue.pop_front() {
-            Some(QueuedOperation::Roll { done, .. }) => drop(done.send(Err(SegmentError::Full(reason.to_owned())))),
+            Some(QueuedOperation::Roll { done, .. }) => {
+                drop(done.send(Err(SegmentError::Full(reason.to_owned()))))
+            }
             Some(QueuedOperation::Put(put)) => {
                 writer.record_refused(std::iter::once(put.key.slot));
                 QueuedOperation::Put(put).refuse(reason);
@@ -151,7 +161,8 @@ impl Shared {
     fn try_stage(&self, writer: &mut Writer, put: Put) -> Option<Put> {
         if self.is_key_taken(put.key) {
             // A caller that put the same bytes before may take `Exists` to mean "durable", so this response also waits for the sync.
-            let waiter = SyncWaiter { ticket: writer.staged_ticket, done: put.done, response: SyncResponse::Exists };
+            let waiter =
+                SyncWaiter { ticket: writer.staged_ticket, done: put.done, response: SyncResponse::Exists };
             if writer.synced_ticket == writer.staged_ticket {
                 waiter.notify();
             } else {
@@ -176,7 +187,11 @@ impl Shared {
             assert!(file.keys.insert(put.key, position, put.bytes), "the key was free");
         }
         writer.stage(position, put.value, Some((put.key, put.written)), None);
-        writer.waiters.push_back(SyncWaiter { ticket: writer.staged_ticket, done: put.done, response: SyncResponse::Written });
+        writer.waiters.push_back(SyncWaiter {
+            ticket: writer.staged_ticket,
+            done: put.done,
+            response: SyncResponse::Written,
+        });
         self.publish_gauges(writer);
         self.flush_needed.notify_one();
         None

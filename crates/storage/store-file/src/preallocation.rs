@@ -32,7 +32,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let queued = shared.process_queue();
         let is_queued = !matches!(queued, AllocationNeed::Nothing);
         let need = match queued {
-            AllocationNeed::Nothing if !shared.allocation_paused.load(Ordering::Relaxed) => shared.writer.lock().proactive_need(),
+            AllocationNeed::Nothing if !shared.allocation_paused.load(Ordering::Relaxed) => {
+                shared.writer.lock().proactive_need()
+            }
             queued => queued,
         };
         let (context, result) = match need {
@@ -40,7 +42,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 wait_for_work(&shared, backoff.as_mut()).await;
                 continue;
             }
-            AllocationNeed::Space { bytes_min, bytes_total } => (GROW_FAILED, length::grow(&shared, bytes_min, bytes_total).await),
+            AllocationNeed::Space { bytes_min, bytes_total } => {
+                (GROW_FAILED, length::grow(&shared, bytes_min, bytes_total).await)
+            }
             AllocationNeed::SpaceAhead => (GROW_FAILED, length::grow_ahead(&shared).await),
             AllocationNeed::NextFile => (NEXT_FILE_FAILED, next_file::create(&shared).await),
         };

@@ -21,7 +21,7 @@ use quick_cache::{
 
 use crate::{
     FileStore, Options,
-    coalesce::{FileRead, BatchLocation, coalesce},
+    coalesce::{BatchLocation, FileRead, coalesce},
     error::is_resource_exhausted,
 };
 
@@ -157,7 +157,8 @@ impl FileStore {
             return Ok(Bytes::copy_from_slice(&ahead.bytes[from as usize..(from + bytes) as usize]));
         }
         let file = self.handle(SegmentId::sealed(first)).await?;
-        let read_bytes = if bytes > READ_AHEAD_BYTES / 2 { bytes } else { READ_AHEAD_BYTES.min(end - position) };
+        let read_bytes =
+            if bytes > READ_AHEAD_BYTES / 2 { bytes } else { READ_AHEAD_BYTES.min(end - position) };
         let read = file.read_at(position, read_bytes as usize).await;
         let read = read.map_err(|error| {
             ReadError::Io(format!(

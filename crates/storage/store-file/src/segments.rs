@@ -171,7 +171,8 @@ impl Segments for FileStore {
                 None => return Ok(()),
                 Some(Some(end)) if end <= head => catalog.remove(first).expect("it is there"),
                 Some(_) => {
-                    let message = format!("segment {first} holds slots that the journal, from {head} on, needs");
+                    let message =
+                        format!("segment {first} holds slots that the journal, from {head} on, needs");
                     return Err(SegmentError::Io(message));
                 }
             }
@@ -220,7 +221,8 @@ impl FileStore {
             let Place::Journal { key, at } = batch.place else {
                 return Err(SegmentError::Io(format!("a batch of {partition} is in a segment already")));
             };
-            let not_in_file = || SegmentError::Io(format!("the entry of slot {} is not in the file {id}", key.slot));
+            let not_in_file =
+                || SegmentError::Io(format!("the entry of slot {} is not in the file {id}", key.slot));
             let location = file.keys.get(key).ok_or_else(not_in_file)?;
             let end = HEADER_BYTES as u64 + u64::from(at) + u64::from(batch.bytes);
             assert!(end <= u64::from(location.bytes), "a batch lies within its entry");

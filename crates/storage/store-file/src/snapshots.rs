@@ -72,7 +72,8 @@ impl Snapshots for FileStore {
 
 impl FileStore {
     fn chunk_path(&self, name: &str) -> Result<std::path::PathBuf, SnapshotError> {
-        let file = file_name(name).ok_or_else(|| io_error(name, "the name is empty or too long".to_owned()))?;
+        let file =
+            file_name(name).ok_or_else(|| io_error(name, "the name is empty or too long".to_owned()))?;
         Ok(self.shared.folder.join("snapshots").join(file))
     }
 }

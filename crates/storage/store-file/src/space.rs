@@ -215,7 +215,8 @@ impl MonitorTask {
         let threshold = configured.unwrap_or_else(|| default_threshold(total, self.file_bytes));
         let available = usable.saturating_add(reserve);
         let is_needed = usable < threshold / 4;
-        let is_outdated = reserve > threshold / 2 || available.saturating_sub(threshold) >= 2 * AMPLE_SPACE_BYTES;
+        let is_outdated =
+            reserve > threshold / 2 || available.saturating_sub(threshold) >= 2 * AMPLE_SPACE_BYTES;
         if reserve > 0 && (is_needed || is_outdated) {
             self.env.disk.remove(&path).await?;
             if is_needed {

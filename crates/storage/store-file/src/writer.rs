@@ -155,8 +155,9 @@ impl Writer {
 
     /// Returns true if there is a spare file that is too large, or is not needed soon.
     pub(crate) fn has_surplus_spare(&self) -> bool {
-        let is_surplus =
-            |spare: &SpareFile| self.ahead.is_oversized(0, spare.bytes) || !self.ahead.wants_next_file(self.end);
+        let is_surplus = |spare: &SpareFile| {
+            self.ahead.is_oversized(0, spare.bytes) || !self.ahead.wants_next_file(self.end)
+        };
         self.spare.as_ref().is_some_and(is_surplus)
     }
 

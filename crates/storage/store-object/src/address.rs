@@ -116,7 +116,9 @@ impl Address {
         }
         match url.scheme() {
             "https" => Ok(Some(url)),
-            "http" if is_loopback_url(&url) || self.flag("allow_http")?.unwrap_or(allow_http) => Ok(Some(url)),
+            "http" if is_loopback_url(&url) || self.flag("allow_http")?.unwrap_or(allow_http) => {
+                Ok(Some(url))
+            }
             "http" => Err(UrlError::UnencryptedEndpoint),
             _ => Err(UrlError::InvalidEndpoint),
         }

@@ -62,7 +62,8 @@ pub fn objects(url: &str, options: &Options) -> Result<Objects, ConnectError> {
 pub fn simulated() -> Arc<dyn Backend> {
     let usage = Arc::<Usage>::default();
     let store = Arc::new(Simulated::new(Arc::clone(&usage)));
-    let client = Client::new(Arc::clone(&store) as _).with_multipart(store).with_clock(Arc::new(OsClock::new()));
+    let client =
+        Client::new(Arc::clone(&store) as _).with_multipart(store).with_clock(Arc::new(OsClock::new()));
     let address = Address::parse("s3://simulated").expect("it is a URL");
     Arc::new(ObjectBackend::new(client, address, Some(usage), true))
 }
@@ -70,7 +71,8 @@ pub fn simulated() -> Arc<dyn Backend> {
 /// Returns an in-memory store without added latency, for several brokers in one process.
 pub fn in_memory() -> Arc<dyn Backend> {
     let store = Arc::new(InMemory::new());
-    let client = Client::new(Arc::clone(&store) as _).with_multipart(store).with_clock(Arc::new(OsClock::new()));
+    let client =
+        Client::new(Arc::clone(&store) as _).with_multipart(store).with_clock(Arc::new(OsClock::new()));
     let address = Address::parse("s3://memory").expect("it is a URL");
     Arc::new(ObjectBackend { pace: Pace::DATABASE, ..ObjectBackend::new(client, address, None, true) })
 }
@@ -129,7 +131,8 @@ impl ObjectBackend {
             }
         };
         let cloud = opened.map_err(named)?;
-        let client = Client::new(cloud.store).with_multipart(cloud.multipart).with_clock(Arc::new(OsClock::new()));
+        let client =
+            Client::new(cloud.store).with_multipart(cloud.multipart).with_clock(Arc::new(OsClock::new()));
         Ok(Self::new(client, address, Some(usage), cloud.has_credentials))
     }
 

@@ -119,7 +119,8 @@ impl ObjectBackend {
             };
             failed += 1;
             let awaits_credentials = !self.has_sent() && (failed == 1 || clock.monotonic() < deadline);
-            if failed == ATTEMPTS_MAX || failure.refused() || !(failure.is_contended() || awaits_credentials) {
+            if failed == ATTEMPTS_MAX || failure.refused() || !(failure.is_contended() || awaits_credentials)
+            {
                 return Err(self.advice(&failure));
             }
             sleep(backoff(&failure, failed)).await;

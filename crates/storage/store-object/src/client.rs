@@ -69,7 +69,9 @@ where
     loop {
         attempts += 1;
         match call().await {
-            Err(failure) if !failure.refused() && attempts < ATTEMPTS_MAX => sleep(backoff(&failure, attempts)).await,
+            Err(failure) if !failure.refused() && attempts < ATTEMPTS_MAX => {
+                sleep(backoff(&failure, attempts)).await
+            }
             result => return result,
         }
     }
@@ -111,7 +113,10 @@ impl Client {
         bytes: u64,
         call: impl Fn() -> F + Send + Sync,
     ) -> Result<T, Failure> {
-        retry(|| async { self.call_with_deadline(operation, bytes, call()).await?.map_err(to_failure(operation)) }).await
+        retry(|| async {
+            self.call_with_deadline(operation, bytes, call()).await?.map_err(to_failure(operation))
+        })
+        .await
     }
 
     pub(crate) async fn call_with_deadline<T>(
@@ -120,7 +125,9 @@ impl Client {
         bytes: u64,
         call: impl Future<Output = StoreResult<T>> + Send,
     ) -> Result<StoreResult<T>, Failure> {
-        timeout(self.deadline + transfer_time_max(bytes), call).await.map_err(|_| Failure::timed_out(operation))
+        timeout(self.deadline + transfer_time_max(bytes), call)
+            .await
+            .map_err(|_| Failure::timed_out(operation))
     }
 
     async fn put_once(
@@ -162,25 +169,34 @@ impl Client {
             }
             _ => {
                 let payload = PutPayload::from_iter(value);
-                let put =
-                    async || self.put_once(path, &payload, PutMode::Overwrite).await?.map_err(to_failure("put"));
+                let put = async || {
+                    self.put_once(path, &payload, PutMode::Overwrite).await?.map_err(to_failure("put"))
+                };
                 retry(put).await
             }
         }
     }
 
     /// Puts a large value with a multipart upload.
-    async fn put_multipart(&self, store: &dyn MultipartStore, path: &Path, value: Value) -> Result<(), Failure> {
+    async fn put_multipart(
+        &self,
+        store: &dyn MultipartStore,
+        path: &Path,
+        value: Value,
+    ) -> Result<(), Failure> {
         let bytes = value_bytes(&value) as u64;
-        let create =
-            async || self.call_with_deadline("put", 0, store.create_multipart(path)).await?.map_err(to_failure("put"));
+        let create = async || {
+            self.call_with_deadline("put", 0, store.create_multipart(path)).await?.map_err(to_failure("put"))
+        };
         let id = retry(create).await?;
         let uploads = stream::iter(parts(value).into_iter().enumerate()).map(|(number, part)| {
             let id = &id;
             async move {
                 let send = async || {
                     let put = store.put_part(path, id, number, part.clone());
-                    self.call_with_deadline("put", PART_BYTES as u64, put).await?.map_err(to_failure("put a part"))
+                    self.call_with_deadline("put", PART_BYTES as u64, put)
+                        .await?
+                        .map_err(to_failure("put a part"))
                 };
                 retry(send).await
             }
@@ -188,7 +204,8 @@ impl Client {
         let result = async {
             let ids: Vec<_> = uploads.buffered(CONCURRENT_PARTS_MAX).try_collect().await?;
             let complete = async || {
-                let response = self.call_with_deadline("put", 0, store.complete_multipart(path, &id, ids.clone())).await;
+                let response =
+                    self.call_with_deadline("put", 0, store.complete_multipart(path, &id, ids.clone())).await;
                 match response.and_then(|response| response.map(drop).map_err(to_failure("put together"))) {
                     // The object exists, so only the response was lost. An upload can't be completed twice.
                     Err(_) if self.size(path).await.is_ok_and(|size| size == Some(bytes)) => Ok(()),
@@ -307,7 +324,8 @@ impl Client {
         let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
         let mut result = Ok(());
         // A failed deletion does not stop the remaining ones.
-        while let Some(deletion) = self.call_with_deadline("delete", 0, async { Ok(deleted.next().await) }).await?.transpose()
+        while let Some(deletion) =
+            self.call_with_deadline("delete", 0, async { Ok(deleted.next().await) }).await?.transpose()
         {
             match deletion.and_then(|deletion| deletion) {
                 Ok(_) => {}

@@ -95,7 +95,8 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
         .with_http_connector(connections.clone());
     let builder = aws::uploads::configure(builder, address, options)?;
     let has_credentials = !matches!(source, Source::Instance);
-    let providers = ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
+    let providers =
+        ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
     let provider = with_fallback(&providers.create(source)?);
     let store = builder.with_credentials(provider).build();
     Ok(Cloud::new(store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?, has_credentials))
@@ -166,7 +167,10 @@ mod tests {
     const SECRET: &str = "S3CRETS3CRETS3CRETS3CRET";
 
     /// Opens the store at `url`, with fake credentials for all three clouds.
-    fn open_with_secrets(open: fn(&Address, &Options, &Arc<Usage>) -> Result<Cloud, ConfigError>, url: &str) -> Cloud {
+    fn open_with_secrets(
+        open: fn(&Address, &Options, &Arc<Usage>) -> Result<Cloud, ConfigError>,
+        url: &str,
+    ) -> Cloud {
         let names = ["AWS_ACCESS_KEY_ID", "AZURE_STORAGE_ACCOUNT_NAME", "STORAGE_EMULATOR_HOST"];
         let secrets = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY"];
         let non_secret = names.map(|name| (name.to_owned(), "localhost".to_owned()));
@@ -176,7 +180,11 @@ mod tests {
 
     #[test]
     fn debug_output_has_no_secrets() {
-        for cloud in [open_with_secrets(s3, "s3://bucket"), open_with_secrets(azure, "az://bucket"), open_with_secrets(gcs, "gs://bucket")] {
+        for cloud in [
+            open_with_secrets(s3, "s3://bucket"),
+            open_with_secrets(azure, "az://bucket"),
+            open_with_secrets(gcs, "gs://bucket"),
+        ] {
             let output = format!("{:?}", Client::new(cloud.store));
             assert!(output.contains("bucket") && !output.contains(SECRET), "{output}");
             // The library stores Azure's key as bytes, and would print it as an array.

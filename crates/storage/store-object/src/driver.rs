@@ -96,8 +96,9 @@ impl Driver for ObjectDriver {
                 (names::entries(&self.prefix), Some(before))
             }
         };
-        let name =
-            |location: &Path| names::name(&self.prefix, location).filter(|name| matches_listing(listing, *name));
+        let name = |location: &Path| {
+            names::name(&self.prefix, location).filter(|name| matches_listing(listing, *name))
+        };
         let mut found = self.client.list(&folder, after.as_ref(), |object| name(&object.location)).await?;
         found.sort_unstable();
         found.dedup();

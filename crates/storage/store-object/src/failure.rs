@@ -145,8 +145,8 @@ impl ErrorResponse {
 /// The library reports every 409 as `AlreadyExists`. That is right for Azure's `BlobAlreadyExists`. After S3's `ConditionalRequestConflict`
 /// or Azure's `ContainerBeingDeleted`, the name may still be free.
 pub(crate) fn reclassify_conflict(error: Error) -> Error {
-    let is_conflict =
-        error_response(&error).is_some_and(|response| response.status == 409 && !response.code.ends_with("AlreadyExists"));
+    let is_conflict = error_response(&error)
+        .is_some_and(|response| response.status == 409 && !response.code.ends_with("AlreadyExists"));
     match error {
         Error::AlreadyExists { source, .. } if is_conflict => {
             Error::Generic { store: "object store", source }
@@ -177,7 +177,9 @@ fn first_line(text: &str) -> String {
 fn error_response(error: &Error) -> Option<ErrorResponse> {
     let cause = root_cause(error);
     match cause.downcast_ref() {
-        Some(StatusError { status, body }) => Some(ErrorResponse::new(status.as_u16(), status.to_string(), body)),
+        Some(StatusError { status, body }) => {
+            Some(ErrorResponse::new(status.as_u16(), status.to_string(), body))
+        }
         None => ErrorResponse::from_library_text(&cause.to_string()),
     }
 }
@@ -197,7 +199,8 @@ pub(crate) fn is_object_missing(error: &Error) -> bool {
 }
 
 fn is_bucket_missing(error: &Error) -> bool {
-    error_response(error).is_some_and(|response| matches!(response.code.as_str(), "NoSuchBucket" | "ContainerNotFound"))
+    error_response(error)
+        .is_some_and(|response| matches!(response.code.as_str(), "NoSuchBucket" | "ContainerNotFound"))
 }
 
 /// Returns whether the error is permanent, so that a retry would fail in the same way.
@@ -239,7 +242,11 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
     }
     let Some(response) = error_response(error) else {
         let summary = error_summary(error);
-        return if refused(error) { ConnectError::Refused(summary) } else { ConnectError::Unreachable(summary) };
+        return if refused(error) {
+            ConnectError::Refused(summary)
+        } else {
+            ConnectError::Unreachable(summary)
+        };
     };
     let known_advice = match response.code.as_str() {
         _ if response.is_azure_login_failure() => {

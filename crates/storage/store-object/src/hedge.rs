@@ -60,7 +60,9 @@ impl Hedge {
             return first.await;
         }
         match select(first, pin!(call())).await {
-            Either::Left((response, _)) | Either::Right((response, _)) if is_definitive(&response) => response,
+            Either::Left((response, _)) | Either::Right((response, _)) if is_definitive(&response) => {
+                response
+            }
             Either::Left((_, second)) => second.await,
             Either::Right((_, first)) => first.await,
         }

@@ -104,7 +104,8 @@ fn kind<B>(request: &Http<B>, bucket: &str) -> Option<Request> {
     if !uri.host().is_some_and(is_bucket_host) && !uri.path().split('/').any(|part| part == bucket) {
         return None;
     }
-    let has_parameter = |parameter: &str| uri.query().is_some_and(|query| query.split('&').any(|part| part == parameter));
+    let has_parameter =
+        |parameter: &str| uri.query().is_some_and(|query| query.split('&').any(|part| part == parameter));
     Some(match *request.method() {
         Method::PUT
             if ["x-amz-copy-source", "x-goog-copy-source", "x-ms-copy-source"]
@@ -148,7 +149,10 @@ impl HttpService for Connections {
         }
         if head.status.is_redirection() && head.status != http::StatusCode::NOT_MODIFIED {
             let region = head.headers.get(BUCKET_REGION_HEADER).and_then(|region| region.to_str().ok());
-            return Err(HttpError::new(HttpErrorKind::Unknown, WrongRegion { region: region.map(str::to_owned) }));
+            return Err(HttpError::new(
+                HttpErrorKind::Unknown,
+                WrongRegion { region: region.map(str::to_owned) },
+            ));
         }
         let usage = Arc::clone(&self.usage);
         let body =

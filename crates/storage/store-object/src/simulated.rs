@@ -80,10 +80,14 @@ impl Simulated {
     async fn simulate_request(&self, request: Request, bytes: u64) {
         self.usage.add_request(request);
         self.usage.add_bytes(request, bytes);
-        sleep(if matches!(request, Request::Get | Request::List) { READ_LATENCY } else { WRITE_LATENCY }).await;
+        sleep(if matches!(request, Request::Get | Request::List) { READ_LATENCY } else { WRITE_LATENCY })
+            .await;
     }
 
-    fn simulate_paging(&self, all: BoxStream<'static, Result<ObjectMeta>>) -> BoxStream<'static, Result<ObjectMeta>> {
+    fn simulate_paging(
+        &self,
+        all: BoxStream<'static, Result<ObjectMeta>>,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
         let store = self.clone();
         let pages = async move {
             let all: Vec<_> = all.try_collect().await?;

@@ -60,9 +60,11 @@ impl Address {
         if common.get_ssl_negotiation() == SslNegotiation::Direct {
             tls.alpn_protocols = vec![b"postgresql".to_vec()];
         }
-        let hosts = configs_per_host(&common, config(&format!("postgres://{authority}/?{}", hosts.join("&")))?)?;
+        let hosts =
+            configs_per_host(&common, config(&format!("postgres://{authority}/?{}", hosts.join("&")))?)?;
         let balances_load = common.get_load_balance_hosts() == LoadBalanceHosts::Random;
-        let display_url = hosts_url(&hosts) + "/" + common.get_dbname().or(common.get_user()).unwrap_or_default();
+        let display_url =
+            hosts_url(&hosts) + "/" + common.get_dbname().or(common.get_user()).unwrap_or_default();
         Ok(Self { hosts, balances_load, is_pooled, tls, schema, connections, display_url })
     }
 }
@@ -127,7 +129,9 @@ mod tests {
 
     fn parsed(url: &str) -> String {
         match Address::parse(url) {
-            Ok(a) => format!("{} {} {} {:?}", a.display_url, a.schema, a.connections, a.hosts[0].get_ssl_mode()),
+            Ok(a) => {
+                format!("{} {} {} {:?}", a.display_url, a.schema, a.connections, a.hosts[0].get_ssl_mode())
+            }
             Err(error) => error.to_string(),
         }
     }

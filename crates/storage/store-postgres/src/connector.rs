@@ -36,7 +36,8 @@ impl Connector {
         let config: &Config = &self.address.hosts[host];
         let tls = MakeRustlsConnect::new(self.address.tls.clone());
         let connected = Box::pin(config.connect(tls)).await;
-        let (client, mut connection) = connected.map_err(|error| failure(&self.address.display_url, &error))?;
+        let (client, mut connection) =
+            connected.map_err(|error| failure(&self.address.display_url, &error))?;
         let task = tokio::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
                 if matches!(&message, AsyncMessage::Notice(notice) if is_unreplicated(notice)) {

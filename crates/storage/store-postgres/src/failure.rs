@@ -42,7 +42,8 @@ pub(crate) fn failure(display_url: &str, error: &Error) -> Failure {
 
 fn explain(error: &Error) -> (String, bool, &'static str) {
     if let Some(db_error) = error.as_db_error() {
-        if let Some((_, advice)) = POOLER_REFUSALS.iter().find(|(words, _)| db_error.message().contains(words))
+        if let Some((_, advice)) =
+            POOLER_REFUSALS.iter().find(|(words, _)| db_error.message().contains(words))
             && *db_error.code() == SqlState::PROTOCOL_VIOLATION
         {
             return (db_error.message().to_owned(), true, advice);

@@ -63,8 +63,12 @@ pub(crate) struct Parameters {
 impl Parameters {
     pub(crate) fn parse(query: &str) -> Result<Self, ParameterError> {
         let passthrough = vec![KEEPALIVE.to_owned()];
-        let mut parameters =
-            Self { schema: SCHEMA_DEFAULT.to_owned(), connections: CONNECTIONS_DEFAULT, passthrough, ..Self::default() };
+        let mut parameters = Self {
+            schema: SCHEMA_DEFAULT.to_owned(),
+            connections: CONNECTIONS_DEFAULT,
+            passthrough,
+            ..Self::default()
+        };
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             parameters.parse_pair(pair)?;
         }

@@ -38,7 +38,9 @@ impl Server {
         match with_deadline(0, self.pool.get()).await {
             Some(Ok(client)) => Ok(client),
             Some(Err(PoolError::Backend(failure))) => Err(failure),
-            Some(Err(error)) => Err(Failure { text: format!("{}: {error:?}", self.display_url), refused: false }),
+            Some(Err(error)) => {
+                Err(Failure { text: format!("{}: {error:?}", self.display_url), refused: false })
+            }
             None => Err(self.timeout_error()),
         }
     }

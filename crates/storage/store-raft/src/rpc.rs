@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_peer::{Call, Limits, Member, UNASSIGNED_ID, PeerAddress, Raw, Repeated, Secret, Wire};
+use klamm_peer::{Call, Limits, Member, PeerAddress, Raw, Repeated, Secret, UNASSIGNED_ID, Wire};
 use klamm_store::{SpacePressure, Value};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,

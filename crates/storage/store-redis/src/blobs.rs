@@ -71,7 +71,8 @@ impl RedisBlobs {
         name: &str,
         value: &[u8],
     ) -> Result<(), Failure> {
-        let (index, key, listed) = (self.listing_key(name), self.key(name), format!("{name} {}", value.len()));
+        let (index, key, listed) =
+            (self.listing_key(name), self.key(name), format!("{name} {}", value.len()));
         if value.len() <= PIECE_BYTES {
             return self
                 .query_on(line, pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore())

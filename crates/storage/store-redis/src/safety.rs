@@ -62,7 +62,8 @@ pub(crate) fn refusal(info: &str, config: Option<&HashMap<String, String>>, rela
                 .to_owned(),
         );
     };
-    let unsafe_settings = SETTINGS.iter().filter(|(name, value)| config.get(*name).is_none_or(|found| found != value));
+    let unsafe_settings =
+        SETTINGS.iter().filter(|(name, value)| config.get(*name).is_none_or(|found| found != value));
     let remedy: Vec<_> = unsafe_settings.map(|(name, value)| format!("CONFIG SET {name} {value}")).collect();
     (!remedy.is_empty()).then(|| {
         let remedy = remedy.join(", ");
@@ -103,7 +104,9 @@ mod tests {
         }
         let both = refusal(INFO, Some(&config(&[("appendonly", "no"), ("appendfsync", "no")])), false);
         assert!(
-            both.is_some_and(|reason| reason.contains("SET appendonly yes, CONFIG SET appendfsync always and"))
+            both.is_some_and(
+                |reason| reason.contains("SET appendonly yes, CONFIG SET appendfsync always and")
+            )
         );
     }
 

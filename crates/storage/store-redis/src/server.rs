@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, error::Error, io, sync::Arc};
 
-use klamm_store_remote::{Failure, SharedConnection, RoundRobinPool, with_deadline};
+use klamm_store_remote::{Failure, RoundRobinPool, SharedConnection, with_deadline};
 use redis::{
     AsyncConnectionConfig, Client, ErrorKind, RedisError, RedisResult, ServerErrorKind,
     aio::MultiplexedConnection, cmd,
@@ -77,7 +77,10 @@ impl Server {
     }
 
     /// Returns a connection for the given kind of traffic.
-    pub(crate) async fn connection_for(&self, traffic: Traffic) -> Result<SharedConnection<MultiplexedConnection>, Failure> {
+    pub(crate) async fn connection_for(
+        &self,
+        traffic: Traffic,
+    ) -> Result<SharedConnection<MultiplexedConnection>, Failure> {
         let lines = match traffic {
             Traffic::Appends => &self.appends,
             Traffic::Other => &self.others,
@@ -86,7 +89,10 @@ impl Server {
     }
 
     /// Waits until the replicas have the writes that were made on this connection. WAIT does not cover other connections' writes.
-    pub(crate) async fn wait_for_replicas(&self, line: &mut SharedConnection<MultiplexedConnection>) -> Result<(), Failure> {
+    pub(crate) async fn wait_for_replicas(
+        &self,
+        line: &mut SharedConnection<MultiplexedConnection>,
+    ) -> Result<(), Failure> {
         if self.replicas == 0 {
             return Ok(());
         }
@@ -129,11 +135,15 @@ impl Server {
         let (refused, advice) = explain(error);
         let message = error.to_string().replace(['\r', '\n'], " ");
         let separator = if advice.is_empty() { "" } else { "; " };
-        Failure { text: format!("{}: {}{separator}{advice}", self.display_url, message.trim_end_matches('.')), refused }
+        Failure {
+            text: format!("{}: {}{separator}{advice}", self.display_url, message.trim_end_matches('.')),
+            refused,
+        }
     }
 
     fn timeout_error(&self) -> Failure {
-        let text = format!("{}: no response in time; check the server's load and the network", self.display_url);
+        let text =
+            format!("{}: no response in time; check the server's load and the network", self.display_url);
         Failure { text, refused: false }
     }
 }

@@ -9,7 +9,7 @@ use klamm_env::Backoff;
 use klamm_store::{BlobError, ConnectError, DriverError, PutError};
 use tokio::time::{sleep, timeout};
 
-pub use lines::{SharedConnection, RoundRobinPool};
+pub use lines::{RoundRobinPool, SharedConnection};
 
 /// The base deadline of a call. The transfer time for the call's bytes is added to it.
 pub const DEADLINE: Duration = Duration::from_secs(10);
@@ -91,7 +91,10 @@ where
 
 /// Connects to a server, and retries until `DEADLINE`, since the server may be restarting and no request has been sent yet. At the
 /// deadline, returns the last failure, or `timeout_error()` if no attempt finished.
-pub async fn connect_with_retry<T, F>(timeout_error: impl Fn() -> Failure, connect: impl Fn() -> F) -> Result<T, Failure>
+pub async fn connect_with_retry<T, F>(
+    timeout_error: impl Fn() -> Failure,
+    connect: impl Fn() -> F,
+) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {

@@ -56,7 +56,9 @@ impl<C: Clone + Send> RoundRobinPool<C> {
             if let Some(open) = slot.as_ref().filter(|open| !open.is_broken.load(Ordering::Relaxed)) {
                 return Ok(open.clone());
             }
-            Ok(slot.insert(SharedConnection { connection: connect().await?, is_broken: Arc::default() }).clone())
+            Ok(slot
+                .insert(SharedConnection { connection: connect().await?, is_broken: Arc::default() })
+                .clone())
         })
         .await
     }

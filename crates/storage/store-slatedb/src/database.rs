@@ -64,7 +64,12 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    pub(crate) fn new(store: Arc<dyn ObjectStore>, path: Path, display_url: String, has_conditional_updates: bool) -> Arc<Self> {
+    pub(crate) fn new(
+        store: Arc<dyn ObjectStore>,
+        path: Path,
+        display_url: String,
+        has_conditional_updates: bool,
+    ) -> Arc<Self> {
         let (open, used, writes) = Default::default();
         Arc::new(Self { store, path, display_url, has_conditional_updates, open, used, writes })
     }
@@ -107,7 +112,11 @@ impl Database {
         Ok(())
     }
 
-    async fn execute_once<T, F>(self: &Arc<Self>, bytes: u64, call: impl Fn(Arc<Db>) -> F) -> Result<T, Failure>
+    async fn execute_once<T, F>(
+        self: &Arc<Self>,
+        bytes: u64,
+        call: impl Fn(Arc<Db>) -> F,
+    ) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -127,7 +136,9 @@ impl Database {
             Some(Ok(response)) => Ok(response),
             failed => {
                 self.discard_handle(&db).await;
-                Err(failed.and_then(Result::err).map_or_else(|| self.timeout_error(), |error| self.failure(&error)))
+                Err(failed
+                    .and_then(Result::err)
+                    .map_or_else(|| self.timeout_error(), |error| self.failure(&error)))
             }
         }
     }
@@ -151,7 +162,8 @@ impl Database {
         let mut open = self.open.write().await;
         if let Some(db) = open.take_if(|db| Arc::ptr_eq(db, failed)) {
             // Skip the flush, because all acknowledged writes are already durable.
-            let _ = with_deadline(0, db.close_with_options(CloseOptions::default().with_flush_type(None))).await;
+            let _ =
+                with_deadline(0, db.close_with_options(CloseOptions::default().with_flush_type(None))).await;
         }
     }
 
@@ -166,7 +178,8 @@ impl Database {
     async fn collect_garbage(&self, min_age: Duration) {
         let admin = AdminBuilder::new(self.path.clone(), Arc::clone(&self.store)).build();
         // Ignore failures: SlateDB logs them, and the next run finds the remaining files again.
-        let _ = timeout(GC_TIMEOUT, admin.run_gc_once(gc_options(self.has_conditional_updates, min_age))).await;
+        let _ =
+            timeout(GC_TIMEOUT, admin.run_gc_once(gc_options(self.has_conditional_updates, min_age))).await;
     }
 
     fn failure(&self, error: &Error) -> Failure {

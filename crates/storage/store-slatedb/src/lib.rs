@@ -32,7 +32,10 @@ const SCHEME: &str = "slatedb+";
 /// database is opened before the first call.
 pub fn open(url: &str, options: &BTreeMap<String, String>) -> Result<Arc<dyn Backend>, ConnectError> {
     let objects = klamm_store_object::objects(url.strip_prefix(SCHEME).unwrap_or(url), options)?;
-    Ok(Arc::new(SlateBackend { objects: Arc::clone(&objects.backend), blobs: Arc::new(SlateBlobs::new(objects)) }))
+    Ok(Arc::new(SlateBackend {
+        objects: Arc::clone(&objects.backend),
+        blobs: Arc::new(SlateBlobs::new(objects)),
+    }))
 }
 
 /// A backend that stores blobs in SlateDB. Journals bypass SlateDB, and go directly to the underlying object store.

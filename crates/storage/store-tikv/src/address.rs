@@ -32,8 +32,9 @@ impl Tls {
         let (mut files, names) = ([None, None, None], ["ca", "cert", "key"]);
         for (name, value) in form_urlencoded::parse(options.as_bytes()) {
             let known = names.iter().position(|known| *known == name);
-            let at = known
-                .ok_or_else(|| invalid_url(&format!("there is no option {name}; there are ca, cert and key")))?;
+            let at = known.ok_or_else(|| {
+                invalid_url(&format!("there is no option {name}; there are ca, cert and key"))
+            })?;
             files[at] = Some(PathBuf::from(&*value));
         }
         match files {
@@ -50,7 +51,8 @@ fn invalid_url(problem: &str) -> ConnectError {
 
 impl Address {
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
-        let malformed = || invalid_url("it is malformed; a valid URL looks like tikv://pd1:2379,pd2:2379/prefix");
+        let malformed =
+            || invalid_url("it is malformed; a valid URL looks like tikv://pd1:2379,pd2:2379/prefix");
         let rest = url.strip_prefix("tikv://").ok_or_else(malformed)?;
         if rest.contains('@') {
             return Err(invalid_url("TiKV has no users and passwords; remove the credentials and the @"));

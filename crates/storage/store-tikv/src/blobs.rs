@@ -72,11 +72,13 @@ impl TikvBlobs {
     pub(crate) async fn delete_abandoned(&self) -> Result<(), Failure> {
         let folder = self.key("unfinished", "");
         for (marker_key, started) in self.server.pairs(prefix_range(folder.trim_end_matches('/'))).await? {
-            let (Some(name), Some((started, bytes))) = (marker_key.strip_prefix(&folder), started.split_at_checked(8))
+            let (Some(name), Some((started, bytes))) =
+                (marker_key.strip_prefix(&folder), started.split_at_checked(8))
             else {
                 continue;
             };
-            let (started, bytes) = (decode_u64(started).unwrap_or_default(), decode_u64(bytes).unwrap_or_default());
+            let (started, bytes) =
+                (decode_u64(started).unwrap_or_default(), decode_u64(bytes).unwrap_or_default());
             if started.saturating_add_signed(ABANDONED_AFTER_MS) > self.clock.wall_ms() as u64 {
                 continue;
             }

@@ -44,9 +44,10 @@ fn decode_stored(stored: Vec<u8>) -> Option<StoredEntry> {
     let mut stored = Bytes::from(stored);
     match stored.try_get_u8().ok()? {
         TAG_INLINE => Some(StoredEntry::Inline(stored)),
-        TAG_IN_PARTS => {
-            Some(StoredEntry::InParts { hash: stored.try_get_u128().ok()?, bytes: stored.try_get_u64().ok()? })
-        }
+        TAG_IN_PARTS => Some(StoredEntry::InParts {
+            hash: stored.try_get_u128().ok()?,
+            bytes: stored.try_get_u64().ok()?,
+        }),
         _ => None,
     }
 }
@@ -124,7 +125,11 @@ impl Driver for TikvDriver {
                 value.iter().for_each(|piece| stored.put_slice(piece));
             }
         }
-        if self.server.put_if_absent(self.keys.key_for(name), stored).await? { Ok(()) } else { Err(PutError::Exists) }
+        if self.server.put_if_absent(self.keys.key_for(name), stored).await? {
+            Ok(())
+        } else {
+            Err(PutError::Exists)
+        }
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {

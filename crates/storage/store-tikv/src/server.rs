@@ -3,7 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use klamm_store_remote::{Failure, SharedConnection, RoundRobinPool, retry, with_deadline};
+use klamm_store_remote::{Failure, RoundRobinPool, SharedConnection, retry, with_deadline};
 use tikv_client::{Config, Error, KvPair, ProtoRegionError, RawClient};
 
 use crate::{
@@ -38,8 +38,9 @@ impl Server {
     }
 
     async fn connect(&self) -> Result<RawClient, Failure> {
-        let mut config =
-            Config::default().with_timeout(STORE_TIMEOUT).with_grpc_max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let mut config = Config::default()
+            .with_timeout(STORE_TIMEOUT)
+            .with_grpc_max_decoding_message_size(RESPONSE_BYTES_MAX);
         if let Some(Tls { ca, cert, key }) = &self.tls {
             config = config.with_security(ca, cert, key);
         }
@@ -52,7 +53,8 @@ impl Server {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let shared: SharedConnection<RawClient> = self.clients.next(|| self.timeout_error(), || self.connect()).await?;
+        let shared: SharedConnection<RawClient> =
+            self.clients.next(|| self.timeout_error(), || self.connect()).await?;
         let Some(response) = with_deadline(bytes, call(shared.connection.clone())).await else {
             shared.mark_broken();
             return Err(self.timeout_error());
@@ -166,7 +168,8 @@ impl Server {
     }
 
     fn timeout_error(&self) -> Failure {
-        let text = format!("{}: no response in time; check the cluster's load and the network", self.display_url);
+        let text =
+            format!("{}: no response in time; check the cluster's load and the network", self.display_url);
         Failure { text, refused: false }
     }
 }

@@ -85,7 +85,8 @@ impl<D: Driver> Carrier<D> {
             return Err(BadEntry::WrongKey { key, claimed: entry.header.key });
         }
         let takeover = entry.header.kind == EntryKind::Takeover;
-        let is_epoch_valid = if takeover { entry.header.epoch > key.epoch } else { entry.header.epoch == key.epoch };
+        let is_epoch_valid =
+            if takeover { entry.header.epoch > key.epoch } else { entry.header.epoch == key.epoch };
         if !is_epoch_valid || entry.header.epoch >= EPOCH_END {
             return Err(BadEntry::WrongEpoch { key, epoch: entry.header.epoch });
         }
@@ -108,7 +109,12 @@ impl<D: Driver> Carrier<D> {
         loop {
             // Predict that the next keys have the same epoch, because takeovers are rare.
             let predict_key = |n| Some(Key { slot: slot_plus(next.slot, n)?, ..next });
-            let entry = match ahead.get(predict_key).await.map_err(io_error)?.map(|value| self.decode(next, &value)) {
+            let entry = match ahead
+                .get(predict_key)
+                .await
+                .map_err(io_error)?
+                .map(|value| self.decode(next, &value))
+            {
                 None => return Ok((chain, next, hash, ChainEnd::Absent)),
                 Some(Err(bad)) => return Ok((chain, next, hash, ChainEnd::Bad(bad))),
                 Some(Ok(entry)) => entry,
@@ -151,17 +157,23 @@ impl<D: Driver> Carrier<D> {
                 let fits = bytes + n * bytes / entries.len().max(1) < bytes_max;
                 if fits && slot < chain.end() { chain.key(slot) } else { None }
             };
-            let entry = match ahead.get(predict_key).await.map_err(io_error)?.map(|value| self.decode(key, &value)) {
-                None if entries.is_empty() && from < end => {
-                    return Err(match self.head().await? {
-                        Some(head) if head.slot > from => ReadError::Trimmed { asked: from, head: head.slot },
-                        _ => ReadError::Damaged { slot: from, what: "an entry that existed earlier is missing".to_owned() },
-                    });
-                }
-                None => break,
-                Some(Err(bad)) => return Err(self.bad_entry_error(key.slot, &bad)),
-                Some(Ok(entry)) => entry,
-            };
+            let entry =
+                match ahead.get(predict_key).await.map_err(io_error)?.map(|value| self.decode(key, &value)) {
+                    None if entries.is_empty() && from < end => {
+                        return Err(match self.head().await? {
+                            Some(head) if head.slot > from => {
+                                ReadError::Trimmed { asked: from, head: head.slot }
+                            }
+                            _ => ReadError::Damaged {
+                                slot: from,
+                                what: "an entry that existed earlier is missing".to_owned(),
+                            },
+                        });
+                    }
+                    None => break,
+                    Some(Err(bad)) => return Err(self.bad_entry_error(key.slot, &bad)),
+                    Some(Ok(entry)) => entry,
+                };
             if hash.is_some_and(|hash| hash != entry.header.previous) {
                 let what = "the entry does not follow the one before it".to_owned();
                 return Err(ReadError::Damaged { slot: key.slot, what });

@@ -119,7 +119,8 @@ impl Merge {
         for (id, extent) in self.extents(inputs) {
             let mut batches = store.index(id, &extent).await?;
             let partition = extent.partition;
-            let earlier = previous.filter(|(other, _)| *other == partition).map(|(_, last_offset)| last_offset);
+            let earlier =
+                previous.filter(|(other, _)| *other == partition).map(|(_, last_offset)| last_offset);
             Self::check_index(id, &extent, &batches, earlier)?;
             previous = Some((partition, extent.last_offset));
             batches.retain(|batch| self.needs(partition, batch.base_offset, batch.last_offset));
@@ -181,8 +182,9 @@ impl Merge {
                     )));
                 }
                 let rewritten = rewrite.map_or(Ok(None), |rewrite| rewrite.rewrite(batch, &bytes));
-                let rewritten = rewritten
-                    .map_err(|reason| damaged(format!("the batch of {partition} at offset {offset}: {reason}")))?;
+                let rewritten = rewritten.map_err(|reason| {
+                    damaged(format!("the batch of {partition} at offset {offset}: {reason}"))
+                })?;
                 is_changed |= rewritten.is_some();
                 let bytes = rewritten.unwrap_or(bytes);
                 if !ends.contains(&offset) && rewrite.is_some_and(|rewrite| rewrite.is_empty(&bytes)) {

@@ -1,7 +1,7 @@
 //! The entries that a repair appends to a journal: a Takeover, and what follows it. Pure.
 
 use bytes::Bytes;
-use klamm_machine::{ReplayContext, DecideContext};
+use klamm_machine::{DecideContext, ReplayContext};
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Entry, EntryHash, EntryKind, Header, Key, Nonce, Value, entry::crc32c, value_bytes};
 

@@ -8,7 +8,7 @@ use std::{
 use klamm_broker::{Coordinators, Either};
 use klamm_cluster::{Cluster, ClusterRecord};
 use klamm_group::{GroupId, GroupRecord, Groups};
-use klamm_machine::{ReplayContext, Machine};
+use klamm_machine::{Machine, ReplayContext};
 use klamm_model::{Offset, PartitionId, ProducerId};
 use klamm_partition::{PartitionRecord, Partitions, StoredBatch, layers};
 use klamm_records::{BatchHeader, PatchedHead, ValidBatch};
@@ -54,7 +54,13 @@ pub(crate) trait Lenient: Machine {
 }
 
 impl Lenient for Cluster {
-    fn replay_leniently(&mut self, record: &ClusterRecord, at: ReplayContext, _: &mut Trace, _: &mut Commits) -> bool {
+    fn replay_leniently(
+        &mut self,
+        record: &ClusterRecord,
+        at: ReplayContext,
+        _: &mut Trace,
+        _: &mut Commits,
+    ) -> bool {
         self.replay_after_loss(record, at);
         true
     }

@@ -17,7 +17,7 @@ use std::{
 use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ClusterRecord, Command, Shard, ShardRole};
 use klamm_env::Env;
-use klamm_machine::{ReplayContext, Machine as _, DecideContext};
+use klamm_machine::{DecideContext, Machine as _, ReplayContext};
 use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, Slot, StorageClass};
 use klamm_partition::Partitions;
 

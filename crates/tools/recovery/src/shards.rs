@@ -6,7 +6,7 @@ use bytes::Bytes;
 use klamm_broker::Coordinators;
 use klamm_cluster::Cluster;
 use klamm_env::Env;
-use klamm_machine::{ReplayContext, Corrupt, Machine, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{Corrupt, Machine, PayloadReader, PayloadWriter, Record, ReplayContext};
 use klamm_model::{Epoch, PartitionId, ShardId};
 use klamm_partition::Partitions;
 use klamm_store::{EntryKind, Header, Nonce};

@@ -34,7 +34,8 @@ fn tutorial_prints_what_the_page_shows() {
     assert!(setup.expect("the setup script starts").success());
     let python_programs = installed("python", "bin").expect("the setup script installed Python's clients");
 
-    let mut script = script(&fs::read_to_string(in_repository("docs/start/tutorial.md")).expect("the page exists"));
+    let mut script =
+        script(&fs::read_to_string(in_repository("docs/start/tutorial.md")).expect("the page exists"));
     // Two passes, so that a free port's digits are not taken for a port of the page.
     for (index, port) in PORTS.iter().enumerate() {
         script = script.replace(port, &format!("<port {index}>"));

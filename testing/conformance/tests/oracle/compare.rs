@@ -108,7 +108,9 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
             "Klamm" => &mut entry.klamm,
             "reason" => &mut entry.reason,
             other => {
-                return Err(format!("docs/reference/differences.md:{number}: no line of an entry is called {other}"));
+                return Err(format!(
+                    "docs/reference/differences.md:{number}: no line of an entry is called {other}"
+                ));
             }
         };
         *place = value.trim_matches('`').into();

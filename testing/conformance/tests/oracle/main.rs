@@ -114,6 +114,8 @@ fn judge(area: &str, theirs: &[Answer], ours: &[Answer]) -> Result<usize, String
             .push(format!("Kafka gave {} answers (to {kafka:?}), Klamm {} ({klamm:?})", counts.0, counts.1));
     }
     let unmet = entries.iter().filter(|(_, met)| !met);
-    complaints.extend(unmet.map(|(entry, _)| format!("docs/reference/differences.md: {} does not differ", entry.id)));
+    complaints.extend(
+        unmet.map(|(entry, _)| format!("docs/reference/differences.md: {} does not differ", entry.id)),
+    );
     if complaints.is_empty() { Ok(known) } else { Err(format!("{area}:\n{}", complaints.join("\n"))) }
 }

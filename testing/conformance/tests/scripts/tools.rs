@@ -89,8 +89,10 @@ fn agree(runs: &[&str]) {
         }
     }
     for row in known.iter().filter(|row| !row.met && runs.iter().any(|run| has_form(&row.run, run))) {
-        complaints
-            .push(format!("docs/reference/differences.md: nothing differs as told of {}: {}", row.run, row.kafka));
+        complaints.push(format!(
+            "docs/reference/differences.md: nothing differs as told of {}: {}",
+            row.run, row.kafka
+        ));
     }
     assert!(complaints.is_empty(), "the tools print otherwise:\n{}", complaints.join("\n"));
     println!("{} runs of tools, equal but for the table of docs/reference/differences.md", runs.len());

@@ -1,9 +1,9 @@
 //! What machines write when they are asked a few things: the first inputs of the targets `payload` and `checkpoint`.
 
 use klamm_broker::{Coordinators, Either};
-use klamm_cluster::{Cluster, ConfigChange, ConfigsChange, Endpoint, NewTopic, Registration, BrokerStatus};
+use klamm_cluster::{BrokerStatus, Cluster, ConfigChange, ConfigsChange, Endpoint, NewTopic, Registration};
 use klamm_group::{Committer, Generation, GenerationMember, NewOffset, Request, Transaction};
-use klamm_machine::{ReplayContext, Machine, DecideContext, PayloadWriter, Record as _};
+use klamm_machine::{DecideContext, Machine, PayloadWriter, Record as _, ReplayContext};
 use klamm_model::{Epoch, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName};
 use klamm_partition::{Ending, Partitions, Step};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, single, validate};

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 
 use super::*;
-use crate::handshake::{server_handshake, client_handshake};
+use crate::handshake::{client_handshake, server_handshake};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::timeout,
@@ -105,7 +105,9 @@ async fn caller_disconnects_from_a_stalled_server() {
     for size in [10, 60 << 20] {
         let accept = async {
             let mut connection = listener.accept().await.expect("it comes");
-            server_handshake(&mut *connection, &member(2), &*env.entropy, 1..=1).await.expect("it is a broker");
+            server_handshake(&mut *connection, &member(2), &*env.entropy, 1..=1)
+                .await
+                .expect("it is a broker");
             connection
         };
         let patient = peers.call(&two, ECHO, Bytes::new(), LONG_TIMEOUT);

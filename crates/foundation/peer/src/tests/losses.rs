@@ -55,7 +55,9 @@ async fn invalid_response_closes_the_connection() {
     ] {
         let respond = async {
             let mut connection = listener.accept().await.expect("it comes");
-            server_handshake(&mut *connection, &member(2), &*env.entropy, 1..=1).await.expect("it is a broker");
+            server_handshake(&mut *connection, &member(2), &*env.entropy, 1..=1)
+                .await
+                .expect("it is a broker");
             // Wait for the request to arrive.
             let mut call = [0; 18];
             tokio::io::AsyncReadExt::read_exact(&mut connection, &mut call).await.expect("it comes");

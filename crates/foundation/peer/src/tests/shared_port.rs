@@ -8,7 +8,8 @@ async fn each_call_reaches_the_server_that_it_names() {
     let (env, first, second) = (Env::os(), Handler::default(), Handler::default());
     let other = |id| Member { secret: Secret::new([8; 32]), ..member_with_long_timeouts(id) };
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let (server, port) = PeerServer::start_shared(&env, listener, other(UNASSIGNED_ID), first.clone()).unwrap();
+    let (server, port) =
+        PeerServer::start_shared(&env, listener, other(UNASSIGNED_ID), first.clone()).unwrap();
     let address = server.local_address().to_string();
     let net = port.bound_at(address.clone(), Arc::clone(&env.net));
     let listener = net.listen(&address).await.unwrap();
@@ -41,10 +42,12 @@ async fn a_call_fails_at_once_while_the_second_server_does_not_listen() {
     let address = server.local_address().to_string();
     let net = port.bound_at(address.clone(), Arc::clone(&env.net));
     let to = PeerAddress { id: 2, address };
-    let patient = Member { limits: Limits { connect_max: 10 * LONG_TIMEOUT, ..Limits::default() }, ..member(1) };
+    let patient =
+        Member { limits: Limits { connect_max: 10 * LONG_TIMEOUT, ..Limits::default() }, ..member(1) };
     for when in ["before it listens", "after it has listened"] {
         let peers = Peers::new(env.clone(), patient.clone());
-        let result = tokio::time::timeout(LONG_TIMEOUT, peers.call(&to, ECHO, Bytes::new(), 10 * LONG_TIMEOUT)).await;
+        let result =
+            tokio::time::timeout(LONG_TIMEOUT, peers.call(&to, ECHO, Bytes::new(), 10 * LONG_TIMEOUT)).await;
         assert!(matches!(result, Ok(Err(PeerError::NotSent(_)))), "{when}: {result:?}");
         drop(net.listen(&to.address).await.unwrap());
     }

@@ -48,7 +48,11 @@ async fn garbage_before_the_handshake_does_no_harm() {
     hello[4..8].copy_from_slice(&[0, 1, 0, 9]);
     for proof in [&[][..], &[0; 31], &[0; 32], &[0; 3000]] {
         let response = raw_exchange(&pair, &[&hello[..], proof].concat()).await;
-        assert_eq!((response.len(), &response[..3]), (1 + 2 + 32 + 32, &[1, 0, 2][..]), "a welcome, and no more");
+        assert_eq!(
+            (response.len(), &response[..3]),
+            (1 + 2 + 32 + 32, &[1, 0, 2][..]),
+            "a welcome, and no more"
+        );
     }
     assert_eq!(pair.handler.started.load(SeqCst), 0);
     pair.call(ECHO, b"", LONG_TIMEOUT).await.expect("brokers are served");

@@ -21,7 +21,8 @@ fn default_messages_round_trip() {
     for codec in all() {
         for version in codec.versions() {
             let bytes = (codec.default)(version).unwrap_or_else(|e| panic!("{} v{version}: {e}", codec.name));
-            let (reencoded, _) = (codec.reencode)(&bytes, version).unwrap_or_else(|e| panic!("{}: {e}", codec.name));
+            let (reencoded, _) =
+                (codec.reencode)(&bytes, version).unwrap_or_else(|e| panic!("{}: {e}", codec.name));
             assert_eq!(bytes, reencoded, "{} v{version}", codec.name);
         }
     }

@@ -153,8 +153,7 @@ fn inflate(
 ) -> Result<(), Fault> {
     let start = out.len();
     // Bound the output size: one byte of LZ4 extends a match by at most 255 bytes, and 64 covers the first token.
-    let capacity =
-        block_bytes_max.min(block.len().saturating_mul(255).saturating_add(64)).min(limit - start);
+    let capacity = block_bytes_max.min(block.len().saturating_mul(255).saturating_add(64)).min(limit - start);
     out.resize(start + capacity, 0);
     let (before, output) = out.split_at_mut(start);
     let result = if linked && start > 0 {

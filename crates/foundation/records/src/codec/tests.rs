@@ -20,7 +20,11 @@ fn round_trip_at_every_level() {
         for compression in settings {
             for sample in samples() {
                 let packed = Bytes::from(compress(compression, &sample).unwrap());
-                assert_eq!(decompress(codec, &packed, DecompressCap::default()).unwrap(), sample, "{compression:?}");
+                assert_eq!(
+                    decompress(codec, &packed, DecompressCap::default()).unwrap(),
+                    sample,
+                    "{compression:?}"
+                );
             }
         }
     }

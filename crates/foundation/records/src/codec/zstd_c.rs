@@ -24,7 +24,8 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fa
     if input.is_empty() {
         return Err(Fault::Bad("no frame")); // libzstd accepts empty input as zero frames
     }
-    let declared_bytes = get_frame_content_size(input).ok().flatten().and_then(|bytes| usize::try_from(bytes).ok());
+    let declared_bytes =
+        get_frame_content_size(input).ok().flatten().and_then(|bytes| usize::try_from(bytes).ok());
     let trusted_bytes = declared_bytes.unwrap_or(0).min(input.len().saturating_mul(TRUSTED_RATIO_MAX));
     let guess_bytes = trusted_bytes.max(INITIAL_CAPACITY_BYTES).max(input.len().saturating_mul(4));
     let mut capacity = guess_bytes.min(limit_bytes);

@@ -60,7 +60,8 @@ fn rejects_invalid_client_batches() {
 fn accepts_quirks_of_real_clients() {
     // Without idempotence, kafkajs and sarama send producer id -1, but epoch and sequence 0.
     assert!(
-        check(batch_with(|h| (h.producer_id, h.producer_epoch, h.base_sequence) = (-1, 0, 0)), &LIMITS).is_ok()
+        check(batch_with(|h| (h.producer_id, h.producer_epoch, h.base_sequence) = (-1, 0, 0)), &LIMITS)
+            .is_ok()
     );
     // A batch may have no timestamps at all, and old sarama omits only the largest timestamp.
     assert!(check(batch_with(|h| (h.base_timestamp, h.max_timestamp) = (-1, -1)), &LIMITS).is_ok());
@@ -73,8 +74,11 @@ fn accepts_quirks_of_real_clients() {
     assert!(!implausible.max_timestamp_is_plausible());
     // Any leader epoch is accepted, and so are unused attribute bits.
     assert!(
-        check(batch_with(|h| (h.partition_leader_epoch, h.attributes) = (i32::MIN, Attributes(0x180))), &LIMITS)
-            .is_ok()
+        check(
+            batch_with(|h| (h.partition_leader_epoch, h.attributes) = (i32::MIN, Attributes(0x180))),
+            &LIMITS
+        )
+        .is_ok()
     );
 }
 

@@ -77,7 +77,10 @@ fn offset_deltas_must_increase_within_the_range() {
     // A record of length 6: attributes, timestamp delta, offset delta 1, null key, null value, no headers.
     assert_fault(&[12, 0, 0, 2, 1, 1, 0], RecordFault::OffsetDelta);
     let twice = [12, 0, 0, 0, 1, 1, 0, 12, 0, 0, 0, 1, 1, 0];
-    assert_eq!(validate_payload(&twice, 2), Err(BatchError::Record { index: 1, fault: RecordFault::OffsetDelta }));
+    assert_eq!(
+        validate_payload(&twice, 2),
+        Err(BatchError::Record { index: 1, fault: RecordFault::OffsetDelta })
+    );
 }
 
 #[test]

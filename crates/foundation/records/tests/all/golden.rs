@@ -88,7 +88,9 @@ fn decodes_batches_from_other_libraries() {
             (BASE_TIME_MS, BASE_TIME_MS + 5, if big { 20 } else { 19 })
         );
         assert!(header.attributes.is_transactional());
-        let found = first_at_or_after(header, &batch.payload(), 0, BASE_TIME_MS + 1, DecompressCap::default()).unwrap();
+        let found =
+            first_at_or_after(header, &batch.payload(), 0, BASE_TIME_MS + 1, DecompressCap::default())
+                .unwrap();
         assert_eq!(found, Some(TimestampOffset { offset: 1, timestamp: BASE_TIME_MS + 5 }));
         seen += 1;
     }
@@ -135,18 +137,25 @@ fn print_ours() {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     for codec in Codec::ALL {
         for big in [false, true] {
-            println!("{codec}{} {}", if big { "-big" } else { "" }, hex(&sample_builder(codec, big).build().unwrap()));
+            println!(
+                "{codec}{} {}",
+                if big { "-big" } else { "" },
+                hex(&sample_builder(codec, big).build().unwrap())
+            );
         }
     }
-    let mut horizon =
-        BatchBuilder::new(Compression::default()).base_offset(500).last_offset_delta(9).delete_horizon(BASE_TIME_MS + 1);
+    let mut horizon = BatchBuilder::new(Compression::default())
+        .base_offset(500)
+        .last_offset_delta(9)
+        .delete_horizon(BASE_TIME_MS + 1);
     horizon.push_at(3, BASE_TIME_MS, Some(b"k"), Some(b"v"), &[]);
     println!("horizon {}", hex(&horizon.build().unwrap()));
     let empty =
         BatchBuilder::new(Compression::default()).base_offset(500).last_offset_delta(9).build().unwrap();
     println!("empty {}", hex(&empty));
     let mut recompressed =
-        validate(single(&sample_builder(Codec::None, true).build().unwrap()).unwrap(), &Limits::broker()).unwrap();
+        validate(single(&sample_builder(Codec::None, true).build().unwrap()).unwrap(), &Limits::broker())
+            .unwrap();
     for codec in [Codec::Lz4, Codec::Zstd, Codec::Snappy] {
         let plain =
             decompress(recompressed.codec(), &recompressed.payload(), DecompressCap::default()).unwrap();

@@ -45,7 +45,9 @@ impl Rewrite {
             for piece in &self.replacement {
                 match *piece {
                     ReplacementPart::Literal(c) => name.push(c),
-                    ReplacementPart::Group(index) => name += groups.get(index).map_or("", |group| group.as_str()),
+                    ReplacementPart::Group(index) => {
+                        name += groups.get(index).map_or("", |group| group.as_str())
+                    }
                 }
             }
             (copied, from) = (found.end(), found.end());
@@ -64,7 +66,8 @@ fn parse_replacement(replacement: &str, pattern: &Regex) -> Result<Vec<Replaceme
             '\\' => ReplacementPart::Literal(chars.next().ok_or(RuleError::Syntax)?),
             '$' => {
                 let text = chars.as_str();
-                let (index, rest) = parse_group_reference(text, pattern).ok_or_else(|| RuleError::NoGroup(text.to_owned()))?;
+                let (index, rest) = parse_group_reference(text, pattern)
+                    .ok_or_else(|| RuleError::NoGroup(text.to_owned()))?;
                 chars = rest.chars();
                 ReplacementPart::Group(index)
             }

@@ -44,7 +44,8 @@ impl ClientFirst {
         }
         let text = text(message)?;
         let mut parts = text.splitn(3, ',');
-        let (Some(binding), Some(authorization_id), Some(bare)) = (parts.next(), parts.next(), parts.next()) else {
+        let (Some(binding), Some(authorization_id), Some(bare)) = (parts.next(), parts.next(), parts.next())
+        else {
             return Err(ScramError("the first SCRAM message is too short"));
         };
         if !["n", "y"].contains(&binding) {
@@ -52,7 +53,9 @@ impl ClientFirst {
         }
         let mut rest = bare;
         let user = take(&mut rest, 'n')?;
-        if user.is_empty() || !authorization_id.is_empty() && authorization_id.strip_prefix("a=") != Some(user) {
+        if user.is_empty()
+            || !authorization_id.is_empty() && authorization_id.strip_prefix("a=") != Some(user)
+        {
             return Err(ScramError("the authorization id differs from the user name"));
         }
         let nonce = take(&mut rest, 'r')?;
@@ -79,7 +82,10 @@ impl ClientFirst {
         let nonce = format!("{}{}", self.nonce, encode(&random));
         let message = format!("r={nonce},s={},i={}", encode(&credential.salt), credential.iterations);
         let first_messages = format!("{},{message}", self.client_first_bare);
-        (AwaitingClientFinal { mechanism, credential, nonce, gs2_header: self.gs2_header, first_messages }, message.into_bytes())
+        (
+            AwaitingClientFinal { mechanism, credential, nonce, gs2_header: self.gs2_header, first_messages },
+            message.into_bytes(),
+        )
     }
 }
 

@@ -32,7 +32,11 @@ struct Certificate<'a> {
     issuer: Vec<u8>,
 }
 
-pub(super) fn read(bytes: &[u8], password: &str, budget: &mut IterationBudget) -> Result<Entries, StoreError> {
+pub(super) fn read(
+    bytes: &[u8],
+    password: &str,
+    budget: &mut IterationBudget,
+) -> Result<Entries, StoreError> {
     let store = Pfx::from_der(bytes).map_err(damaged)?;
     let safes: OctetString = store.auth_safe.content.decode_as().map_err(damaged)?;
     if let Some(mac) = store.mac_data.filter(|_| !password.is_empty())
@@ -47,7 +51,11 @@ pub(super) fn read(bytes: &[u8], password: &str, budget: &mut IterationBudget) -
     link_entries(&bags)
 }
 
-fn open_safe(safe: &ContentInfo, password: &str, budget: &mut IterationBudget) -> Result<SafeContents, StoreError> {
+fn open_safe(
+    safe: &ContentInfo,
+    password: &str,
+    budget: &mut IterationBudget,
+) -> Result<SafeContents, StoreError> {
     match safe.content_type {
         DATA => {
             let plain: OctetString = safe.content.decode_as().map_err(damaged)?;

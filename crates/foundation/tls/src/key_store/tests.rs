@@ -56,8 +56,12 @@ fn selects_the_latest_expiring_key_for_the_role() {
         let pair = open(&fixture(name), STORE_PASSWORD, KEY_PASSWORD).unwrap();
         assert_is_broker_pair(&pair, name);
         assert_eq!(pair.selected_alias.unwrap(), "broker");
-        let pair =
-            open_key_store(&fixture(name), Passwords { store: STORE_PASSWORD, key: KEY_PASSWORD }, Role::Client).unwrap();
+        let pair = open_key_store(
+            &fixture(name),
+            Passwords { store: STORE_PASSWORD, key: KEY_PASSWORD },
+            Role::Client,
+        )
+        .unwrap();
         assert_eq!(Acceptor::new(pair.identity(), ClientAuth::Disabled).err(), None);
         assert_eq!(pair.selected_alias.unwrap(), "client");
     }

@@ -23,7 +23,11 @@ impl<W: Write> Screen<W> {
 
     fn show_waiting(&mut self) -> Result<()> {
         let bytes = std::mem::take(&mut self.waiting);
-        let escape = if matches!(self.form, ResultFormat::Csv | ResultFormat::SafeCsv) { escaped } else { controls_escaped };
+        let escape = if matches!(self.form, ResultFormat::Csv | ResultFormat::SafeCsv) {
+            escaped
+        } else {
+            controls_escaped
+        };
         self.out.write_all(escape(&String::from_utf8_lossy(&bytes)).as_bytes())
     }
 }

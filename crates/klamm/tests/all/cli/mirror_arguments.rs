@@ -46,7 +46,8 @@ fn wrong_arguments_are_refused_without_their_secrets() {
     for (name, bytes) in [("secret", &b"hunter2\n"[..]), ("binary", b"hunter2\xff"), ("empty", b"\n")] {
         fs::write(folder.file(name), bytes).unwrap();
     }
-    let store = klamm_testing::in_repository("crates/foundation/tls/fixtures/keytool.jks").display().to_string();
+    let store =
+        klamm_testing::in_repository("crates/foundation/tls/fixtures/keytool.jks").display().to_string();
     for (name, text) in [
         ("kerberos.properties", "security.protocol=SASL_SSL\nsasl.kerberos.service.name=hunter2"),
         (

@@ -16,12 +16,15 @@ fn brokers(text: &str) -> Vec<Broker> {
 
 fn shards(text: &str) -> Vec<Shard> {
     let create = |word: &str| {
-        let (word, prefers) = word.split_once('~').map_or((word, None), |(word, preference)| (word, Some(preference)));
+        let (word, prefers) =
+            word.split_once('~').map_or((word, None), |(word, preference)| (word, Some(preference)));
         let (word, owner) = word.split_once('@').map_or((word, None), |(word, owner)| (word, Some(owner)));
         let (id, load) = word.split_once(':').expect("a load");
         let preference = |preference: &str| match preference.strip_prefix('=') {
             Some(ids) => Preference::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect()),
-            None => preference.parse().map_or_else(|_| Preference::Rack(preference.into()), Preference::Broker),
+            None => {
+                preference.parse().map_or_else(|_| Preference::Rack(preference.into()), Preference::Broker)
+            }
         };
         Shard {
             id: ShardId(id.parse().expect("an id")),

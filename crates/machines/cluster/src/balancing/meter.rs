@@ -8,7 +8,7 @@ use std::{
 
 use klamm_model::{Epoch, ShardId};
 
-use super::{WindowRates, WINDOWS};
+use super::{WINDOWS, WindowRates};
 
 /// Rates are capped at this value, so that their sums and products can't overflow.
 const RATE_MAX: u128 = 1 << 40;
@@ -55,7 +55,8 @@ impl Meter {
         if now < self.window_start + interval {
             return false;
         }
-        let rate = |id: &ShardId| Some((*id, self.readings.get(id)?.rate_since(self.start_readings.get(id)?)?));
+        let rate =
+            |id: &ShardId| Some((*id, self.readings.get(id)?.rate_since(self.start_readings.get(id)?)?));
         let rates: Option<BTreeMap<ShardId, u64>> = shards.iter().map(rate).collect();
         match rates {
             Some(rates) => {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use klamm_model::{BrokerId, ShardId};
 
-use super::{WindowRates, WINDOWS};
+use super::{WINDOWS, WindowRates};
 
 /// The most shards that move at a time. Afterwards the load is measured again.
 const MOVES_MAX: usize = 4;
@@ -57,7 +57,8 @@ pub(super) fn plan(shards: &[Candidate], busy_min: u64) -> Vec<(ShardId, BrokerI
 fn gain(shard: WindowRates, from: WindowRates, to: WindowRates, busy_min: u64) -> Option<u128> {
     let in_window = |window: usize| {
         let (shard, from, to) = (shard[window], from[window], to[window]);
-        let is_worthwhile = from >= busy_min.max(1) && LOAD_SHARE_DIVISOR * shard >= from && 5 * (to + shard) <= 4 * from;
+        let is_worthwhile =
+            from >= busy_min.max(1) && LOAD_SHARE_DIVISOR * shard >= from && 5 * (to + shard) <= 4 * from;
         is_worthwhile.then(|| u128::from(shard) * u128::from(from - to - shard))
     };
     (0..WINDOWS).map(in_window).min().flatten()

@@ -7,7 +7,7 @@ use klamm_model::{BrokerId, ShardId};
 use super::Harness;
 use crate::{
     Command,
-    balancing::{Balancer, Policy, CounterReading},
+    balancing::{Balancer, CounterReading, Policy},
 };
 
 const SHARDS: [ShardId; 3] = [ShardId(1), ShardId(4), ShardId(5)];

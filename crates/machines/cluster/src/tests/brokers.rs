@@ -4,7 +4,7 @@ use klamm_machine::Machine;
 use klamm_model::{BrokerId, Epoch, ShardId};
 
 use super::Harness;
-use crate::{Cluster, Command, IdTaken, Registration, Reply, BrokerStatus, UnregisterError};
+use crate::{BrokerStatus, Cluster, Command, IdTaken, Registration, Reply, UnregisterError};
 
 fn broker(id: BrokerId, incarnation: u8) -> Registration {
     Registration {

@@ -9,7 +9,7 @@ use klamm_model::{
 
 use super::{Harness, alter};
 use crate::{
-    Cluster, Command, ConfigChange, ConfigsChange, EffectKind, NewTopic, Pool, Reply, BrokerStatus,
+    BrokerStatus, Cluster, Command, ConfigChange, ConfigsChange, EffectKind, NewTopic, Pool, Reply,
     balancing::{Balancer, Policy},
     topic_config::{Configs, REPLICATION_FACTOR},
 };
@@ -125,7 +125,8 @@ fn a_new_factor_moves_the_topic() {
         check_snapshot(&harness);
         move_targets(&harness)
     };
-    let incremental = |change: ConfigChange| ConfigsChange::Incremental(vec![(REPLICATION_FACTOR.to_owned(), change)]);
+    let incremental =
+        |change: ConfigChange| ConfigsChange::Incremental(vec![(REPLICATION_FACTOR.to_owned(), change)]);
     assert!(change(ConfigsChange::Replace(Configs::new())).is_empty(), "a replacement keeps it");
     assert_eq!(change(incremental(ConfigChange::Set("5".to_owned()))), [1, 2, 3].map(|home| homed(5, home)));
     assert_eq!(change(incremental(ConfigChange::Delete)), [DEFAULT_SHARD; 3]);
@@ -182,7 +183,11 @@ fn a_leaving_shard_is_emptied_before_it_is_removed() {
 
     set_status(&mut harness, 2, BrokerStatus::Live);
     harness.submit(Command::EnsureHomedShard(SINGLE_REPLICA_POOL, 2));
-    assert_eq!(harness.0.shards_in(SINGLE_REPLICA_POOL).last(), ShardId::homed(1, 2).nth(1), "an id is used once");
+    assert_eq!(
+        harness.0.shards_in(SINGLE_REPLICA_POOL).last(),
+        ShardId::homed(1, 2).nth(1),
+        "an id is used once"
+    );
     check_snapshot(&harness);
 }
 

@@ -6,8 +6,8 @@ use klamm_model::{BrokerId, FormatLevel, NEWER, Replica, ShardId, StorageClass, 
 
 use super::Harness;
 use crate::{
-    Blocker, Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, RaiseError,
-    Registration, Reply, BrokerStatus, version_with_levels,
+    Blocker, BrokerStatus, Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange,
+    RaiseError, Registration, Reply, version_with_levels,
 };
 
 const ONE: FormatLevel = FormatLevel(1);
@@ -151,7 +151,10 @@ fn the_topic_configurations_of_kafka_4_4_require_their_format_level() {
         harness.create("a", 1, 1, StorageClass::Disk);
         let alter = || {
             let change = (name.to_owned(), ConfigChange::Set(value.to_owned()));
-            Command::AlterConfigs { topic: TopicId([1; 16]), change: ConfigsChange::Incremental(vec![change]) }
+            Command::AlterConfigs {
+                topic: TopicId([1; 16]),
+                change: ConfigsChange::Incremental(vec![change]),
+            }
         };
         let refused = format!("{:?}", harness.submit(alter()));
         assert!(refused.contains("needs format level 2"), "{refused}");

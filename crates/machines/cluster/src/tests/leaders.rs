@@ -3,7 +3,7 @@
 use klamm_model::{BrokerId, Replica, ShardId, StorageClass, TopicId, TopicName};
 
 use super::Harness;
-use crate::{Command, NewTopic, BrokerStatus};
+use crate::{BrokerStatus, Command, NewTopic};
 
 fn chosen(harness: &Harness, class: StorageClass, leaders: &[BrokerId]) -> Vec<(BrokerId, u32)> {
     let chosen = harness.0.shards_of_leaders(class.into(), &leaders.iter().copied().collect());
@@ -49,6 +49,7 @@ fn new_partitions_go_to_the_chosen_shards() {
     // Shard 2 has another storage class, so that choice is ignored.
     harness.submit(Command::CreateAssigned { new, shards: vec![Some(ShardId(5)), Some(ShardId(2)), None] });
     harness.submit(Command::AddPartitions { topic, total: 5, assigned: Some(vec![Some(ShardId(5)); 2]) });
-    let shards: Vec<_> = harness.0.topic(topic).unwrap().partitions.iter().map(|partition| partition.shard.0).collect();
+    let shards: Vec<_> =
+        harness.0.topic(topic).unwrap().partitions.iter().map(|partition| partition.shard.0).collect();
     assert_eq!(shards, [5, 4, 5, 5, 5]);
 }

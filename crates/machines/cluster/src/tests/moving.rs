@@ -30,7 +30,8 @@ impl Harness {
     /// Marks all effects in the outbox as done, and returns them.
     fn deliver_effects(&mut self) -> Vec<(ShardId, EffectKind)> {
         let effects: Vec<_> = self.0.outbox().map(|(number, effect)| (number, effect.clone())).collect();
-        effects.into_iter()
+        effects
+            .into_iter()
             .map(|(sequence, effect)| {
                 self.submit(Command::EffectDone { sequence });
                 (effect.shard, effect.kind.clone())
@@ -151,7 +152,8 @@ fn partitions_are_reassigned_within_their_class() {
     harness.create("a", 1, 3, StorageClass::Disk);
     harness.submit(Command::EnsureShards(StorageClass::Disk, 2));
     let other = ShardId(4);
-    let reassign = |placements: &[(i32, ShardId)]| Command::Reassign { topic: TOPIC, placements: placements.to_vec() };
+    let reassign =
+        |placements: &[(i32, ShardId)]| Command::Reassign { topic: TOPIC, placements: placements.to_vec() };
     harness.submit(reassign(&[(0, other), (1, MEMORY), (2, DISK), (9, other)]));
     assert_eq!(
         harness.place_misplaced(),
@@ -171,7 +173,11 @@ fn partitions_are_reassigned_within_their_class() {
 
     harness.submit(reassign(&[(0, DISK)]));
     harness.submit(reassign(&[(0, other)]));
-    assert_eq!((harness.0.moves().count(), harness.partition_counts()), (0, vec![2, 0, 0, 1]), "it stays where it is");
+    assert_eq!(
+        (harness.0.moves().count(), harness.partition_counts()),
+        (0, vec![2, 0, 0, 1]),
+        "it stays where it is"
+    );
 
     // A change of the storage class overrides a pending reassignment.
     harness.submit(reassign(&[(0, DISK)]));

@@ -16,7 +16,8 @@ fn brokers_are_configured() {
             value.map_or(ConfigChange::Delete, |value| ConfigChange::Set(value.to_owned()))
         };
         let changes = changes.iter().map(|(name, value)| ((*name).to_owned(), change(*value))).collect();
-        harness.submit(Command::Configure { owner: owner.clone(), change: ConfigsChange::Incremental(changes) });
+        harness
+            .submit(Command::Configure { owner: owner.clone(), change: ConfigsChange::Incremental(changes) });
     };
     let (all, one) = (ConfigOwner::Brokers, ConfigOwner::Broker(1));
     alter(&all, &[("a", Some("1")), ("b", Some("2"))]);

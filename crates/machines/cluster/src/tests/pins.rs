@@ -6,7 +6,7 @@ use klamm_machine::Machine;
 use klamm_model::{BrokerId, Epoch, PartitionId, Replica, ShardId, StorageClass, TopicId};
 
 use super::Harness;
-use crate::{Cluster, Command, BrokerStatus};
+use crate::{BrokerStatus, Cluster, Command};
 
 /// Creates a cluster with partitions 0 and 3 in shard 1 on broker 1, partitions 1 and 4 in shard 4 on broker 2, and partitions 2 and 5 in
 /// shard 5 on broker 3.

@@ -79,7 +79,10 @@ fn roles_and_ended_sessions_need_level_3_and_survive_snapshots() {
     let mut harness = Harness::initialized();
     harness.submit(Command::RaiseFormatLevel(FormatLevel(2)));
     for change in &changes {
-        assert!(matches!(harness.submit(Command::AlterSecurity(vec![change.clone()])), Reply::LevelTooLow(_)));
+        assert!(matches!(
+            harness.submit(Command::AlterSecurity(vec![change.clone()])),
+            Reply::LevelTooLow(_)
+        ));
     }
     harness.submit(Command::RaiseFormatLevel(FormatLevel::ROLES));
     assert_eq!(harness.submit(Command::AlterSecurity(changes)), Reply::Done);

@@ -148,9 +148,11 @@ impl ValueType {
             }
             Self::Replicas => {
                 let list = items(value);
-                let is_integer = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-                let is_pair =
-                    |item: &&str| item.split_once(':').is_some_and(|(index, id)| is_integer(index) && is_integer(id));
+                let is_integer =
+                    |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+                let is_pair = |item: &&str| {
+                    item.split_once(':').is_some_and(|(index, id)| is_integer(index) && is_integer(id))
+                };
                 if list == ["*"] || list.iter().all(|item| item.is_empty() || is_pair(item)) {
                     return Ok(list.join(","));
                 }

@@ -2,7 +2,9 @@
 
 use klamm_model::StorageClass;
 
-use super::form::ValueType::{self, Bool, GzipLevel, Int, IntRange, Long, OneOf, Ratio, Replicas, ListOf, Text};
+use super::form::ValueType::{
+    self, Bool, GzipLevel, Int, IntRange, ListOf, Long, OneOf, Ratio, Replicas, Text,
+};
 
 /// The definition of a topic configuration.
 #[derive(Debug)]

@@ -116,12 +116,14 @@ fn range(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Par
     }
     let mut targets = vec![Partitions::new(); members.len()];
     for ((count, subscribers), topics) in co_partitioned {
-        let previous =
-            |member_index: &usize| topics.iter().flat_map(|topic| indexes(members[*member_index].previous, *topic)).collect();
+        let previous = |member_index: &usize| {
+            topics.iter().flat_map(|topic| indexes(members[*member_index].previous, *topic)).collect()
+        };
         let shares = even_out((0..count).collect(), subscribers.iter().map(previous).collect());
         for (member_index, share) in subscribers.into_iter().zip(shares) {
             for topic in &topics {
-                targets[member_index].extend(share.iter().map(|index| PartitionId { topic: *topic, index: *index }));
+                targets[member_index]
+                    .extend(share.iter().map(|index| PartitionId { topic: *topic, index: *index }));
             }
         }
     }
@@ -149,7 +151,8 @@ fn assign_heterogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'
     }
     topics.sort_by_key(|(_, shares, _)| shares.len());
     for (_, shares, free) in &mut topics {
-        let mut by_load: BTreeSet<_> = shares.keys().map(|member_index| (loads[*member_index], *member_index)).collect();
+        let mut by_load: BTreeSet<_> =
+            shares.keys().map(|member_index| (loads[*member_index], *member_index)).collect();
         for index in std::mem::take(free) {
             let (_, member_index) = by_load.pop_first().expect("a topic has subscribers");
             shares.entry(member_index).or_default().push(index);
@@ -175,8 +178,10 @@ fn assign_heterogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'
 /// Moves a topic's partitions from its most loaded to its least loaded subscribers, while their loads differ by at least two. Returns the
 /// number of moves.
 fn rebalance_topic(shares: &mut Shares, loads: &mut [usize]) -> usize {
-    let mut all: BTreeSet<_> = shares.keys().map(|member_index| (loads[*member_index], *member_index)).collect();
-    let mut donors: BTreeSet<_> = all.iter().copied().filter(|(_, member_index)| !shares[member_index].is_empty()).collect();
+    let mut all: BTreeSet<_> =
+        shares.keys().map(|member_index| (loads[*member_index], *member_index)).collect();
+    let mut donors: BTreeSet<_> =
+        all.iter().copied().filter(|(_, member_index)| !shares[member_index].is_empty()).collect();
     let mut moves = 0;
     while let (Some(&(most, from)), Some(&(least, to))) = (donors.last(), all.first())
         && most > least + 1

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, MemberState, PROTOCOLS_MAX, MemberProfile, draft::Draft, embedded,
+    ClassicMember, ConsumerMember, MemberProfile, MemberState, PROTOCOLS_MAX, draft::Draft, embedded,
     heartbeat::successor,
 };
 use crate::{
-    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, Leaving, LeaveResult, MemberId,
+    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, LeaveResult, Leaving, MemberId,
     Protocol, Sync, Synced,
 };
 
@@ -16,7 +16,8 @@ impl Draft<'_> {
     pub(super) fn classic_join(&mut self, join: &Join) -> Result<Joined, JoinRefused> {
         let refused = |error| JoinRefused { error, member: join.member.clone() };
         let inconsistent = || refused(GroupError::InconsistentGroupProtocol);
-        let protocol = join.protocols.first().filter(|_| self.has_common_protocol(join)).ok_or_else(inconsistent)?;
+        let protocol =
+            join.protocols.first().filter(|_| self.has_common_protocol(join)).ok_or_else(inconsistent)?;
         let subscription =
             embedded::subscription(&protocol.metadata, self.topics).ok_or_else(inconsistent)?;
         let id = if join.member.is_empty() { join.new_member_id() } else { join.member.clone() };

@@ -6,8 +6,8 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, PartitionId, TopicId, use_format_level};
 
 use super::{
-    Assignor, ClassicMember, ConsumerChange, GroupHeader, PartitionEpochs, MemberChange, MemberState, Partitions, Pattern,
-    MemberProfile, MemberProgress, TopicNames,
+    Assignor, ClassicMember, ConsumerChange, GroupHeader, MemberChange, MemberProfile, MemberProgress,
+    MemberState, PartitionEpochs, Partitions, Pattern, TopicNames,
 };
 use crate::{
     Protocol,

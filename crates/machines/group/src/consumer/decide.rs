@@ -76,7 +76,9 @@ impl Draft<'_> {
             Operation::ClassicSync(sync) => Answer::Sync(self.classic_sync(sync)),
             Operation::ClassicHeartbeat(heartbeat) => Answer::Heartbeat(self.classic_heartbeat(heartbeat)),
             Operation::Leave(leaving) => Answer::Leave(Ok(self.classic_leave(leaving))),
-            Operation::Evict(member, reason) => Answer::Leave(self.evict(member, *reason).map(|()| Vec::new())),
+            Operation::Evict(member, reason) => {
+                Answer::Leave(self.evict(member, *reason).map(|()| Vec::new()))
+            }
         }
     }
 

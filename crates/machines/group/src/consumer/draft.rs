@@ -118,7 +118,8 @@ impl<'a> Draft<'a> {
         if self.group.members.len() < members_max {
             return Ok(());
         }
-        let message = format!("The consumer group has reached its maximum capacity of {members_max} members.");
+        let message =
+            format!("The consumer group has reached its maximum capacity of {members_max} members.");
         Err(Refusal::new(GroupError::GroupMaxSizeReached, message))
     }
 
@@ -145,7 +146,9 @@ impl<'a> Draft<'a> {
         let size = group.holders.len() + group.members.len() * (1 + group.subscribed.len());
         let is_recent = (0..i64::from(self.assignment_interval_ms))
             .contains(&self.wall_ms.saturating_sub(group.header.assigned_ms));
-        if group.header.assignment_epoch == group.header.epoch || (size > IMMEDIATE_ASSIGNMENT_SIZE_MAX && is_recent) {
+        if group.header.assignment_epoch == group.header.epoch
+            || (size > IMMEDIATE_ASSIGNMENT_SIZE_MAX && is_recent)
+        {
             return;
         }
         let existing = group.subscribed.keys().filter_map(|name| Some((name, self.topics.by_name(name)?)));

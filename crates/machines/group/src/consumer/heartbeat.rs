@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    ConsumerHeartbeat, ConsumerMember, ConsumerProgress, PartitionEpochs, LEAVE_EPOCH, MemberState, Partitions, MemberProfile,
-    MemberProgress, Refusal, STATIC_LEAVE_EPOCH, draft::Draft,
+    ConsumerHeartbeat, ConsumerMember, ConsumerProgress, LEAVE_EPOCH, MemberProfile, MemberProgress,
+    MemberState, PartitionEpochs, Partitions, Refusal, STATIC_LEAVE_EPOCH, draft::Draft,
 };
 use crate::{GroupError, MemberId};
 
@@ -94,7 +94,8 @@ impl Draft<'_> {
 
 /// Returns the initial state of a static member that replaces `predecessor`: the same partitions, but epoch 0.
 pub(super) fn successor(predecessor: &ConsumerMember) -> ConsumerMember {
-    let progress = MemberProgress { epoch: 0, previous_epoch: 0, ..MemberProgress::clone(&predecessor.progress) };
+    let progress =
+        MemberProgress { epoch: 0, previous_epoch: 0, ..MemberProgress::clone(&predecessor.progress) };
     ConsumerMember { progress: Arc::new(progress), ..predecessor.clone() }
 }
 

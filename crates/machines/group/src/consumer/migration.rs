@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, PartitionEpochs, MemberState, PROTOCOLS_MAX, MemberProfile, MemberProgress, Topics, draft::Draft,
-    embedded,
+    ClassicMember, ConsumerMember, MemberProfile, MemberProgress, MemberState, PROTOCOLS_MAX,
+    PartitionEpochs, Topics, draft::Draft, embedded,
 };
 use crate::{CONSUMER, Generation, GenerationMember, MemberId, Protocol};
 
@@ -38,7 +38,8 @@ pub(crate) fn upgraded(
         return Err(Incompatible::CustomAssignor);
     }
     // A cooperative member may still be consuming partitions that are not in its last assignment.
-    let revoking: PartitionEpochs = subscription.owned.difference(&target).map(|id| (*id, generation)).collect();
+    let revoking: PartitionEpochs =
+        subscription.owned.difference(&target).map(|id| (*id, generation)).collect();
     let progress = MemberProgress {
         epoch: generation,
         previous_epoch: generation,

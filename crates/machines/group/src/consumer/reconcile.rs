@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use klamm_model::{Bug, PartitionId, planted};
 
-use super::{ConsumerMember, PartitionEpochs, MemberState, Partitions, MemberProgress, draft::Draft};
+use super::{ConsumerMember, MemberProgress, MemberState, PartitionEpochs, Partitions, draft::Draft};
 use crate::MemberId;
 
 impl Draft<'_> {
@@ -24,7 +24,8 @@ impl Draft<'_> {
     /// Computes the member's next reconciliation step. Returns None if nothing changes.
     fn next_progress(&self, member: &ConsumerMember, owned: Option<&Partitions>) -> Option<MemberProgress> {
         let (old, epoch) = (&*member.progress, self.group.header.assignment_epoch);
-        let owns_any = |held: &PartitionEpochs| held.keys().any(|id| owned.is_none_or(|owned| owned.contains(id)));
+        let owns_any =
+            |held: &PartitionEpochs| held.keys().any(|id| owned.is_none_or(|owned| owned.contains(id)));
         let is_current =
             old.state == MemberState::Stable && old.epoch == epoch && epoch == self.group.header.epoch;
         if is_current || owns_any(&old.revoking) {
@@ -32,7 +33,8 @@ impl Draft<'_> {
         }
         let target = self.subscribed_target(member);
         let held = old.assigned.iter().map(|(id, since)| (*id, *since));
-        let (mut assigned, revoking): (PartitionEpochs, PartitionEpochs) = held.partition(|(id, _)| target.contains(id));
+        let (mut assigned, revoking): (PartitionEpochs, PartitionEpochs) =
+            held.partition(|(id, _)| target.contains(id));
         let previous_epoch = old.epoch;
         if owns_any(&revoking) {
             let state = MemberState::Unrevoked;
@@ -47,7 +49,13 @@ impl Draft<'_> {
             }
         }
         let is_same = (epoch, state) == (old.epoch, old.state) && assigned == old.assigned;
-        (!is_same).then(|| MemberProgress { epoch, previous_epoch, state, assigned, revoking: PartitionEpochs::new() })
+        (!is_same).then(|| MemberProgress {
+            epoch,
+            previous_epoch,
+            state,
+            assigned,
+            revoking: PartitionEpochs::new(),
+        })
     }
 
     /// Returns the member's target assignment without the topics that it no longer subscribes to. The target may contain such topics while

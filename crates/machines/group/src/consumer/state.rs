@@ -244,7 +244,10 @@ impl ConsumerGroup {
     }
 
     /// Returns the topics that a member subscribes to. A topic that is both named and matched by the pattern appears twice.
-    pub(crate) fn subscription<'a>(&'a self, profile: &'a MemberProfile) -> impl Iterator<Item = &'a Arc<str>> {
+    pub(crate) fn subscription<'a>(
+        &'a self,
+        profile: &'a MemberProfile,
+    ) -> impl Iterator<Item = &'a Arc<str>> {
         let matched = profile.pattern.as_ref().and_then(|pattern| self.matches.get(pattern));
         profile.topics.iter().chain(matched.into_iter().flat_map(|names| names.iter()))
     }

@@ -15,8 +15,8 @@ use super::{
     timers::{Deadline, Timer},
 };
 use crate::{
-    CONSUMER, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest,
-    Group, GroupError, GroupId, MemberId, MemberState, Notice, Refusal, RemovalReason, Request,
+    CONSUMER, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest, Group,
+    GroupError, GroupId, MemberId, MemberState, Notice, Refusal, RemovalReason, Request,
     consumer::{
         Operation, Outcome, Upgrade,
         migration::{Incompatible, upgraded},
@@ -84,11 +84,12 @@ impl Coordinator {
         for member in generation.members.iter().filter(|member| !group.members[&member.id].is_new) {
             let mut protocols = group.members[&member.id].protocols.clone();
             protocols.sort_by_key(|protocol| Some(&protocol.name) != group.protocol.as_ref());
-            let converted =
-                upgraded(member, protocols, group.generation, &self.topics).map_err(|reason| match reason {
+            let converted = upgraded(member, protocols, group.generation, &self.topics).map_err(
+                |reason| match reason {
                     Incompatible::Malformed => cannot("the embedded consumer protocol is malformed"),
                     Incompatible::CustomAssignor => cannot("an unsupported custom assignor is in use"),
-                })?;
+                },
+            )?;
             members.push((member.id.clone(), converted));
         }
         Ok(Upgrade { generation: group.generation, members })
@@ -130,13 +131,21 @@ impl Coordinator {
     ) -> Ticket {
         let (operation, topics, config) =
             (Arc::new(operation), self.topics.clone(), Arc::clone(&self.context.config));
-        let pending =
-            Pending::Consumer(ConsumerPending { group: id.clone(), token, operation: Arc::clone(&operation) });
+        let pending = Pending::Consumer(ConsumerPending {
+            group: id.clone(),
+            token,
+            operation: Arc::clone(&operation),
+        });
         let request = ConsumerRequest { group: id.clone(), operation, upgrade, topics, config };
         self.context.submit(Request::Consumer(Box::new(request)), pending)
     }
 
-    pub(super) fn on_consumer_reply(&mut self, ticket: Ticket, forwarded: ConsumerPending, reply: ConsumerReply) {
+    pub(super) fn on_consumer_reply(
+        &mut self,
+        ticket: Ticket,
+        forwarded: ConsumerPending,
+        reply: ConsumerReply,
+    ) {
         let ConsumerPending { group: id, token, operation } = forwarded;
         let ConsumerReply { outcome, before, after } = reply;
         if self.consumers.get(&id).is_some_and(|entry| entry.upgrade_ticket <= ticket) {
@@ -161,9 +170,9 @@ impl Coordinator {
     pub(super) fn refresh_group(&mut self, id: &GroupId, stored: Option<&Group>) {
         let Some(group) = stored.and_then(|stored| stored.consumer.clone()) else {
             self.consumers.remove(id);
-            return stored
-                .into_iter()
-                .for_each(|stored| self.load_classic(id, ClassicGroup::from_stored(stored), stored.must_rebalance));
+            return stored.into_iter().for_each(|stored| {
+                self.load_classic(id, ClassicGroup::from_stored(stored), stored.must_rebalance)
+            });
         };
         let entry = self.consumers.entry(id.clone()).or_default();
         let Some(before) = entry.group.replace(Arc::clone(&group)) else {
@@ -204,7 +213,13 @@ impl Coordinator {
         self.context.set_timer(timer, u64::try_from(timeout_ms).unwrap_or(0));
     }
 
-    fn set_rebalance_timer(&mut self, id: &GroupId, member: &MemberId, state: &ConsumerMember, is_enabled: bool) {
+    fn set_rebalance_timer(
+        &mut self,
+        id: &GroupId,
+        member: &MemberId,
+        state: &ConsumerMember,
+        is_enabled: bool,
+    ) {
         let timer = Timer::Evict(id.clone(), member.clone(), Deadline::Rebalance);
         match is_enabled {
             true => {
@@ -288,8 +303,11 @@ impl Coordinator {
                 }));
             }
             Some(GroupError::CoordinatorNotAvailable | GroupError::TooLarge) => {
-                let deadline =
-                    if reason == RemovalReason::SessionTimeout { Deadline::Session } else { Deadline::Rebalance };
+                let deadline = if reason == RemovalReason::SessionTimeout {
+                    Deadline::Session
+                } else {
+                    Deadline::Rebalance
+                };
                 self.context.set_timer(Timer::Evict(id.clone(), member.clone(), deadline), WRITE_RETRY_MS);
             }
             Some(_) => {}

@@ -126,7 +126,9 @@ impl Context {
     /// it rolls back to the member that the journal has.
     pub(crate) fn transfer_predecessor(&mut self, refused: StaticReplacement) {
         let next = self.in_flight.values_mut().find_map(|pending| match pending {
-            Pending::StaticReplacement(next) if next.group == refused.group && next.before.id == refused.member => {
+            Pending::StaticReplacement(next)
+                if next.group == refused.group && next.before.id == refused.member =>
+            {
                 Some(next)
             }
             _ => None,
@@ -149,7 +151,10 @@ impl Context {
                 Pending::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
                 Pending::Share(pending) => self.abandon_share(&pending),
                 // The requests that wait for these commands are parked in their groups, and are failed there.
-                Pending::RecordEmpty { .. } | Pending::Assign { .. } | Pending::StaticReplacement(_) | Pending::Expire => {}
+                Pending::RecordEmpty { .. }
+                | Pending::Assign { .. }
+                | Pending::StaticReplacement(_)
+                | Pending::Expire => {}
             }
         }
     }
@@ -189,7 +194,8 @@ impl GroupHandle<'_> {
     /// Fails a member's parked JoinGroup and SyncGroup requests with `error`.
     pub(crate) fn fail_parked_requests(&mut self, member: &MemberId, error: GroupError) {
         if let Some(token) = self.group.take_join(member) {
-            let response_member = if error == GroupError::UnknownMemberId { &MemberId::from("") } else { member };
+            let response_member =
+                if error == GroupError::UnknownMemberId { &MemberId::from("") } else { member };
             self.context.refuse_join(token, error, response_member);
         }
         if let Some(token) = self.group.members.get_mut(member).and_then(|member| member.sync.take()) {

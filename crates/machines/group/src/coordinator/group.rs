@@ -241,7 +241,8 @@ impl ClassicGroup {
 
     fn uncount_protocols(&mut self, protocols: &[Protocol]) {
         for protocol in protocols {
-            let count = self.protocol_counts.get_mut(&protocol.name).expect("each member's protocols are counted");
+            let count =
+                self.protocol_counts.get_mut(&protocol.name).expect("each member's protocols are counted");
             *count -= 1;
             if *count == 0 {
                 self.protocol_counts.remove(&protocol.name);

@@ -71,7 +71,11 @@ impl ClassicGroup {
             leader: self.leader.clone().unwrap_or_else(|| "".into()),
             member: member.clone(),
             skip_assignment: false,
-            members: if is_leader { self.members.values().map(to_joined_member).collect() } else { Vec::new() },
+            members: if is_leader {
+                self.members.values().map(to_joined_member).collect()
+            } else {
+                Vec::new()
+            },
         }
     }
 }
@@ -92,14 +96,16 @@ impl GroupHandle<'_> {
         } else {
             return self.rejoin(token, &join);
         };
-        let response_member = if refusal == GroupError::GroupMaxSizeReached { "".into() } else { join.member };
+        let response_member =
+            if refusal == GroupError::GroupMaxSizeReached { "".into() } else { join.member };
         self.context.refuse_join(token, refusal, &response_member);
     }
 
     /// Handles a JoinGroup request without a member id.
     fn join_new(&mut self, token: Token, join: &Join) {
         let member = join.new_member_id();
-        let predecessor = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
+        let predecessor =
+            join.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
         if let Some(before) = predecessor {
             self.replace_static_member(token, &before, member, join);
         } else if join.instance.is_none() && join.needs_member_id {

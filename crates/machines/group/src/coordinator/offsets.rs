@@ -5,14 +5,16 @@ use std::{ops::Bound, sync::Arc};
 
 use super::{
     Coordinator,
-    context::{Pending, GroupHandle},
+    context::{GroupHandle, Pending},
     event::{Commit, DeleteOffsets, Token},
     group::{ClassicGroup, GroupState},
     output::Answer,
 };
 use klamm_model::{Bug, planted};
 
-use crate::{CONSUMER, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId, Request};
+use crate::{
+    CONSUMER, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId, Request,
+};
 
 /// The maximum number of groups that one command checks for expired offsets.
 const EXPIRY_GROUPS_MAX: usize = 256;
@@ -54,7 +56,9 @@ impl ConsumerGroup {
     fn expiry(&self) -> ExpiryScope {
         match self.members.is_empty() {
             true => ExpiryScope::Empty,
-            false => ExpiryScope::Subscribed(Arc::new(self.subscribed.keys().map(ToString::to_string).collect())),
+            false => {
+                ExpiryScope::Subscribed(Arc::new(self.subscribed.keys().map(ToString::to_string).collect()))
+            }
         }
     }
 }
@@ -169,7 +173,8 @@ impl Coordinator {
         let consumers = self.consumers.range::<GroupId, _>((from, Bound::Unbounded));
         let consumers =
             consumers.filter_map(|(id, entry)| Some((id.clone(), entry.group.as_ref()?.expiry())));
-        let mut groups: Vec<_> = classic.take(EXPIRY_GROUPS_MAX).chain(consumers.take(EXPIRY_GROUPS_MAX)).collect();
+        let mut groups: Vec<_> =
+            classic.take(EXPIRY_GROUPS_MAX).chain(consumers.take(EXPIRY_GROUPS_MAX)).collect();
         groups.sort_by(|a, b| a.0.cmp(&b.0));
         groups.truncate(EXPIRY_GROUPS_MAX);
         self.expiry_cursor = groups.last().map(|(id, _)| id.clone());

@@ -1,7 +1,7 @@
 //! The two phases of a classic rebalance: the members join, then the leader computes the assignment.
 
 use super::{
-    context::{Pending, GroupHandle},
+    context::{GroupHandle, Pending},
     group::{GroupState, JoinTimer},
     output::{Answer, Synced},
     timers::Timer,

@@ -29,7 +29,8 @@ pub(crate) struct ShareGroupEntry {
 
 impl Coordinator {
     pub(super) fn load_share(&mut self, id: &GroupId, group: &ShareGroup) {
-        self.shares.insert(id.clone(), ShareGroupEntry { state: group.state(), last_creation: Ticket::default() });
+        self.shares
+            .insert(id.clone(), ShareGroupEntry { state: group.state(), last_creation: Ticket::default() });
         group
             .members()
             .for_each(|(member, state)| self.renew_share_session(id, member, state.session_timeout_ms));

@@ -1,7 +1,7 @@
 //! Static members that rejoin without a member id (KIP-345, KIP-814). They get a new member id and keep their assignment.
 
 use super::{
-    context::{Pending, StaticReplacement, GroupHandle},
+    context::{GroupHandle, Pending, StaticReplacement},
     event::{Join, Token},
     group::{ClassicGroup, GroupState},
     output::{Answer, Joined},
@@ -11,7 +11,13 @@ use crate::{GroupError, MemberId, RemovalReason, Request};
 
 impl GroupHandle<'_> {
     /// Handles the join of a restarted static member. It replaces and fences the member `before`, which had the same instance id.
-    pub(crate) fn replace_static_member(&mut self, token: Token, before: &MemberId, member: MemberId, join: &Join) {
+    pub(crate) fn replace_static_member(
+        &mut self,
+        token: Token,
+        before: &MemberId,
+        member: MemberId,
+        join: &Join,
+    ) {
         let leader_before = self.group.leader.clone();
         self.report_removal(before, RemovalReason::Fenced);
         self.fail_parked_requests(before, GroupError::FencedInstanceId);
@@ -25,7 +31,8 @@ impl GroupHandle<'_> {
                 let request = Request::StoreGeneration { group: self.id.clone(), generation };
                 let can_skip_assignment = join.can_skip_assignment;
                 let group = self.id.clone();
-                let replacement = StaticReplacement { group, member, token, leader_before, can_skip_assignment, before };
+                let replacement =
+                    StaticReplacement { group, member, token, leader_before, can_skip_assignment, before };
                 self.write(request, Pending::StaticReplacement(Box::new(replacement)));
             }
             GroupState::Stable => self.rebalance_or_complete(),
@@ -37,9 +44,14 @@ impl GroupHandle<'_> {
     }
 
     /// Finishes a static member's replacement after the write of its new id succeeded or was refused. A refused replacement is rolled back.
-    pub(crate) fn on_replacement_written(&mut self, replacement: StaticReplacement, result: Result<(), GroupError>) {
+    pub(crate) fn on_replacement_written(
+        &mut self,
+        replacement: StaticReplacement,
+        result: Result<(), GroupError>,
+    ) {
         let known = self.group.members.get(&replacement.member);
-        if !self.group.is(GroupState::Stable) || known.is_some_and(|known| known.join != Some(replacement.token))
+        if !self.group.is(GroupState::Stable)
+            || known.is_some_and(|known| known.join != Some(replacement.token))
         {
             return; // a rebalance has started since, and responds to the join
         }
@@ -59,7 +71,8 @@ impl GroupHandle<'_> {
         }
         // The session timer may have fired during the write, so restart it.
         self.renew_session(&replacement.member);
-        self.context.respond(replacement.token, Answer::Join(Ok(self.group.replacement_response(&replacement))));
+        self.context
+            .respond(replacement.token, Answer::Join(Ok(self.group.replacement_response(&replacement))));
     }
 }
 

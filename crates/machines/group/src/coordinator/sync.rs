@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 
 use super::{
-    context::{Pending, GroupHandle},
+    context::{GroupHandle, Pending},
     event::{Sync, Token},
     group::GroupState,
     output::{Answer, Output},

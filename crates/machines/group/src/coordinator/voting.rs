@@ -36,14 +36,16 @@ impl ClassicGroup {
         if self.is(GroupState::Empty) {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
         }
-        let is_common = |name: &str| self.protocol_counts.get(name).copied().unwrap_or(0) == self.members.len();
+        let is_common =
+            |name: &str| self.protocol_counts.get(name).copied().unwrap_or(0) == self.members.len();
         self.protocol_type.as_ref() == Some(&join.protocol_type)
             && join.protocols.iter().any(|protocol| is_common(&protocol.name))
     }
 
     /// Selects the protocol with the most votes among those that all members support. The leader's preference breaks ties.
     pub(crate) fn select_protocol(&self) -> Option<Arc<str>> {
-        let common = |protocol: &&Protocol| self.protocol_counts.get(&protocol.name) == Some(&self.members.len());
+        let common =
+            |protocol: &&Protocol| self.protocol_counts.get(&protocol.name) == Some(&self.members.len());
         let mut votes = BTreeMap::<&str, usize>::new();
         for member in self.members.values() {
             let vote = member.protocols.iter().find(common)?;

@@ -8,9 +8,9 @@ use crate::{GroupError, GroupId, Notice, Output, Reply};
 /// Converts a reply to a result. A missing reply means that the outcome is unknown and that the coordinator's epoch has ended.
 fn reply_to_result(reply: Option<&Reply>) -> Result<(), GroupError> {
     match reply {
-        Some(Reply::Done | Reply::Expired(_) | Reply::Consumer(_) | Reply::Share(_) | Reply::Delivered(_)) => {
-            Ok(())
-        }
+        Some(
+            Reply::Done | Reply::Expired(_) | Reply::Consumer(_) | Reply::Share(_) | Reply::Delivered(_),
+        ) => Ok(()),
         Some(Reply::Refused(error)) => Err(*error),
         Some(Reply::Full) => Err(GroupError::CoordinatorNotAvailable),
         Some(Reply::TooLarge) => Err(GroupError::TooLarge),

@@ -217,7 +217,8 @@ impl WindowDraft<'_> {
                 (span.state, span.deliveries) = (RecordState::Available, span.deliveries - 1);
             }
         }
-        let is_expired = |lock: &Lock| lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < request.leader_epoch;
+        let is_expired =
+            |lock: &Lock| lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < request.leader_epoch;
         self.release_where(|span| span.lock().is_some_and(is_expired));
         let acknowledged = self.acknowledge();
         if self.delivery.is_final {
@@ -260,16 +261,18 @@ impl WindowDraft<'_> {
                 return Err(AcknowledgeError::NotAcquired);
             }
         }
-        self.window.overlay(self.request.acknowledged.iter().cloned(), |span, acknowledgement| match acknowledgement {
-            Acknowledgement::Accept if planted(Bug::ForgetAcceptance) && span.deliveries == 2 => {
-                span.state = RecordState::Available;
-            }
-            Acknowledgement::Gap | Acknowledgement::Accept => span.finish(),
-            Acknowledgement::Release => rules.release(span),
-            Acknowledgement::Reject => rules.give_up(span, DeadLetterCause::Rejected),
-            Acknowledgement::Renew => {
-                if let RecordState::Acquired(lock) = &mut span.state {
-                    (lock.since_ms, lock.duration_ms) = (wall_ms, rules.lock_ms);
+        self.window.overlay(self.request.acknowledged.iter().cloned(), |span, acknowledgement| {
+            match acknowledgement {
+                Acknowledgement::Accept if planted(Bug::ForgetAcceptance) && span.deliveries == 2 => {
+                    span.state = RecordState::Available;
+                }
+                Acknowledgement::Gap | Acknowledgement::Accept => span.finish(),
+                Acknowledgement::Release => rules.release(span),
+                Acknowledgement::Reject => rules.give_up(span, DeadLetterCause::Rejected),
+                Acknowledgement::Renew => {
+                    if let RecordState::Acquired(lock) = &mut span.state {
+                        (lock.since_ms, lock.duration_ms) = (wall_ms, rules.lock_ms);
+                    }
                 }
             }
         });
@@ -343,7 +346,8 @@ impl WindowDraft<'_> {
         let spans = || self.window.spans.iter();
         let available =
             spans().filter(|span| span.state == RecordState::Available).map(|span| span.offsets.clone());
-        let new = Some(self.window.end()..Offset::MAX).filter(|new| self.admits_new_records() && !new.is_empty());
+        let new =
+            Some(self.window.end()..Offset::MAX).filter(|new| self.admits_new_records() && !new.is_empty());
         let dead_letters = spans().filter_map(|span| match span.state {
             RecordState::Archiving(cause) => {
                 Some(DeadLetters { offsets: span.offsets.clone(), deliveries: span.deliveries, cause })

@@ -142,8 +142,10 @@ impl Draft<'_> {
         }
         let sends_assignment =
             request.epoch != old.epoch || request.topics.is_some() || member.assigned != old.assigned;
-        let progress =
-            ConsumerProgress { epoch: member.epoch, assigned: sends_assignment.then(|| member.assigned.clone()) };
+        let progress = ConsumerProgress {
+            epoch: member.epoch,
+            assigned: sends_assignment.then(|| member.assigned.clone()),
+        };
         if member != *old {
             self.change.members.push((request.member.clone(), Some(Arc::new(member))));
         }

@@ -6,7 +6,7 @@ use klamm_model::{FormatLevel, PartitionId, use_format_level};
 
 use super::{
     AcknowledgeError, Acknowledgement, Availability, DeadLetters, Delivered, Delivery, DeliveryRules,
-    WindowSummary, PartitionDelivery,
+    PartitionDelivery, WindowSummary,
     codec::{cause, deliveries, put_cause, put_range, range},
 };
 use crate::codec::{Decoded, flag, list, option, put_list, put_option, put_text, text};
@@ -26,7 +26,8 @@ fn put_one_of<T: PartialEq>(out: &mut PayloadWriter, choices: &[T], chosen: &T) 
 }
 
 fn one_of<T: Copy>(input: &mut PayloadReader, choices: &[T]) -> Decoded<T> {
-    choices.get(usize::from(input.u8()?))
+    choices
+        .get(usize::from(input.u8()?))
         .copied()
         .ok_or(Corrupt::Unknown("an unknown choice in a share group's call"))
 }

@@ -12,7 +12,7 @@ use crate::{
     AcknowledgeError,
     Acknowledgement::{self, Accept, Reject, Release, Renew},
     Availability, Command, DeadLetterCause, DeadLetters, Delivered, Delivery, DeliveryRules, GroupConfig,
-    GroupRecord, WindowSummary, PartitionDelivery, Reply, Request, Window,
+    GroupRecord, PartitionDelivery, Reply, Request, Window, WindowSummary,
 };
 
 const LOCK_MS: u64 = 1_000;
@@ -142,7 +142,8 @@ fn unsent_records_do_not_count_as_delivered() {
     let mut queue = ShareFixture::new();
     queue.offer("a", &[0..4]);
     queue.offer("b", &[4..6]);
-    let retried = queue.deliver("a", false, |request| (request.unsent, request.offered) = (vec![1], vec![0..2]));
+    let retried =
+        queue.deliver("a", false, |request| (request.unsent, request.offered) = (vec![1], vec![0..2]));
     assert_eq!(retried.acquired, [(0..2, 1)]);
     assert_eq!(summary(retried).available, [2..4, 6..Offset::MAX]);
     queue.deliver("a", false, |request| request.unsent = vec![1]);
@@ -183,8 +184,8 @@ fn locks_are_limited_but_a_slow_record_holds_up_no_others() {
 #[test]
 fn skipped_and_deleted_offsets_count_as_done() {
     let mut queue = ShareFixture::new();
-    let delivered =
-        queue.deliver("a", false, |request| (request.skipped, request.offered) = (vec![0..2, 4..900], vec![2..4]));
+    let delivered = queue
+        .deliver("a", false, |request| (request.skipped, request.offered) = (vec![0..2, 4..900], vec![2..4]));
     assert_eq!((delivered.acquired, queue.window().lag(0..901)), (vec![(2..4, 1)], 3));
     queue.log_start = 3;
     queue.acknowledge("a", &[(2..4, Accept)]).unwrap();
@@ -216,7 +217,7 @@ fn first_fetch_sets_the_start_offset() {
 
 #[test]
 fn offsets_are_delivered_again_after_log_truncation() {
-    use klamm_machine::{ReplayContext, Machine as _};
+    use klamm_machine::{Machine as _, ReplayContext};
     let mut queue = ShareFixture::new();
     queue.offer("a", &[0..10]);
     queue.acknowledge("a", &[(2..10, Accept)]).unwrap();

@@ -19,7 +19,10 @@ fn stable() -> Story {
 fn describe_reports_protocol_and_metadata_only_when_stable() {
     let mut story = stable();
     let description = story.coordinator.describe("g").unwrap();
-    assert_eq!((&*description.protocol_type, &*description.protocol, description.members.len()), ("consumer", "range", 2));
+    assert_eq!(
+        (&*description.protocol_type, &*description.protocol, description.members.len()),
+        ("consumer", "range", 2)
+    );
     let member = &description.members[1];
     assert_eq!((member.id.as_str(), &*member.client_id, &*member.client_host), ("i-1", "b", "/127.0.0.1"));
     assert_eq!(member.instance.as_ref().map(|instance| instance.as_str()), Some("i"));

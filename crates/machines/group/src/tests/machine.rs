@@ -1,7 +1,7 @@
 //! The group state machine without a coordinator: its validation, and its persisted formats.
 
 use bytes::Bytes;
-use klamm_machine::{Machine, DecideContext, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{DecideContext, Machine, PayloadReader, PayloadWriter, Record};
 use klamm_model::{Epoch, TopicId, TopicName};
 
 use super::story::{Story, assert_snapshot};
@@ -58,9 +58,16 @@ fn machine_rechecks_epoch_generation_and_membership() {
     let one = || vec![offset("t", 1, 0, 5)];
     let refused = |error| Reply::Refused(error);
     assert_eq!(submit(&mut story, commit(Committer::Simple, one())), refused(GroupError::UnknownMemberId));
-    assert_eq!(submit(&mut story, commit(Committer::Member(2), one())), refused(GroupError::IllegalGeneration));
+    assert_eq!(
+        submit(&mut story, commit(Committer::Member(2), one())),
+        refused(GroupError::IllegalGeneration)
+    );
     assert_eq!(submit(&mut story, commit(Committer::Member(3), one())), Reply::Done);
-    assert_eq!(submit(&mut story, commit(Committer::Member(4), one())), Reply::Done, "it joined the next one");
+    assert_eq!(
+        submit(&mut story, commit(Committer::Member(4), one())),
+        Reply::Done,
+        "it joined the next one"
+    );
     let stale = Command { epoch: Some(Epoch(0)), request: commit(Committer::Member(3), one()) };
     assert_eq!(story.decide(stale), Reply::Fenced);
     assert_eq!(completed(&mut story, generation(2, &["a"])), Reply::Fenced, "generations don't go back");
@@ -212,7 +219,10 @@ fn a_snapshot_restores_the_state() {
     submit(&mut story, commit(Committer::Member(3), vec![offset("t", 1, 0, 5), offset("u", 2, 1, 6)]));
     submit(
         &mut story,
-        Request::StoreGeneration { group: "a group with a longer name".into(), generation: generation(1, &[]) },
+        Request::StoreGeneration {
+            group: "a group with a longer name".into(),
+            generation: generation(1, &[]),
+        },
     );
     assert_snapshot(&story.machine);
     for (key, value) in story.machine.snapshot() {

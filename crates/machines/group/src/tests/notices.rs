@@ -33,8 +33,11 @@ fn member_removals_are_reported_with_their_reason() {
 
 #[test]
 fn empty_and_dead_groups_are_reported() {
-    let config =
-        GroupConfig { offsets_retention_ms: 3_600_000, offsets_check_interval_ms: 60_000, ..GroupConfig::default() };
+    let config = GroupConfig {
+        offsets_retention_ms: 3_600_000,
+        offsets_check_interval_ms: 60_000,
+        ..GroupConfig::default()
+    };
     check_with(
         config,
         &format!(

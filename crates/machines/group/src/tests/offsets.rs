@@ -182,7 +182,11 @@ fn deleting_a_topic_deletes_its_offsets() {
 }
 
 fn short_retention() -> GroupConfig {
-    GroupConfig { offsets_retention_ms: 3_600_000, offsets_check_interval_ms: 60_000, ..GroupConfig::default() }
+    GroupConfig {
+        offsets_retention_ms: 3_600_000,
+        offsets_check_interval_ms: 60_000,
+        ..GroupConfig::default()
+    }
 }
 
 #[test]

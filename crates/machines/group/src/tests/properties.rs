@@ -47,16 +47,21 @@ const EVENTS: [&str; 17] = [
 ];
 
 fn classic_action() -> impl Strategy<Value = String> {
-    let member = (select(&MEMBERS), select(&MEMBER_ACTIONS)).prop_map(|(actor, verb)| format!("{actor} {verb}"));
+    let member =
+        (select(&MEMBERS), select(&MEMBER_ACTIONS)).prop_map(|(actor, verb)| format!("{actor} {verb}"));
     prop_oneof![4 => member, 1 => select(&EVENTS).prop_map(str::to_owned)]
 }
 
 fn assert_invariants(story: &Story) {
     let Some(description) = story.coordinator.describe("g") else { return };
     if description.state == GroupState::Stable {
-        assert!(description.members.iter().all(|member| !member.assignment.is_empty()), "all have assignments");
+        assert!(
+            description.members.iter().all(|member| !member.assignment.is_empty()),
+            "all have assignments"
+        );
     }
-    let Some((state, generation, leader)) = story.coordinator.state_summary("g").filter(|_| story.is_idle()) else {
+    let Some((state, generation, leader)) = story.coordinator.state_summary("g").filter(|_| story.is_idle())
+    else {
         return;
     };
     let recorded = story.machine.get("g").and_then(|group| group.generation());

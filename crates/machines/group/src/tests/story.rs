@@ -25,7 +25,9 @@ mod consumers;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use klamm_machine::{ReplayContext, Machine, SpaceError, DecideContext, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{
+    DecideContext, Machine, PayloadReader, PayloadWriter, Record, ReplayContext, SpaceError,
+};
 use klamm_model::{Epoch, Slot, TopicId, TopicName};
 
 use crate::{
@@ -181,7 +183,8 @@ impl Story {
 
     /// Decides a command and replays its record, after a round trip through the record's codec.
     pub(super) fn decide(&mut self, command: Command) -> Reply {
-        let no_room = self.no_room.filter(|_| self.is_reserve_used || Groups::space_bytes(&command).is_some());
+        let no_room =
+            self.no_room.filter(|_| self.is_reserve_used || Groups::space_bytes(&command).is_some());
         let wall_ms = 1_000_000 + self.now_ms as i64;
         let decision = self.machine.decide(command, DecideContext { epoch: self.epoch, wall_ms });
         if let Some(record) = decision.record {
@@ -194,7 +197,8 @@ impl Story {
             let decoded = GroupRecord::decode(&mut input).unwrap();
             input.finish().unwrap();
             assert_eq!(decoded, record);
-            self.machine.replay(&decoded, ReplayContext { slot: Slot(0), epoch: self.epoch, time_ms: wall_ms });
+            self.machine
+                .replay(&decoded, ReplayContext { slot: Slot(0), epoch: self.epoch, time_ms: wall_ms });
             if let (
                 GroupRecord::ConsumerChanged { group, .. } | GroupRecord::Downgraded { group, .. },
                 Reply::Consumer(reply),
@@ -247,7 +251,9 @@ impl Story {
                     actor.id = refused.member.to_string();
                 } else if actor.id.is_empty() && !self.has_unique_ids {
                     // The client never learned the generated id, so the next join can reuse it.
-                    self.joins.entry(actor_name.clone()).and_modify(|unique| *unique = unique.saturating_sub(1));
+                    self.joins
+                        .entry(actor_name.clone())
+                        .and_modify(|unique| *unique = unique.saturating_sub(1));
                 }
                 format!("join {:?}", refused.error)
             }
@@ -314,8 +320,10 @@ impl Story {
             ["topics", counts] => self.topics = consumers::topics(counts),
             ["fails", "over"] => self.fail_over(),
             ["forgets", topic] => {
-                let request =
-                    Request::DeleteTopicOffsets { topic: TopicName::parse(topic).unwrap(), id: topic_id(topic) };
+                let request = Request::DeleteTopicOffsets {
+                    topic: TopicName::parse(topic).unwrap(),
+                    id: topic_id(topic),
+                };
                 assert_eq!(self.decide(Command { epoch: None, request }), Reply::Done);
             }
             ["removes", instances] => {

@@ -3,7 +3,9 @@
 use klamm_model::{Epoch, TopicId, TopicName};
 
 use super::story::{Story, assert_snapshot, check};
-use crate::{Command, Committer, ExpiryScope, GroupConfig, GroupError, NewOffset, Reply, Request, Transaction};
+use crate::{
+    Command, Committer, ExpiryScope, GroupConfig, GroupError, NewOffset, Reply, Request, Transaction,
+};
 
 #[test]
 fn transactional_commits_validate_member_and_generation() {

@@ -38,7 +38,8 @@ impl Shard {
         let (before, offset) = (end(&self.story), self.story.produce(0, batch.clone())?);
         if end(&self.story) > before {
             let leader_epoch = self.story.machine.get(MOVED).unwrap().leader_epoch(Epoch(self.story.epoch));
-            let (head, rest) = klamm_records::PatchedHead::assign_offset(&batch, offset, leader_epoch.leader_epoch());
+            let (head, rest) =
+                klamm_records::PatchedHead::assign_offset(&batch, offset, leader_epoch.leader_epoch());
             self.log.push(validate(single(&head.join(&rest)).unwrap(), &Limits::broker()).unwrap());
         }
         Ok(offset)

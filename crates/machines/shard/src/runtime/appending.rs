@@ -8,7 +8,7 @@ use futures_util::{
     FutureExt as _,
     future::{Either, ready},
 };
-use klamm_machine::{ReplayContext, Machine};
+use klamm_machine::{Machine, ReplayContext};
 use klamm_model::{Bug, planted};
 use klamm_store::{
     Entry, EntryKind, Header, Written,

@@ -5,7 +5,7 @@
 
 use std::mem;
 
-use klamm_machine::{ReplayContext, Decision, Machine, SpaceError, DecideContext};
+use klamm_machine::{DecideContext, Decision, Machine, ReplayContext, SpaceError};
 use klamm_model::{Bug, Slot, planted};
 use klamm_store::{AppendError, Pace, entry::PAYLOAD_BYTES_MAX};
 

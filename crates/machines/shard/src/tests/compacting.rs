@@ -39,7 +39,10 @@ pub(super) async fn compact(served: &Served) -> i64 {
     while at < dirt.sealed_end {
         let fetched = served.partitions.read(&view, at, 1, true).await.unwrap();
         let raw = single(&flatten(fetched.pieces)).unwrap();
-        assert_eq!(last.add_batch(&validate(raw, &Limits::broker()).unwrap(), &view.transactions()), Ok(true));
+        assert_eq!(
+            last.add_batch(&validate(raw, &Limits::broker()).unwrap(), &view.transactions()),
+            Ok(true)
+        );
         at = fetched.end;
     }
     let rules = Compaction::new(last, &view.transactions(), at, 0, 0);

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use klamm_registry::{Preconditions, Command, Content, Registration, RequestedVersion};
+use klamm_registry::{Command, Content, Preconditions, Registration, RequestedVersion};
 use klamm_registry_api::has_schema;
 use klamm_schema::SchemaId;
 use serde_json::{Value, json};
 
-use crate::host::{Broker, NONE, check, decide, from_backup, from_snapshot, record, record_with_references, with};
+use crate::host::{
+    Broker, NONE, check, decide, from_backup, from_snapshot, record, record_with_references, with,
+};
 
 const FIRST: &str = "0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0";
 const SECOND: &str = "11111111-2222-3333-4444-555555555555";

@@ -3,12 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use klamm_registry::{
-    Preconditions, Change, Command, Content, Deletion, Format, Level, Outcome, PayloadReader, Registration, Registry,
-    RequestedVersion,
+    Change, Command, Content, Deletion, Format, Level, Outcome, PayloadReader, Preconditions, Registration,
+    Registry, RequestedVersion,
 };
 use serde_json::json;
 
-use crate::host::{Broker, decide, encoded, from_backup, from_snapshot, record, record_with_references, with};
+use crate::host::{
+    Broker, decide, encoded, from_backup, from_snapshot, record, record_with_references, with,
+};
 
 /// Returns a command that registers `text` without parsing it. The fingerprint consists of the byte `seed`.
 fn registration(subject: &str, seed: u8, text: String) -> Command {
@@ -101,9 +103,10 @@ fn damaged_backup_piece_is_rejected_or_leaves_a_consistent_state() {
 #[test]
 fn a_salvage_replays_the_changes_after_a_lost_one() {
     let add = |subject, seed| match registration(subject, seed, "{}".into()) {
-        Command::Register(new) => {
-            Command::Register(Registration { preconditions: Preconditions { level: Level::None, ..new.preconditions }, ..new })
-        }
+        Command::Register(new) => Command::Register(Registration {
+            preconditions: Preconditions { level: Level::None, ..new.preconditions },
+            ..new
+        }),
         other => other,
     };
     let delete = |permanent| {
@@ -143,9 +146,14 @@ fn snapshot_pair_reports_its_missing_dependency() {
     for lost in 0..pairs.len() {
         let mut state = Registry::default();
         let remaining = pairs[..lost].iter().chain(&pairs[lost + 1..]).cloned();
-        errors.extend(remaining.filter_map(|(key, value)| state.restore(key, value).err()).map(|error| error.0));
+        errors.extend(remaining.filter_map(|(key, value)| state.restore(key, value).err()).map(|error| {
+            match error {
+                klamm_registry::Corrupt::MissingReferent(detail) => detail,
+                other => panic!("{other}"),
+            }
+        }));
     }
-    assert!(errors.len() == 2 && errors.iter().all(|reason| reason.contains("is not there")), "{errors:?}");
+    assert_eq!(errors.len(), 2, "{errors:?}");
 }
 
 #[test]

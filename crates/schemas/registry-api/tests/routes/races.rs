@@ -6,7 +6,9 @@ use klamm_registry::Outcome;
 use klamm_registry_api::Response;
 use serde_json::{Value, json};
 
-use crate::host::{Broker, NONE, check, id_and_version, interleave, json_of, record, record_with_references, with};
+use crate::host::{
+    Broker, NONE, check, id_and_version, interleave, json_of, record, record_with_references, with,
+};
 
 /// Runs registrations concurrently, so that all are validated before any is decided. Returns the responses and the number of `Stale`
 /// outcomes.
@@ -63,7 +65,11 @@ fn race_loser_is_checked_against_the_winning_version() {
 fn changed_preconditions_are_validated_again() {
     check(|b| {
         b.register("a", &record("x"));
-        broker_losing_race_to(b, |b| b.set_level("", "FULL")).fails(409, "POST /subjects/a/versions", &record("y?"));
+        broker_losing_race_to(b, |b| b.set_level("", "FULL")).fails(
+            409,
+            "POST /subjects/a/versions",
+            &record("y?"),
+        );
         broker_losing_race_to(b, |b| b.set_mode("a", "READONLY")).fails(
             42205,
             "POST /subjects/a/versions",
@@ -76,11 +82,8 @@ fn changed_preconditions_are_validated_again() {
             &record_with_references("B", &[("Row", "row", 1)]),
         );
         b.register("row", &record("r"));
-        broker_losing_race_to(b, |b| _ = b.register("b", &record_with_references("B", &[("Row", "row", 1)]))).fails(
-            42206,
-            "DELETE /subjects/row",
-            NONE,
-        );
+        broker_losing_race_to(b, |b| _ = b.register("b", &record_with_references("B", &[("Row", "row", 1)])))
+            .fails(42206, "DELETE /subjects/row", NONE);
         b.set_level("c", "NONE");
         broker_losing_race_to(b, |b| _ = b.register("c", &with(record("x"), json!({"ruleSet": {"a": 1}}))))
             .register("c", &record("y"));

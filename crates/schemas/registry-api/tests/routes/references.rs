@@ -77,7 +77,8 @@ fn reference_to_a_reused_version_number_gives_a_different_schema() {
     check(|b| {
         let guids = ["x", "y"].map(|field| {
             b.register("row", &record(field));
-            let registered = b.ok("POST /subjects/a/versions", &record_with_references("A", &[("Row", "row", 1)]));
+            let registered =
+                b.ok("POST /subjects/a/versions", &record_with_references("A", &[("Row", "row", 1)]));
             let schema = b
                 .cache
                 .get(&b.state(), "a", SchemaId::Id(registered["id"].as_i64().unwrap() as i32))

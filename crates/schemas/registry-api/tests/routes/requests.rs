@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_registry::{Preconditions, Command, Content, Format, Registration, RequestedVersion};
+use klamm_registry::{Command, Content, Format, Preconditions, Registration, RequestedVersion};
 use klamm_registry_api::BODY_BYTES_MAX;
 use klamm_schema::limits::SCHEMA_BYTES_MAX;
 use serde_json::json;

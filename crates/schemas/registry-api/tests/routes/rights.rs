@@ -74,7 +74,11 @@ fn denials_reveal_nothing() {
                     format!("no {action} on {subject}")
                 );
             }
-            b.fails(40301, "POST /subjects/own/versions", &record_with_references("A", &[("Row", subject, 1)]));
+            b.fails(
+                40301,
+                "POST /subjects/own/versions",
+                &record_with_references("A", &[("Row", subject, 1)]),
+            );
         }
         assert_eq!(b.fails(40301, "PUT /config/:.dev:", NONE), "no Configure on the registry");
         admin.set_level("drop", "FULL");

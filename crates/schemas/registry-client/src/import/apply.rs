@@ -114,8 +114,9 @@ impl ImportRun<'_> {
                 match self.target.set(Setting::Mode, Some(subject), &json!({"mode": "IMPORT"}), true).await {
                     Ok(()) => self.run_steps(steps).await,
                     Err(error) => {
-                        let recorded =
-                            self.report.record_failure(&format!("put subject {subject} in the mode IMPORT"), &error);
+                        let recorded = self
+                            .report
+                            .record_failure(&format!("put subject {subject} in the mode IMPORT"), &error);
                         // If the target refused, skip the subject. If it did not respond, the mode may have changed, so try to restore it.
                         if recorded.is_ok() {
                             continue;
@@ -149,9 +150,10 @@ impl ImportRun<'_> {
                 return Err(Aborted);
             }
             let (action, result) = match step {
-                Step::Copy(source_version) => {
-                    (format!("copy version {} of subject {}", source_version.version, source_version.subject), self.copy(source_version).await)
-                }
+                Step::Copy(source_version) => (
+                    format!("copy version {} of subject {}", source_version.version, source_version.subject),
+                    self.copy(source_version).await,
+                ),
                 Step::SoftDelete { subject, version } => {
                     match self.target.delete(subject, Some(*version), false).await {
                         // The version does not exist because copying it failed, and that failure is already reported.
@@ -186,10 +188,15 @@ impl ImportRun<'_> {
             result => result?,
         }
         // Verify the copy: a registry may report success by returning another version that has the same schema.
-        let target_version = self.target.version(&source_version.subject, Some(source_version.version), true).await?;
-        let target_version = target_version.filter(|stored| stored.id == source_version.id).ok_or_else(|| {
-            Error::Invalid(format!("the registry did not store it under that number, with id {}", source_version.id))
-        })?;
+        let target_version =
+            self.target.version(&source_version.subject, Some(source_version.version), true).await?;
+        let target_version =
+            target_version.filter(|stored| stored.id == source_version.id).ok_or_else(|| {
+                Error::Invalid(format!(
+                    "the registry did not store it under that number, with id {}",
+                    source_version.id
+                ))
+            })?;
         // A different GUID in the response is harmless if the target also resolves the imported GUID, so look that one up.
         if target_version.guid != source_version.guid
             && let Some(guid) = source_version.guid.as_ref().and_then(|guid| guid.parse().ok())

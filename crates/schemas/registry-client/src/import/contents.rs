@@ -27,8 +27,10 @@ impl Contents {
         let versions =
             api.for_each(&names, |api, subject| async move { api.versions(&subject, true).await }).await?;
         names.extend(api.contexts().await?);
-        let mut configs: BTreeMap<_, _> =
-            read_settings(api, Setting::Config, names).await?.map(|(name, config)| (Some(name), config)).collect();
+        let mut configs: BTreeMap<_, _> = read_settings(api, Setting::Config, names)
+            .await?
+            .map(|(name, config)| (Some(name), config))
+            .collect();
         configs.extend(api.setting(Setting::Config, None, false).await?.map(|config| (None, config)));
         Ok(Self { versions: versions.into_iter().flatten().collect(), configs })
     }
@@ -40,15 +42,19 @@ async fn read_settings(
     setting: Setting,
     names: Vec<String>,
 ) -> Result<impl Iterator<Item = (String, Map<String, Value>)>, Error> {
-    let read =
-        |api: Api, name: String| async move { none_if_missing_or_unsupported(api.setting(setting, Some(&name), false).await) };
+    let read = |api: Api, name: String| async move {
+        none_if_missing_or_unsupported(api.setting(setting, Some(&name), false).await)
+    };
     let all = api.for_each(&names, read).await?;
     Ok(names.into_iter().zip(all).filter_map(|(name, own)| Some((name, own??))))
 }
 
 /// Returns the subject-level modes that the target registry has for the source's subjects. A subject can have a mode before it has a
 /// version.
-pub(super) async fn read_target_modes(target: &Api, source: &Contents) -> Result<BTreeMap<String, String>, Error> {
+pub(super) async fn read_target_modes(
+    target: &Api,
+    source: &Contents,
+) -> Result<BTreeMap<String, String>, Error> {
     let subjects: BTreeSet<_> = source.versions.iter().map(|version| version.subject.clone()).collect();
     let all = read_settings(target, Setting::Mode, subjects.into_iter().collect()).await?;
     Ok(all.filter_map(|(subject, own)| Some((subject, own.get("mode")?.as_str()?.to_owned()))).collect())
@@ -63,8 +69,11 @@ pub(super) async fn is_same_schema(
     let outline = |version: &SubjectVersion| {
         let references = version.definition.references.iter();
         let context = context_of(&version.subject);
-        let references: BTreeSet<_> =
-            references.map(|reference| (reference.name.clone(), qualified(context, &reference.subject), reference.version)).collect();
+        let references: BTreeSet<_> = references
+            .map(|reference| {
+                (reference.name.clone(), qualified(context, &reference.subject), reference.version)
+            })
+            .collect();
         let Definition { metadata, rule_set, .. } = &version.definition;
         let attached = [metadata, rule_set].map(|value| value.as_ref().and_then(without_empty_members));
         (version.definition.type_name().to_owned(), references, attached)
@@ -77,7 +86,9 @@ pub(super) async fn is_same_schema(
     }
     let source_schema = source.parse(&source_version.subject, source_version.definition.clone()).await;
     match (source_schema, target.parse(&target_version.subject, target_version.definition.clone()).await) {
-        (Ok(source_schema), Ok(target_schema)) => Ok(source_schema.normalized() == target_schema.normalized()),
+        (Ok(source_schema), Ok(target_schema)) => {
+            Ok(source_schema.normalized() == target_schema.normalized())
+        }
         (Err(Error::Invalid(_)), _) | (_, Err(Error::Invalid(_))) => Ok(false),
         (Err(error), _) | (_, Err(error)) => Err(error),
     }
@@ -89,9 +100,12 @@ fn without_empty_members(value: &Value) -> Option<Value> {
         Value::Null => None,
         Value::Array(items) if items.is_empty() => None,
         Value::Object(members) => {
-            let non_empty =
-                members.iter().filter_map(|(name, value)| Some((name.clone(), without_empty_members(value)?)));
-            Some(non_empty.collect::<Map<_, _>>()).filter(|non_empty| !non_empty.is_empty()).map(Value::Object)
+            let non_empty = members
+                .iter()
+                .filter_map(|(name, value)| Some((name.clone(), without_empty_members(value)?)));
+            Some(non_empty.collect::<Map<_, _>>())
+                .filter(|non_empty| !non_empty.is_empty())
+                .map(Value::Object)
         }
         other => Some(other.clone()),
     }

@@ -55,12 +55,14 @@ impl Plan {
         let left_in_import =
             modes.extract_if(.., |_, mode| mode == "IMPORT").map(|(subject, _)| subject).collect();
         let mut plan = Self { modes, left_in_import, ..Self::default() };
-        let (existing, references) = (index_by_version(&target.versions), referenced_indexes(&source.versions));
+        let (existing, references) =
+            (index_by_version(&target.versions), referenced_indexes(&source.versions));
         let referred: BTreeSet<_> = references.iter().flatten().collect();
         let mut deferred_deletions = Vec::new();
         for position in import_order(&source.versions, &references) {
             let source_version @ SubjectVersion { subject, version, id, .. } = &source.versions[position];
-            let target_version = existing.get(&(subject.as_str(), *version)).map(|position| &target.versions[*position]);
+            let target_version =
+                existing.get(&(subject.as_str(), *version)).map(|position| &target.versions[*position]);
             match target_version {
                 None => plan.steps.push(Step::Copy(Box::new(source_version.clone()))),
                 Some(target_version) if target_version.id == *id => plan.present += 1,
@@ -71,10 +73,14 @@ impl Plan {
                     ));
                 }
             }
-            match (source_version.deleted, target_version.is_some_and(|target_version| target_version.deleted)) {
+            match (
+                source_version.deleted,
+                target_version.is_some_and(|target_version| target_version.deleted),
+            ) {
                 // Delete the version right away unless another refers to it, because a later version may have the same schema.
                 (true, false) => {
-                    let steps = if referred.contains(&position) { &mut deferred_deletions } else { &mut plan.steps };
+                    let steps =
+                        if referred.contains(&position) { &mut deferred_deletions } else { &mut plan.steps };
                     steps.push(Step::SoftDelete { subject: subject.clone(), version: *version });
                 }
                 (false, true) => plan.notes.push(format!(
@@ -107,23 +113,30 @@ pub(super) fn shared_ids<'a>(
     target: &'a Contents,
 ) -> Vec<(&'a SubjectVersion, &'a SubjectVersion)> {
     let key = |version: &'a SubjectVersion| (context_of(&version.subject), version.id);
-    let mut target_by_id: HashMap<_, _> = target.versions.iter().map(|target_version| (key(target_version), target_version)).collect();
-    source.versions.iter().filter_map(|source_version| Some((source_version, target_by_id.remove(&key(source_version))?))).collect()
+    let mut target_by_id: HashMap<_, _> =
+        target.versions.iter().map(|target_version| (key(target_version), target_version)).collect();
+    source
+        .versions
+        .iter()
+        .filter_map(|source_version| Some((source_version, target_by_id.remove(&key(source_version))?)))
+        .collect()
 }
 
 fn index_by_version(versions: &[SubjectVersion]) -> HashMap<(&str, i32), usize> {
-    versions.iter().enumerate().map(|(position, entry)| ((entry.subject.as_str(), entry.version), position)).collect()
+    versions
+        .iter()
+        .enumerate()
+        .map(|(position, entry)| ((entry.subject.as_str(), entry.version), position))
+        .collect()
 }
 
 /// Returns, for each version, the indexes of the versions that it refers to.
 fn referenced_indexes(versions: &[SubjectVersion]) -> Vec<Vec<usize>> {
     let index = index_by_version(versions);
     let indexes_of = |referrer: &SubjectVersion| {
-        let names = referrer
-            .definition
-            .references
-            .iter()
-            .map(|reference| (qualified(context_of(&referrer.subject), &reference.subject), reference.version));
+        let names = referrer.definition.references.iter().map(|reference| {
+            (qualified(context_of(&referrer.subject), &reference.subject), reference.version)
+        });
         names.filter_map(|(subject, version)| index.get(&(subject.as_str(), version)).copied()).collect()
     };
     versions.iter().map(indexes_of).collect()
@@ -132,17 +145,20 @@ fn referenced_indexes(versions: &[SubjectVersion]) -> Vec<Vec<usize>> {
 /// Sorts the versions topologically and returns their indexes. Each version follows its references and its subject's earlier versions.
 /// Versions in a reference cycle come last.
 fn import_order(versions: &[SubjectVersion], references: &[Vec<usize>]) -> Vec<usize> {
-    let (mut pending_dependencies, mut dependents) = (vec![0_usize; versions.len()], vec![Vec::new(); versions.len()]);
+    let (mut pending_dependencies, mut dependents) =
+        (vec![0_usize; versions.len()], vec![Vec::new(); versions.len()]);
     for (position, referred) in references.iter().enumerate() {
-        let previous =
-            position.checked_sub(1).filter(|previous| versions[*previous].subject == versions[position].subject);
+        let previous = position
+            .checked_sub(1)
+            .filter(|previous| versions[*previous].subject == versions[position].subject);
         for needed in referred.iter().copied().chain(previous) {
             pending_dependencies[position] += 1;
             dependents[needed].push(position);
         }
     }
     // Taking the lowest index first keeps the versions of a subject together, so the subject's mode is switched less often.
-    let mut ready: BTreeSet<_> = (0..versions.len()).filter(|position| pending_dependencies[*position] == 0).collect();
+    let mut ready: BTreeSet<_> =
+        (0..versions.len()).filter(|position| pending_dependencies[*position] == 0).collect();
     let mut ordered = Vec::new();
     while let Some(position) = ready.pop_first() {
         ordered.push(position);

@@ -3,7 +3,7 @@
 
 use super::{
     logical, time,
-    types::{ZeroSizeValues, Kind, LogicalType, Record, TypeTable, Type, TypeId},
+    types::{Kind, LogicalType, Record, Type, TypeId, TypeTable, ZeroSizeValues},
     wire::Cursor,
 };
 use crate::{Mismatch, limits::DEPTH_MAX};
@@ -27,7 +27,8 @@ pub(super) fn skip(table: &TypeTable, id: TypeId, input: &mut Cursor<'_>) -> Res
 }
 
 fn check_body(table: &TypeTable, body: &[u8], checks_logical: bool) -> Result<(), Mismatch> {
-    let mut checker = Checker { table, checks_logical, zero_size_values_left: ZERO_SIZE_VALUES_MAX + body.len() as u64 };
+    let mut checker =
+        Checker { table, checks_logical, zero_size_values_left: ZERO_SIZE_VALUES_MAX + body.len() as u64 };
     if table.is_raw_bytes() {
         return checker.check_bytes(&table[table.root], body);
     }
@@ -91,9 +92,16 @@ impl Checker<'_> {
         }
     }
 
-    fn count_zero_size(&mut self, zero_size: ZeroSizeValues, count: u64, depth: usize) -> Result<(), Mismatch> {
-        self.zero_size_values_left =
-            self.zero_size_values_left.checked_sub(zero_size.values.saturating_mul(count)).ok_or_else(|| {
+    fn count_zero_size(
+        &mut self,
+        zero_size: ZeroSizeValues,
+        count: u64,
+        depth: usize,
+    ) -> Result<(), Mismatch> {
+        self.zero_size_values_left = self
+            .zero_size_values_left
+            .checked_sub(zero_size.values.saturating_mul(count))
+            .ok_or_else(|| {
                 Mismatch::new(format!(
                     "the record has more than {ZERO_SIZE_VALUES_MAX} values that take no bytes"
                 ))
@@ -101,7 +109,12 @@ impl Checker<'_> {
         if depth + zero_size.depth > DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
     }
 
-    fn check_record(&mut self, record: &Record, input: &mut Cursor<'_>, depth: usize) -> Result<(), Mismatch> {
+    fn check_record(
+        &mut self,
+        record: &Record,
+        input: &mut Cursor<'_>,
+        depth: usize,
+    ) -> Result<(), Mismatch> {
         if let Some(zero_size) = record.zero_size_values {
             self.count_zero_size(zero_size, 1, depth)?;
         }

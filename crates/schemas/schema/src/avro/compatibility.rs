@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::{
     names::split,
-    types::{Enum, Kind, Record, TypeTable, Type, TypeId},
+    types::{Enum, Kind, Record, Type, TypeId, TypeTable},
 };
 use crate::{Mismatch, limits::REASONS_MAX};
 
@@ -117,20 +117,20 @@ impl<'a> PairGraph<'a> {
     }
 
     fn expand(&mut self, pair_index: usize) {
-        let (reader_table, reader_id, writer_id) = (self.reader, self.pairs[pair_index].reader, self.pairs[pair_index].writer);
+        let (reader_table, reader_id, writer_id) =
+            (self.reader, self.pairs[pair_index].reader, self.pairs[pair_index].writer);
         let (reader, writer) = (&reader_table[reader_id], &self.writer[writer_id]);
         let mut reason = None;
         match (&reader.kind, &writer.kind) {
-            (_, Kind::Union(branches)) => {
-                branches.iter().for_each(|branch| self.add_child(pair_index, PathStep::Branch, reader_id, *branch))
-            }
+            (_, Kind::Union(branches)) => branches
+                .iter()
+                .for_each(|branch| self.add_child(pair_index, PathStep::Branch, reader_id, *branch)),
             (Kind::Union(branches), _) => {
                 let branches = self.candidate_branches(reader_id, branches, writer);
                 self.steps += branches.len();
-                for &branch in branches
-                    .iter()
-                    .filter(|id| matches_in_java(&reader_table[**id], writer) || reader_table[**id].is_promotion_of(writer))
-                {
+                for &branch in branches.iter().filter(|id| {
+                    matches_in_java(&reader_table[**id], writer) || reader_table[**id].is_promotion_of(writer)
+                }) {
                     self.add_child(pair_index, PathStep::Branch, branch, writer_id);
                 }
                 match self.pairs[pair_index].children.len() {
@@ -153,7 +153,8 @@ impl<'a> PairGraph<'a> {
             (Kind::Record(reader), Kind::Record(writer)) => self.compare_fields(pair_index, reader, writer),
             (Kind::Enum(reader), Kind::Enum(writer)) => reason = self.compare_symbols(reader, writer),
             (Kind::Fixed(_, size), Kind::Fixed(_, written)) if size != written => {
-                reason = Some(format!("the reader's {reader} has {size} bytes, and the writer's has {written}"));
+                reason =
+                    Some(format!("the reader's {reader} has {size} bytes, and the writer's has {written}"));
             }
             _ if reader.matches(writer) || reader.is_promotion_of(writer) => {}
             _ => reason = Some(format!("the reader's {reader} can't read the writer's {writer}")),
@@ -175,7 +176,12 @@ impl<'a> PairGraph<'a> {
                         "the reader has the field's own name as an alias, which Java takes for two matches";
                     self.add_mismatch(pair_index, Mismatch::new(reason).in_field(name));
                 }
-                Ok(Some(source)) => self.add_child(pair_index, PathStep::Field(name), field.type_id, writer.fields[source].type_id),
+                Ok(Some(source)) => self.add_child(
+                    pair_index,
+                    PathStep::Field(name),
+                    field.type_id,
+                    writer.fields[source].type_id,
+                ),
                 Ok(None) if field.default.is_some() => {}
                 Ok(None) => {
                     self.add_mismatch(
@@ -209,8 +215,9 @@ impl<'a> PairGraph<'a> {
     }
 
     fn propagate_failures(&mut self) {
-        let mut failed: Vec<_> =
-            (0..self.pairs.len()).filter(|pair_index| !self.pairs[*pair_index].mismatches.is_empty()).collect();
+        let mut failed: Vec<_> = (0..self.pairs.len())
+            .filter(|pair_index| !self.pairs[*pair_index].mismatches.is_empty())
+            .collect();
         while let Some(pair_index) = failed.pop() {
             self.pairs[pair_index].has_failed = true;
             for parent in std::mem::take(&mut self.pairs[pair_index].parents) {
@@ -241,7 +248,10 @@ impl<'a> PairGraph<'a> {
                 continue;
             }
             reasons.extend(
-                pair.mismatches.iter().take(REASONS_MAX).map(|mismatch| format_with_path(mismatch.clone(), &visits, visit)),
+                pair.mismatches
+                    .iter()
+                    .take(REASONS_MAX)
+                    .map(|mismatch| format_with_path(mismatch.clone(), &visits, visit)),
             );
             for &(step, child) in pair.children.iter().filter(|(_, child)| self.pairs[*child].has_failed) {
                 queue.push_back(visits.len());
@@ -265,7 +275,11 @@ fn matches_in_java(reader: &Type, writer: &Type) -> bool {
     }
 }
 
-fn format_with_path(mut mismatch: Mismatch, visits: &[(usize, PathStep<'_>, usize)], mut visit: usize) -> String {
+fn format_with_path(
+    mut mismatch: Mismatch,
+    visits: &[(usize, PathStep<'_>, usize)],
+    mut visit: usize,
+) -> String {
     for _ in 0..PATH_STEPS_MAX {
         let (_, step, parent) = visits[visit];
         mismatch = match step {

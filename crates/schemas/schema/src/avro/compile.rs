@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{
     logical, names,
     tree::Json,
-    types::{Enum, Field, ZeroSizeValues, Kind, TypeName, NameList, Record, TypeTable, Type, TypeId},
+    types::{Enum, Field, Kind, NameList, Record, Type, TypeId, TypeName, TypeTable, ZeroSizeValues},
 };
 use crate::InvalidSchema;
 
@@ -23,7 +23,8 @@ pub(super) fn compile(imports: &[Json], root_schema: &Json) -> Result<TypeTable,
     let fields = all().enumerate().map(|(index, schema)| field_structure(&format!("s{index}"), schema));
     let mut outer = json!({"type": "record", "name": "schemas"});
     outer["fields"] = fields.collect();
-    let parsed = Schema::parse(outer).map_err(|error| InvalidSchema(format!("{:.1000}", error.to_string())))?;
+    let parsed =
+        Schema::parse(outer).map_err(|error| InvalidSchema(format!("{:.1000}", error.to_string())))?;
     let Schema::Record(parsed) = parsed else { return Err(unsupported_type(root_schema)) };
     let mut compiler = Compiler::default();
     let mut root = 0;
@@ -93,7 +94,9 @@ impl Compiler {
             Schema::Union(union) => {
                 let branches = union.variants().iter().zip(json.items());
                 Kind::Union(
-                    branches.map(|(branch, json)| self.compile_type(branch, json)).collect::<Result<_, _>>()?,
+                    branches
+                        .map(|(branch, json)| self.compile_type(branch, json))
+                        .collect::<Result<_, _>>()?,
                 )
             }
             Schema::Fixed(fixed) => Kind::Fixed(Box::new(name(fixed.name.as_ref(), json)), fixed.size),
@@ -138,9 +141,11 @@ impl Compiler {
         } else {
             Some(self.intern(as_type(record.clone()))?)
         };
-        let (mut fields, mut sized, mut zero_size) = (Vec::new(), Vec::new(), ZeroSizeValues { values: 0, depth: 1 });
+        let (mut fields, mut sized, mut zero_size) =
+            (Vec::new(), Vec::new(), ZeroSizeValues { values: 0, depth: 1 });
         for (field, json) in parsed.fields.iter().zip(json.list("fields")) {
-            let type_id = self.compile_type(&field.schema, json.get("type").ok_or_else(|| unsupported_type(json))?)?;
+            let type_id =
+                self.compile_type(&field.schema, json.get("type").ok_or_else(|| unsupported_type(json))?)?;
             match self.types[type_id].zero_size_values() {
                 Some(ZeroSizeValues { values, depth }) => {
                     zero_size = ZeroSizeValues {
@@ -154,7 +159,8 @@ impl Compiler {
         }
         zero_size.values = zero_size.values.saturating_add(sized.is_empty().into());
         record.field_names = NameList::new(parsed.fields.iter().map(|field| &field.name));
-        (record.fields, record.sized_fields, record.zero_size_values) = (fields.into(), sized.into(), Some(zero_size));
+        (record.fields, record.sized_fields, record.zero_size_values) =
+            (fields.into(), sized.into(), Some(zero_size));
         let Some(id) = reserved else { return self.intern(as_type(record)) };
         self.types[id] = as_type(record);
         Ok(id)

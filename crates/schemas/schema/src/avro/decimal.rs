@@ -50,10 +50,14 @@ impl Decimal {
         let length = self.digits.len() as i64 + i64::from(scale) - self.scale;
         if !self.digits.is_empty() {
             if length < self.digits.trim_end_matches('0').len() as i64 {
-                return Err(Mismatch::new(format!("{self} has more than {scale} digits after the decimal point")));
+                return Err(Mismatch::new(format!(
+                    "{self} has more than {scale} digits after the decimal point"
+                )));
             }
-            let length =
-                usize::try_from(length).ok().filter(|length| *length <= DIGITS_MAX).ok_or_else(too_many_digits)?;
+            let length = usize::try_from(length)
+                .ok()
+                .filter(|length| *length <= DIGITS_MAX)
+                .ok_or_else(too_many_digits)?;
             self.digits = format!("{:0<length$.length$}", self.digits);
         }
         Ok(Self { scale: scale.into(), ..self })

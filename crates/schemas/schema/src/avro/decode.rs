@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{
     check::{self, nested_depth},
     encode, logical,
-    types::{Enum, Field, Kind, Record, TypeTable, Type, TypeId},
+    types::{Enum, Field, Kind, Record, Type, TypeId, TypeTable},
     wire::{self, Cursor},
 };
 use crate::{Mismatch, limits::JSON_BYTES_MAX};
@@ -55,9 +55,15 @@ impl Decoder<'_> {
             {
                 Err(type_mismatch(&writer[from], &reader[to]))
             }
-            (Kind::Record(from), Kind::Record(to)) => self.decode_record(from, to, input, nested_depth(depth)?),
-            (Kind::Array(from), Kind::Array(to)) => self.decode_blocks(*from, *to, false, input, nested_depth(depth)?),
-            (Kind::Map(from), Kind::Map(to)) => self.decode_blocks(*from, *to, true, input, nested_depth(depth)?),
+            (Kind::Record(from), Kind::Record(to)) => {
+                self.decode_record(from, to, input, nested_depth(depth)?)
+            }
+            (Kind::Array(from), Kind::Array(to)) => {
+                self.decode_blocks(*from, *to, false, input, nested_depth(depth)?)
+            }
+            (Kind::Map(from), Kind::Map(to)) => {
+                self.decode_blocks(*from, *to, true, input, nested_depth(depth)?)
+            }
             (Kind::Enum(from), Kind::Enum(to)) => self.decode_symbol(from, to, input),
             _ => self.decode_scalar(&writer[from], &reader[to], input),
         }?;
@@ -156,7 +162,8 @@ impl Decoder<'_> {
         depth: usize,
     ) -> Result<(), Mismatch> {
         self.comparisons += to.aliases.len();
-        let Some(source) = from.resolve_field(name, to).map_err(|error| Mismatch::new(error.to_string()))? else {
+        let Some(source) = from.resolve_field(name, to).map_err(|error| Mismatch::new(error.to_string()))?
+        else {
             return self.decode_default(to, depth);
         };
         if let Some(mut earlier_input) = starts.get(source).copied() {

@@ -3,7 +3,7 @@
 
 use super::{
     tree::Json,
-    types::{Kind, TypeTable, TypeId},
+    types::{Kind, TypeId, TypeTable},
 };
 use crate::InvalidSchema;
 
@@ -15,7 +15,8 @@ pub(super) fn check(table: &TypeTable, schema_bytes: usize) -> Result<(), Invali
     for record_type in &table.types {
         let Kind::Record(record) = &record_type.kind else { continue };
         for (name, field) in record.named_fields() {
-            let Some(default) = field.default.as_ref().filter(|default| !checker.fits(field.type_id, default))
+            let Some(default) =
+                field.default.as_ref().filter(|default| !checker.fits(field.type_id, default))
             else {
                 continue;
             };
@@ -58,16 +59,22 @@ impl DefaultChecker<'_> {
             (Kind::Float | Kind::Double, Json::String(text)) => {
                 self.spend(text.len()) && text.parse::<f64>().is_ok()
             }
-            (Kind::Array(item_type), Json::Array(items)) => items.iter().all(|item| self.fits(*item_type, item)),
-            (Kind::Map(value_type), Json::Object(members)) => members.iter().all(|(_, value)| self.fits(*value_type, value)),
+            (Kind::Array(item_type), Json::Array(items)) => {
+                items.iter().all(|item| self.fits(*item_type, item))
+            }
+            (Kind::Map(value_type), Json::Object(members)) => {
+                members.iter().all(|(_, value)| self.fits(*value_type, value))
+            }
             (Kind::Union(branches), _) => {
                 self.spend(branches.len()) && branches.iter().any(|branch| self.fits(*branch, value))
             }
             (Kind::Record(record), Json::Object(members)) => {
                 self.spend(record.fields.len() + members.len())
-                    && record.fields.iter().zip(record.values_by_field(members)).all(|(field, value)| match value {
-                        Some(value) => self.fits(field.type_id, value),
-                        None => field.default.is_some(),
+                    && record.fields.iter().zip(record.values_by_field(members)).all(|(field, value)| {
+                        match value {
+                            Some(value) => self.fits(field.type_id, value),
+                            None => field.default.is_some(),
+                        }
                     })
             }
             _ => false,

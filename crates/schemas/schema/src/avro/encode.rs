@@ -9,7 +9,7 @@ use super::{
     logical::{self, expected},
     time,
     tree::{Dialect, Json},
-    types::{Kind, LogicalType, Record, TypeTable, Type, TypeId},
+    types::{Kind, LogicalType, Record, Type, TypeId, TypeTable},
     wire::{Cursor, put_bytes, put_count, put_long},
 };
 use crate::{Mismatch, limits::JSON_BYTES_MAX};
@@ -30,7 +30,11 @@ pub(super) fn encode(table: &TypeTable, json: &str) -> Result<Vec<u8>, Mismatch>
 }
 
 /// Encodes a field's default value. Returns the encoded bytes and the number of steps used.
-pub(super) fn encode_default(table: &TypeTable, id: TypeId, default: &Json) -> Result<(Vec<u8>, usize), Mismatch> {
+pub(super) fn encode_default(
+    table: &TypeTable,
+    id: TypeId,
+    default: &Json,
+) -> Result<(Vec<u8>, usize), Mismatch> {
     let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEPS_MAX };
     encoder.encode_value(id, default, JsonForm::Default, 0).map_err(unusable_default)?;
     Ok((encoder.out, STEPS_MAX - encoder.steps_left))
@@ -64,7 +68,13 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn encode_value(&mut self, id: TypeId, json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
+    fn encode_value(
+        &mut self,
+        id: TypeId,
+        json: &Json,
+        form: JsonForm,
+        depth: usize,
+    ) -> Result<(), Mismatch> {
         self.spend(if let Json::String(text) | Json::Number(text) = json { 1 + text.len() / 16 } else { 1 })?;
         let value_type = &self.table[id];
         match (&value_type.kind, json) {
@@ -86,7 +96,8 @@ impl Encoder<'_> {
                 for (key, value) in members {
                     self.spend(key.len() / 16)?;
                     put_bytes(&mut self.out, key.as_bytes());
-                    self.encode_value(*entry_type, value, form, depth).map_err(|error| error.in_field(key))?;
+                    self.encode_value(*entry_type, value, form, depth)
+                        .map_err(|error| error.in_field(key))?;
                 }
                 self.out.extend((!members.is_empty()).then_some(0));
             }
@@ -117,10 +128,12 @@ impl Encoder<'_> {
             let result = match (value, &field.default) {
                 (Some(value), _) => self.encode_value(field.type_id, value, form, depth),
                 // An error mentions the default only once, at the outermost level.
-                (None, Some(default)) if form == JsonForm::Default => self.encode_value(field.type_id, default, form, depth),
-                (None, Some(default)) => {
-                    self.encode_value(field.type_id, default, JsonForm::Default, depth).map_err(unusable_default)
+                (None, Some(default)) if form == JsonForm::Default => {
+                    self.encode_value(field.type_id, default, form, depth)
                 }
+                (None, Some(default)) => self
+                    .encode_value(field.type_id, default, JsonForm::Default, depth)
+                    .map_err(unusable_default),
                 (None, None) => Err(Mismatch::new("it is missing, and has no default")),
             };
             result.map_err(|error| error.in_field(name))?;
@@ -141,7 +154,13 @@ impl Encoder<'_> {
         self.encode_value(id, json, form, depth).inspect_err(|_| self.out.truncate(start))
     }
 
-    fn encode_union(&mut self, branches: &[TypeId], json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
+    fn encode_union(
+        &mut self,
+        branches: &[TypeId],
+        json: &Json,
+        form: JsonForm,
+        depth: usize,
+    ) -> Result<(), Mismatch> {
         self.spend(branches.len() / 16)?;
         let table = self.table;
         let is_null = matches!(json, Json::Null);
@@ -170,7 +189,13 @@ impl Encoder<'_> {
 
     /// Encodes a union value that is not wrapped in its branch's name. Input must match exactly one branch, and a default uses the first
     /// match.
-    fn encode_untagged(&mut self, branches: &[TypeId], json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
+    fn encode_untagged(
+        &mut self,
+        branches: &[TypeId],
+        json: &Json,
+        form: JsonForm,
+        depth: usize,
+    ) -> Result<(), Mismatch> {
         let (table, mut chosen) = (self.table, None);
         for (index, &id) in branches.iter().enumerate() {
             if self.encode_branch((index, id), json, form, depth).is_err() {
@@ -200,12 +225,17 @@ fn encode_scalar(out: &mut Vec<u8>, value_type: &Type, json: &Json, form: JsonFo
         (Kind::Fixed(_, size), _) if *size > JSON_BYTES_MAX => return Err(too_large()),
         (Kind::Fixed(_, size), _) => match parse_bytes(value_type, logical, json, form)? {
             bytes if bytes.len() == *size => out.extend(bytes),
-            bytes => return Err(Mismatch::new(format!("{value_type} has {size} bytes, not {}", bytes.len()))),
+            bytes => {
+                return Err(Mismatch::new(format!("{value_type} has {size} bytes, not {}", bytes.len())));
+            }
         },
         (Kind::Enum(enumeration), Json::String(symbol)) => {
             put_count(
                 out,
-                enumeration.symbols.position(symbol).ok_or_else(|| expected(format!("a symbol of {value_type}"), json))?,
+                enumeration
+                    .symbols
+                    .position(symbol)
+                    .ok_or_else(|| expected(format!("a symbol of {value_type}"), json))?,
             );
         }
         _ => return Err(expected(value_type, json)),
@@ -254,10 +284,19 @@ where
         _ if text.contains(['.', 'e', 'E']) => wide.is_finite(),
         _ => number.to_string() == *text || format!("{wide:.0}") == *text,
     };
-    if is_representable { Ok(number) } else { Err(Mismatch::new(format!("a {value_type} can't hold {text:.50}"))) }
+    if is_representable {
+        Ok(number)
+    } else {
+        Err(Mismatch::new(format!("a {value_type} can't hold {text:.50}")))
+    }
 }
 
-fn parse_bytes(value_type: &Type, logical: Option<LogicalType>, json: &Json, form: JsonForm) -> Result<Vec<u8>, Mismatch> {
+fn parse_bytes(
+    value_type: &Type,
+    logical: Option<LogicalType>,
+    json: &Json,
+    form: JsonForm,
+) -> Result<Vec<u8>, Mismatch> {
     match (logical, json, form) {
         (Some(logical), ..) => logical::bytes_from_json(json, &value_type.kind, logical),
         (_, Json::String(text), _) if value_type.kind == Kind::String => Ok(text.as_bytes().to_vec()),

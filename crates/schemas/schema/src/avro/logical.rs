@@ -49,7 +49,10 @@ fn as_u32(json: &Json) -> Option<u32> {
 
 /// Returns the logical type with which to interpret a written value. Java's compatibility check ignores logical types, so the reader may
 /// have a different unit or scale, which must not be applied to the writer's number.
-pub(super) fn effective_type(writer: Option<LogicalType>, reader: LogicalType) -> Result<LogicalType, Mismatch> {
+pub(super) fn effective_type(
+    writer: Option<LogicalType>,
+    reader: LogicalType,
+) -> Result<LogicalType, Mismatch> {
     use LogicalType::{BigDecimal, Decimal, LocalTimestamp, Timestamp};
     match (writer.unwrap_or(reader), reader) {
         (writer @ (Decimal { .. } | BigDecimal), Decimal { .. } | BigDecimal)
@@ -60,7 +63,11 @@ pub(super) fn effective_type(writer: Option<LogicalType>, reader: LogicalType) -
 }
 
 /// Converts an `int` or `long` with a logical type to JSON. `writer` is the result of [`effective_type`].
-pub(super) fn number_to_json(number: i64, writer: LogicalType, reader: LogicalType) -> Result<String, Mismatch> {
+pub(super) fn number_to_json(
+    number: i64,
+    writer: LogicalType,
+    reader: LogicalType,
+) -> Result<String, Mismatch> {
     let (
         LogicalType::Time(from) | LogicalType::Timestamp(from) | LogicalType::LocalTimestamp(from),
         LogicalType::Time(to) | LogicalType::Timestamp(to) | LogicalType::LocalTimestamp(to),
@@ -73,14 +80,20 @@ pub(super) fn number_to_json(number: i64, writer: LogicalType, reader: LogicalTy
         time::from_nanos(nanos, to)?;
     }
     Ok(match reader {
-        LogicalType::Time(_) => time::check_time(number, from).map(|()| format!("\"{}\"", time::format_time(nanos)))?,
+        LogicalType::Time(_) => {
+            time::check_time(number, from).map(|()| format!("\"{}\"", time::format_time(nanos)))?
+        }
         LogicalType::Timestamp(_) => format!("\"{}Z\"", time::format_timestamp(nanos)),
         _ => format!("\"{}\"", time::format_timestamp(nanos)),
     })
 }
 
 /// Converts a `bytes` or `fixed` value with a logical type to JSON. `writer` is the result of [`effective_type`].
-pub(super) fn bytes_to_json(bytes: &[u8], writer: LogicalType, reader: LogicalType) -> Result<String, Mismatch> {
+pub(super) fn bytes_to_json(
+    bytes: &[u8],
+    writer: LogicalType,
+    reader: LogicalType,
+) -> Result<String, Mismatch> {
     let mut cursor = Cursor(bytes);
     let number = match writer {
         LogicalType::Decimal { scale, .. } => Decimal::from_bytes(bytes, scale.into())?,
@@ -118,7 +131,9 @@ pub(super) fn check_bytes(bytes: &[u8], base: &Kind, logical: LogicalType) -> Re
     match (logical, base) {
         (LogicalType::Decimal { precision, .. }, _) => decimal::check(bytes, precision),
         (LogicalType::BigDecimal, _) => decimal::check(split_big_decimal(bytes)?.0, u32::MAX),
-        (LogicalType::Uuid, Kind::String) if !is_uuid(bytes) => Err(Mismatch::new("the string is not a UUID")),
+        (LogicalType::Uuid, Kind::String) if !is_uuid(bytes) => {
+            Err(Mismatch::new("the string is not a UUID"))
+        }
         _ => Ok(()),
     }
 }

@@ -41,7 +41,9 @@ struct JavaNameValidator;
 impl SchemaNameValidator for JavaNameValidator {
     fn validate(&self, name: &str) -> AvroResult<usize> {
         let (namespace, simple) = split(name);
-        if is_valid_simple_name(simple) && !namespace.contains(|each: char| each.is_whitespace() || each.is_control()) {
+        if is_valid_simple_name(simple)
+            && !namespace.contains(|each: char| each.is_whitespace() || each.is_control())
+        {
             return Ok(name.len() - simple.len());
         }
         let shown = name.trim_start_matches('.').to_owned();

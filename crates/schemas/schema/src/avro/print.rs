@@ -53,7 +53,9 @@ impl<'a> Printer<'a> {
         let (namespace, simple) = split(name);
         let is_short = match namespace {
             "" => {
-                outer_namespace.is_empty() || PRIMITIVES.contains(&name) || !self.is_known(&format!("{outer_namespace}.{simple}"))
+                outer_namespace.is_empty()
+                    || PRIMITIVES.contains(&name)
+                    || !self.is_known(&format!("{outer_namespace}.{simple}"))
             }
             _ => self.style == Style::Java && namespace == outer_namespace && !PRIMITIVES.contains(&simple),
         };
@@ -67,11 +69,15 @@ impl<'a> Printer<'a> {
             let value = match key.as_str() {
                 "name" if self.style == Style::Java || namespace.is_empty() => {
                     members.push((key.clone(), simple.into()));
-                    members.extend((namespace != outer_namespace).then(|| ("namespace".to_owned(), namespace.into())));
+                    members.extend(
+                        (namespace != outer_namespace).then(|| ("namespace".to_owned(), namespace.into())),
+                    );
                     continue;
                 }
                 "items" | "values" => self.print_schema(value, namespace),
-                "fields" => Json::Array(value.items().iter().map(|field| self.print_field(field, namespace)).collect()),
+                "fields" => Json::Array(
+                    value.items().iter().map(|field| self.print_field(field, namespace)).collect(),
+                ),
                 _ => self.print_member(key, value),
             };
             members.push((key.clone(), value));
@@ -84,7 +90,11 @@ impl<'a> Printer<'a> {
         for (key, value) in json.members() {
             members.push((
                 key.clone(),
-                if key == "type" { self.print_schema(value, namespace) } else { self.print_member(key, value) },
+                if key == "type" {
+                    self.print_schema(value, namespace)
+                } else {
+                    self.print_member(key, value)
+                },
             ));
         }
         self.print_object(members)
@@ -104,7 +114,8 @@ impl<'a> Printer<'a> {
 
     fn print_object(&self, mut members: Vec<(String, Json)>) -> Json {
         if self.style == Style::Normalized {
-            let rank = |key: &str| LEADING_KEYS.iter().position(|each| *each == key).unwrap_or(LEADING_KEYS.len());
+            let rank =
+                |key: &str| LEADING_KEYS.iter().position(|each| *each == key).unwrap_or(LEADING_KEYS.len());
             members.sort_by(|(a, _), (b, _)| (rank(a), a).cmp(&(rank(b), b)));
         }
         Json::Object(members)

@@ -3,7 +3,7 @@
 
 use super::{
     logical::DURATION_PARTS,
-    types::{Kind, LogicalType, TypeTable, TypeId},
+    types::{Kind, LogicalType, TypeId, TypeTable},
 };
 use crate::{Field, Shape, limits::DEPTH_MAX};
 

@@ -118,12 +118,14 @@ impl Tidier {
                 let mut fields = Vec::new();
                 for field in required_list(json, "fields", &owner)? {
                     let name = required_text(field, "name", "a field")?;
-                    fields.push(self.tidy_field(field, name, namespace).map_err(|error| error.in_field(name))?);
+                    fields
+                        .push(self.tidy_field(field, name, namespace).map_err(|error| error.in_field(name))?);
                 }
                 members.push(member("fields", Json::Array(fields)));
             }
         }
-        members.extend(properties(json, &RESERVED_KEYS).filter(|(key, _)| kind != "enum" || key != "default"));
+        members
+            .extend(properties(json, &RESERVED_KEYS).filter(|(key, _)| kind != "enum" || key != "default"));
         members.extend(aliases(json, Some(namespace))?);
         Ok(Json::Object(members))
     }
@@ -204,7 +206,8 @@ fn aliases(json: &Json, namespace: Option<&str>) -> Result<Option<(String, Json)
     }
     let (mut tidy, mut seen) = (Vec::new(), HashSet::new());
     for alias in required_list(json, "aliases", required_text(json, "name", "it")?)? {
-        let alias = alias.as_str().ok_or_else(|| Mismatch::new(format!("{} is not a valid alias", alias.brief())))?;
+        let alias =
+            alias.as_str().ok_or_else(|| Mismatch::new(format!("{} is not a valid alias", alias.brief())))?;
         let (alias_namespace, simple) = split(alias);
         let alias = if namespace == Some(alias_namespace) { simple } else { alias };
         if seen.insert(alias) {

@@ -59,7 +59,11 @@ pub(super) fn format_time(nanos: i128) -> String {
 
 /// Formats nanoseconds since the Unix epoch as a timestamp without a time zone.
 pub(super) fn format_timestamp(nanos: i128) -> String {
-    format!("{}T{}", format_date(nanos.div_euclid(DAY_NANOS) as i64), format_time(nanos.rem_euclid(DAY_NANOS)))
+    format!(
+        "{}T{}",
+        format_date(nanos.div_euclid(DAY_NANOS) as i64),
+        format_time(nanos.rem_euclid(DAY_NANOS))
+    )
 }
 
 /// Parses a date into days since the Unix epoch.

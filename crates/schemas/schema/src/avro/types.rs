@@ -167,7 +167,8 @@ pub(super) struct TypeName {
 impl TypeName {
     /// Returns whether this reader name or one of its aliases matches the writer's name. Namespaces are compared only for aliases.
     fn accepts(&self, writer: &Self) -> bool {
-        let ((namespace, simple), (writer_namespace, writer_simple)) = (split(&self.full), split(&writer.full));
+        let ((namespace, simple), (writer_namespace, writer_simple)) =
+            (split(&self.full), split(&writer.full));
         let has_alias = |name: &str| self.aliases.binary_search_by(|alias| (**alias).cmp(name)).is_ok();
         simple == writer_simple
             || !self.aliases.is_empty()
@@ -236,7 +237,11 @@ impl Record {
     }
 
     /// Returns the position of the field in this writer record that matches a reader field's name or aliases.
-    pub(super) fn resolve_field(&self, name: &str, reader: &Field) -> Result<Option<usize>, AmbiguousField<'_>> {
+    pub(super) fn resolve_field(
+        &self,
+        name: &str,
+        reader: &Field,
+    ) -> Result<Option<usize>, AmbiguousField<'_>> {
         let names = std::iter::once(name).chain(reader.aliases.iter().map(|alias| &**alias));
         let mut found = names.filter_map(|name| self.field_names.position(name));
         let first = found.next();

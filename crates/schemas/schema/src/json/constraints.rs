@@ -74,7 +74,8 @@ impl<'a> ConstraintCheck<'_, 'a> {
     /// Records an incompatibility. Its location is the JSON pointer of the reader's term, followed by `pointer_suffix`.
     fn add_fault(&mut self, pointer_suffix: &str, reason: impl std::fmt::Display) {
         self.comparison.steps += SLOW_STEPS;
-        self.faults.push(format!("{}{pointer_suffix:.200}: {reason}", self.reader.origin(self.goal.reader).pointer));
+        self.faults
+            .push(format!("{}{pointer_suffix:.200}: {reason}", self.reader.origin(self.goal.reader).pointer));
     }
 
     fn require(&mut self, reader: TermId, writer: TermId) {
@@ -112,7 +113,8 @@ impl<'a> ConstraintCheck<'_, 'a> {
         if let Some(divisor) = &reader.multiple_of
             && !writer.multiple_of.as_ref().is_some_and(|step| numbers::is_multiple(step, divisor))
         {
-            let reason = format!("the reader wants multiples of {divisor}, and the writer allows other numbers");
+            let reason =
+                format!("the reader wants multiples of {divisor}, and the writer allows other numbers");
             self.add_fault("/multipleOf", reason);
         }
     }
@@ -165,7 +167,8 @@ impl<'a> ConstraintCheck<'_, 'a> {
         self.compare_declared_properties(reader, writer);
         self.compare_undeclared_properties(reader, writer);
         for pair @ (name, needed) in &reader.dependent_names {
-            if !writer.required.contains(self.charge_lookup(needed)) && !writer.dependent_names.contains(pair) {
+            if !writer.required.contains(self.charge_lookup(needed)) && !writer.dependent_names.contains(pair)
+            {
                 self.add_fault(
                     "",
                     format_args!(
@@ -217,11 +220,14 @@ impl<'a> ConstraintCheck<'_, 'a> {
     fn compare_undeclared_properties(&mut self, reader: &'a Object, writer: &'a Object) {
         let is_strict = self.comparison.policy == Policy::Strict;
         for (name, written) in &writer.properties {
-            if reader.properties.contains_key(self.charge_lookup(name)) || is_never(self.writer, written.term) {
+            if reader.properties.contains_key(self.charge_lookup(name)) || is_never(self.writer, written.term)
+            {
                 continue;
             }
             match self.undeclared_property_term(self.reader, reader, name) {
-                Some(reader_term) if !is_never(self.reader, reader_term) => self.require(reader_term, written.term),
+                Some(reader_term) if !is_never(self.reader, reader_term) => {
+                    self.require(reader_term, written.term)
+                }
                 Some(_) if is_strict => self.add_fault(
                     "",
                     format_args!(
@@ -231,22 +237,28 @@ impl<'a> ConstraintCheck<'_, 'a> {
                 _ => {}
             }
         }
-        let reason = match (if_restrictive(self.reader, reader.rest), if_restrictive(self.writer, writer.rest)) {
-            (None, _) => return,
-            (_, Some(written)) if is_never(self.writer, written) => return,
-            (Some(reader_term), _) if is_never(self.reader, reader_term) => {
-                "the reader forbids additional properties, which the writer allows"
-            }
-            (Some(reader_term), Some(written)) => return self.require(reader_term, written),
-            (Some(_), None) => "the reader restricts additional properties, and the writer allows any",
-        };
+        let reason =
+            match (if_restrictive(self.reader, reader.rest), if_restrictive(self.writer, writer.rest)) {
+                (None, _) => return,
+                (_, Some(written)) if is_never(self.writer, written) => return,
+                (Some(reader_term), _) if is_never(self.reader, reader_term) => {
+                    "the reader forbids additional properties, which the writer allows"
+                }
+                (Some(reader_term), Some(written)) => return self.require(reader_term, written),
+                (Some(_), None) => "the reader restricts additional properties, and the writer allows any",
+            };
         if is_strict {
             self.add_fault("", reason);
         }
     }
 
     /// Returns the term that constrains a property that `object` does not declare, or `None` if any value is allowed.
-    fn undeclared_property_term(&mut self, model: &'a Model, object: &'a Object, name: &str) -> Option<TermId> {
+    fn undeclared_property_term(
+        &mut self,
+        model: &'a Model,
+        object: &'a Object,
+        name: &str,
+    ) -> Option<TermId> {
         for (pattern, term) in &object.patterns {
             self.comparison.steps += SLOW_STEPS + name.len() + pattern.len();
             if self.comparison.is_exhausted() {

@@ -72,7 +72,9 @@ impl Documents {
             let key = |name: &str| resolve(base, name).map_or_else(|| name.to_owned(), Uri::into_string);
             let direct = source.imports.iter().map(|index| named(*index));
             let direct: HashMap<_, _> = direct.map(|(name, uri)| (key(name), uri)).collect();
-            rewrite_references(&mut document.value, &|name| direct.get(&key(name)).or(indirect.get(name)).copied());
+            rewrite_references(&mut document.value, &|name| {
+                direct.get(&key(name)).or(indirect.get(name)).copied()
+            });
         }
         Ok(Self(documents))
     }
@@ -186,7 +188,10 @@ fn location_bytes(value: &Value, prefix_bytes: usize) -> usize {
         Value::Object(members) => {
             let id_bytes: usize =
                 ["$id", "id"].iter().filter_map(|id| value[id].as_str()).map(str::len).sum();
-            members.iter().map(|(key, value)| location_bytes(value, prefix_bytes + id_bytes + key.len() + 1)).sum()
+            members
+                .iter()
+                .map(|(key, value)| location_bytes(value, prefix_bytes + id_bytes + key.len() + 1))
+                .sum()
         }
         _ => 0,
     };
@@ -202,7 +207,12 @@ fn collect_locations(tree: &Tree, value: &Value, pointer: String, locations: &mu
         }
         Tree::Object(members) => {
             for (key, member) in members {
-                collect_locations(member, &value[key], format!("{pointer}/{}", syntax::pointer_segment(key)), locations);
+                collect_locations(
+                    member,
+                    &value[key],
+                    format!("{pointer}/{}", syntax::pointer_segment(key)),
+                    locations,
+                );
             }
         }
         Tree::Literal(_) | Tree::String(_) => {}

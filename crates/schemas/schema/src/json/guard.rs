@@ -74,11 +74,13 @@ impl CostChecker<'_> {
         for schema in self.all {
             for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
                 if let Some(reference) = schema.get(keyword) {
-                    distinct_references.extend(schema.targets.iter().map(|target| (*target, reference.as_str())));
+                    distinct_references
+                        .extend(schema.targets.iter().map(|target| (*target, reference.as_str())));
                 }
             }
         }
-        let mut highest: Vec<_> = distinct_references.into_iter().map(|(target, _)| heights[target]).collect();
+        let mut highest: Vec<_> =
+            distinct_references.into_iter().map(|(target, _)| heights[target]).collect();
         highest.sort_by_key(|height| Reverse(*height));
         if self.anchors.is_empty() && highest.iter().take(references + 1).sum::<usize>() <= JSON_NESTING_MAX {
             return Ok(());

@@ -181,7 +181,8 @@ impl<'a> TermBuilder<'a> {
         for (name, list) in self.members("dependencies").chain(self.members("dependentRequired")) {
             dependent_names.extend(names(list).map(|needed| (name.clone(), needed.to_owned())));
         }
-        let properties = self.named_child_terms("properties").into_iter().map(|(name, term)| (name, self.property(term)));
+        let properties =
+            self.named_child_terms("properties").into_iter().map(|(name, term)| (name, self.property(term)));
         Object {
             bounds: self.bounds(&["minProperties", "maxProperties"]),
             properties: properties.collect(),

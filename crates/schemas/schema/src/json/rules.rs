@@ -58,7 +58,9 @@ impl Comparison<'_> {
             () if discriminant(reader.kind(goal.reader)) != discriminant(writer.kind(goal.writer)) => {
                 Distance::OtherKind
             }
-            () if reader_origin.title.is_some() && reader_origin.title == writer_origin.title => Distance::SameTitle,
+            () if reader_origin.title.is_some() && reader_origin.title == writer_origin.title => {
+                Distance::SameTitle
+            }
             () if reader_origin.pointer == writer_origin.pointer => Distance::SamePointer,
             () => Distance::SameKind,
         }
@@ -84,7 +86,10 @@ impl Comparison<'_> {
                 writer_kind.name(),
                 writer.origin(goal.writer).pointer
             ),
-            _ => format!("the reader wants {}, and no part of the writer's schema ensures that", reader_kind.name()),
+            _ => format!(
+                "the reader wants {}, and no part of the writer's schema ensures that",
+                reader_kind.name()
+            ),
         };
         Blame::Reason(format!("{}: {reason}", reader.origin(goal.reader).pointer))
     }

@@ -55,7 +55,9 @@ impl ShapeBuilder<'_> {
             }
             Kind::Object(object) => self.object_shape(object),
             Kind::Sum(_, branches) => union_shape(self.term_shapes(branches)?),
-            Kind::Product(parts) => self.term_shapes(parts)?.into_iter().fold(Shape::Json, intersection_shape),
+            Kind::Product(parts) => {
+                self.term_shapes(parts)?.into_iter().fold(Shape::Json, intersection_shape)
+            }
         })
     }
 
@@ -75,7 +77,8 @@ impl ShapeBuilder<'_> {
         let mut properties: Vec<_> = object.properties.iter().collect();
         properties.sort_by_key(|(_, property)| property.position);
         self.steps += properties.iter().map(|(name, _)| name.len() / STEP_BYTES).sum::<usize>();
-        let field = |(name, term): (&String, TermId)| Field { name: name.clone(), shape: self.shape_or_json(term) };
+        let field =
+            |(name, term): (&String, TermId)| Field { name: name.clone(), shape: self.shape_or_json(term) };
         Shape::Record(
             properties.into_iter().map(|(name, property)| (name, property.term)).map(field).collect(),
         )
@@ -101,7 +104,8 @@ fn intersection_shape(a: Shape, b: Shape) -> Shape {
             let mut more: Vec<_> = more.into_iter().map(Some).collect();
             for field in &mut fields {
                 if let Some(same) = known.get(&field.name).and_then(|index| more[*index].take()) {
-                    field.shape = intersection_shape(std::mem::replace(&mut field.shape, Shape::Json), same.shape);
+                    field.shape =
+                        intersection_shape(std::mem::replace(&mut field.shape, Shape::Json), same.shape);
                 }
             }
             fields.extend(more.into_iter().flatten());

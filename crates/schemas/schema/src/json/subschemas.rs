@@ -48,7 +48,8 @@ const NESTED_KEYWORDS: [(&str, Container); 10] = [
 ];
 
 /// Keywords whose subschemas apply only when a reference points to them.
-const DEFINITION_KEYWORDS: [(&str, Container); 2] = [("definitions", Container::Named), ("$defs", Container::Named)];
+const DEFINITION_KEYWORDS: [(&str, Container); 2] =
+    [("definitions", Container::Named), ("$defs", Container::Named)];
 
 pub(super) struct Subschema<'a> {
     pub(super) value: &'a Value,
@@ -167,10 +168,12 @@ impl<'a> Subschemas<'a> {
         for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
             let schema = &self.all[index];
             let Some(reference) = schema.get(keyword).and_then(Value::as_str) else { continue };
-            let invalid_reference = |reason: &str| schema.invalid(format_args!("the {keyword} '{reference:.200}' {reason}"));
+            let invalid_reference =
+                |reason: &str| schema.invalid(format_args!("the {keyword} '{reference:.200}' {reason}"));
             let resolved = resolver.lookup(reference);
-            let resolved =
-                resolved.map_err(|error| invalid_reference(&format!("does not resolve: {}", unresolved_message(&error))))?;
+            let resolved = resolved.map_err(|error| {
+                invalid_reference(&format!("does not resolve: {}", unresolved_message(&error)))
+            })?;
             let (value, resolver, draft) = resolved.into_inner();
             if !is_schema(value) {
                 return Err(invalid_reference("points at something that is not a schema"));

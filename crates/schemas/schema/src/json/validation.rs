@@ -38,7 +38,10 @@ impl Validator {
                 }
                 _ => closest_error(&error).0.to_string(),
             };
-            InvalidSchema(format!("at #{:.300}: {reason:.400}", closest_error(&error).0.instance_path().as_str()))
+            InvalidSchema(format!(
+                "at #{:.300}: {reason:.400}",
+                closest_error(&error).0.instance_path().as_str()
+            ))
         })
     }
 

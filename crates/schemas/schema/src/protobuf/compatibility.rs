@@ -12,8 +12,13 @@ use super::{
 use crate::limits::REASONS_MAX;
 
 pub(super) fn reasons(reader: &Model, writer: &Model) -> Vec<String> {
-    let mut check =
-        CompatibilityCheck { reader, writer, seen: HashSet::new(), pending: VecDeque::new(), reasons: Vec::new() };
+    let mut check = CompatibilityCheck {
+        reader,
+        writer,
+        seen: HashSet::new(),
+        pending: VecDeque::new(),
+        reasons: Vec::new(),
+    };
     if reader.package != writer.package {
         check.reasons.push(format!(
             "the reader has the package '{}', and the writer has '{}'",
@@ -119,9 +124,9 @@ impl CompatibilityCheck<'_> {
                     }
                     is_same
                 }
-                (read, written) => {
-                    read.scalar().is_some_and(|read| written.scalar().map(wire_family) == Some(wire_family(read)))
-                }
+                (read, written) => read
+                    .scalar()
+                    .is_some_and(|read| written.scalar().map(wire_family) == Some(wire_family(read))),
             },
         }
     }

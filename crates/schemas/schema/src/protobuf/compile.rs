@@ -87,7 +87,8 @@ pub(super) fn from_text(text: &str, imports: &[(&str, &str)]) -> Result<Compiled
 }
 
 /// Compiles an encoded `FileDescriptorProto`. If `preload_meta` is set, it may use Confluent's options without importing them.
-pub(super) fn from_descriptor(encoded: &[u8],
+pub(super) fn from_descriptor(
+    encoded: &[u8],
     imports: &[(&str, &str)],
     preload_meta: bool,
 ) -> Result<CompiledFile, InvalidSchema> {
@@ -201,7 +202,8 @@ impl Loader<'_> {
             visible.extend(imported);
         }
         let is_declared = self.pool.get_extension_by_name("confluent.field_meta").is_some();
-        if has_meta && file.package() != "confluent" && (!is_declared || self.exports.contains_key(META_FILE)) {
+        if has_meta && file.package() != "confluent" && (!is_declared || self.exports.contains_key(META_FILE))
+        {
             visible.extend(self.import(META_FILE, depth + 1)?);
         }
         let extensions = file.extension.len() + file.message_type.iter().map(count_extensions).sum::<usize>();
@@ -210,7 +212,8 @@ impl Loader<'_> {
         }
         // Remove the source locations, because they make the pool's work quadratic. They are only used for error messages.
         let source_info = file.source_code_info.take().filter(|_| encoded.is_none());
-        let (name, syntax, dependency) = (Some(name.to_owned()), header.syntax.clone(), Vec::from_iter(visible));
+        let (name, syntax, dependency) =
+            (Some(name.to_owned()), header.syntax.clone(), Vec::from_iter(visible));
         self.exports.extend(name.clone().map(|name| (name, Some(exports))));
         let added = match encoded {
             Some(encoded) => {
@@ -252,7 +255,8 @@ fn qualify_types(message: &mut DescriptorProto) {
 /// Formats a pool error with the line and column of the innermost enclosing declaration.
 fn located_message(error: &DescriptorError, source_info: Option<SourceCodeInfo>) -> String {
     let (path, source_info) = (error.path().unwrap_or_default(), source_info.unwrap_or_default().location);
-    let enclosing = source_info.iter().filter(|location| !location.path.is_empty() && path.starts_with(&location.path));
+    let enclosing =
+        source_info.iter().filter(|location| !location.path.is_empty() && path.starts_with(&location.path));
     let error = error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
     match enclosing.max_by_key(|location| location.path.len()).map(|location| &location.span[..]) {
         Some([line, column, ..]) => format!("line {}:{}: {error}", line + 1, column + 1),

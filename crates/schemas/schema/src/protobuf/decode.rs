@@ -8,7 +8,7 @@ use prost_reflect::Value;
 use super::{
     logical::{self, LogicalType},
     model::{Field, Label, Message, Model, Type},
-    scalar::{self, ScalarValue, Scalar},
+    scalar::{self, Scalar, ScalarValue},
     validate,
     wire::{FieldReader, WireValue},
 };
@@ -38,7 +38,11 @@ struct FieldValue<'a> {
 
 /// Collects the values of a message, sorted by the position of the reader's field. Omits fields that the reader lacks, and overwritten
 /// oneof members. A message may be split into several `parts`, which are merged.
-fn collect_values<'a>(written: &'a Message, read: &Message, parts: &[&'a [u8]]) -> Result<Vec<FieldValue<'a>>, Mismatch> {
+fn collect_values<'a>(
+    written: &'a Message,
+    read: &Message,
+    parts: &[&'a [u8]],
+) -> Result<Vec<FieldValue<'a>>, Mismatch> {
     let mut items = Vec::new();
     for part in parts {
         let mut fields = FieldReader(part);
@@ -129,7 +133,12 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn decode_fields(&mut self, written: &Message, read: &Message, items: &[FieldValue]) -> Result<(), Mismatch> {
+    fn decode_fields(
+        &mut self,
+        written: &Message,
+        read: &Message,
+        items: &[FieldValue],
+    ) -> Result<(), Mismatch> {
         let has_default = |field: &Field| !field.has_presence || written.field(field.number).is_none();
         let defaulted =
             read.defaulted.iter().copied().filter(|position| has_default(&read.fields[*position]));
@@ -140,7 +149,8 @@ impl Decoder<'_> {
             let field = &read.fields[position];
             self.write_separator()?;
             self.out.extend(["\"", &field.name, "\":"]);
-            self.decode_field(field, values_at(items, position)).map_err(|error| error.in_field(&field.name))?;
+            self.decode_field(field, values_at(items, position))
+                .map_err(|error| error.in_field(&field.name))?;
         }
         Ok(())
     }
@@ -171,14 +181,19 @@ impl Decoder<'_> {
     }
 
     /// Prints a map, sorted by the JSON text of its keys. If a key is repeated, the last entry wins.
-    fn decode_map(&mut self, entry: &Message, values: std::slice::Chunks<FieldValue>) -> Result<(), Mismatch> {
+    fn decode_map(
+        &mut self,
+        entry: &Message,
+        values: std::slice::Chunks<FieldValue>,
+    ) -> Result<(), Mismatch> {
         let mut entries = BTreeMap::new();
         for value in values {
             let written = self
                 .writer
                 .message_of(value[0].written)
                 .ok_or_else(|| self.type_mismatch(value[0].written, "a map"))?;
-            let items = collect_values(written, entry, &Vec::from_iter(value.iter().map(|item| item.raw.bytes)))?;
+            let items =
+                collect_values(written, entry, &Vec::from_iter(value.iter().map(|item| item.raw.bytes)))?;
             let start = self.out.len();
             self.decode_field(&entry.fields[0], values_at(&items, 0))?;
             entries.insert(self.out.split_off(start), items);
@@ -188,7 +203,8 @@ impl Decoder<'_> {
             let quote = if key.starts_with('"') { "" } else { "\"" };
             self.write_separator()?;
             self.out.extend([quote, &key, quote, ":"]);
-            self.decode_field(&entry.fields[1], values_at(&items, 1)).map_err(|error| error.in_field(key.trim_matches('"')))?;
+            self.decode_field(&entry.fields[1], values_at(&items, 1))
+                .map_err(|error| error.in_field(key.trim_matches('"')))?;
         }
         self.out.push('}');
         Ok(())
@@ -216,12 +232,14 @@ impl Decoder<'_> {
 
     fn decode_scalar(&mut self, field: &Field, item: Option<&FieldValue>) -> Result<(), Mismatch> {
         let scalar = field.kind.scalar().unwrap_or(Scalar::Bytes);
-        let datum =
-            match (item.and_then(datum).or_else(|| field.default.as_ref().and_then(declared_default)), field.kind) {
-                (Some(datum), _) => datum,
-                (None, Type::Enum(id)) => ScalarValue::Integer(self.reader.enums[id].default.into()),
-                (None, _) => scalar.read(scalar.zero())?,
-            };
+        let datum = match (
+            item.and_then(datum).or_else(|| field.default.as_ref().and_then(declared_default)),
+            field.kind,
+        ) {
+            (Some(datum), _) => datum,
+            (None, Type::Enum(id)) => ScalarValue::Integer(self.reader.enums[id].default.into()),
+            (None, _) => scalar.read(scalar.zero())?,
+        };
         let (Type::Enum(id), ScalarValue::Integer(number)) = (field.kind, datum) else {
             return scalar.print(datum, self.out);
         };
@@ -250,7 +268,9 @@ impl Decoder<'_> {
                     Some(whole.to_string())
                 }
                 Some((position, _)) => {
-                    return self.decode_field(&read.fields[position], values_at(items, position)).map(|()| true);
+                    return self
+                        .decode_field(&read.fields[position], values_at(items, position))
+                        .map(|()| true);
                 }
             },
             Some(LogicalType::Temporal(temporal)) => {
@@ -261,12 +281,14 @@ impl Decoder<'_> {
                     _ => None,
                 }
             }
-            Some(LogicalType::Decimal) => match (bytes_field(items, 0), integer_field(items, 1), integer_field(items, 2)) {
-                (Some(unscaled), Some(precision), Some(scale)) => {
-                    logical::print_decimal(unscaled, precision, scale)
+            Some(LogicalType::Decimal) => {
+                match (bytes_field(items, 0), integer_field(items, 1), integer_field(items, 2)) {
+                    (Some(unscaled), Some(precision), Some(scale)) => {
+                        logical::print_decimal(unscaled, precision, scale)
+                    }
+                    _ => None,
                 }
-                _ => None,
-            },
+            }
         };
         Ok(text.inspect(|text| self.out.push_str(text)).is_some())
     }
@@ -274,11 +296,13 @@ impl Decoder<'_> {
     /// Prints an `Any` with its `@type`, if the writer's schema has that message and the value is valid for it. Returns whether it did.
     fn decode_any(&mut self, items: &[FieldValue]) -> Result<bool, Mismatch> {
         let (writer, depth) = (self.writer, self.depth);
-        let (Some(Ok(url)), Some(value)) = (bytes_field(items, 0).map(str::from_utf8), bytes_field(items, 1)) else {
+        let (Some(Ok(url)), Some(value)) = (bytes_field(items, 0).map(str::from_utf8), bytes_field(items, 1))
+        else {
             return Ok(false);
         };
         let packed = url.rsplit('/').next().and_then(|name| writer.message_named(name));
-        let Some(packed) = packed.filter(|packed| validate::check_message(writer, packed, value, depth).is_ok())
+        let Some(packed) =
+            packed.filter(|packed| validate::check_message(writer, packed, value, depth).is_ok())
         else {
             return Ok(false);
         };

@@ -15,7 +15,7 @@ use super::{
     model::{Field, Label, Message, Model, Type},
     scalar::{self, Scalar},
     validate,
-    wire::{self, WireValue, WireType},
+    wire::{self, WireType, WireValue},
 };
 use crate::{Mismatch, limits::JSON_BYTES_MAX};
 
@@ -107,7 +107,9 @@ impl Encoder<'_> {
             }
             Some(LogicalType::Collection) => self.encode_field(&message.fields[0], json, &mut out)?,
             Some(LogicalType::Any) => return self.encode_any(message, json),
-            Some(logical) if !is_object => self.encode_logical(message, logical, decimal_params, json, &mut out)?,
+            Some(logical) if !is_object => {
+                self.encode_logical(message, logical, decimal_params, json, &mut out)?
+            }
             _ => return self.encode_fields(message, parse(json, "an object")?),
         }
         Ok(out)
@@ -136,11 +138,11 @@ impl Encoder<'_> {
             LogicalType::Decimal => {
                 let (unscaled, precision, scale) = logical::parse_decimal(&unquoted(json)?, decimal_params)
                     .ok_or_else(|| {
-                        let limits = decimal_params.map(|(all, scale)| {
-                            format!(" of at most {all} digits, {scale} of them after the decimal point")
-                        });
-                        expected(&format!("a decimal number{}", limits.unwrap_or_default()), json)
-                    })?;
+                    let limits = decimal_params.map(|(all, scale)| {
+                        format!(" of at most {all} digits, {scale} of them after the decimal point")
+                    });
+                    expected(&format!("a decimal number{}", limits.unwrap_or_default()), json)
+                })?;
                 wire::put_bytes(out, 1, &unscaled);
                 put_integers(out, 2, &[precision, scale]);
             }
@@ -193,8 +195,10 @@ impl Encoder<'_> {
         }
         let (mut out, mut oneofs) = (Vec::new(), HashMap::new());
         for (field, json) in given {
-            let is_value =
-                self.model.message_of(field).is_some_and(|message| message.logical == Some(LogicalType::Value));
+            let is_value = self
+                .model
+                .message_of(field)
+                .is_some_and(|message| message.logical == Some(LogicalType::Value));
             if json == "null" && (!is_value || field.label == Label::Repeated) {
                 continue;
             }

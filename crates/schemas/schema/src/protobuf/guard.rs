@@ -69,9 +69,15 @@ pub(super) fn check_file(
     file.extension.iter_mut().try_for_each(|field| guard.check_field(&package, field))?;
     for service in &mut file.service {
         let name = full_name(&package, service.name())?;
-        guard.check_options(&name, service.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+        guard.check_options(
+            &name,
+            service.options.as_mut().map(|options| &mut options.uninterpreted_option),
+        )?;
         for method in &mut service.method {
-            guard.check_options(&name, method.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+            guard.check_options(
+                &name,
+                method.options.as_mut().map(|options| &mut options.uninterpreted_option),
+            )?;
         }
     }
     Ok(())
@@ -155,13 +161,24 @@ impl DeclarationChecker<'_> {
             return Err(DeclarationError::InvalidMapEntry { name });
         }
         let ranges = message.reserved_range.len() + message.extension_range.len();
-        check_reserved(&name, ranges, &message.reserved_name, message.field.iter().map(|field| field.name()))?;
+        check_reserved(
+            &name,
+            ranges,
+            &message.reserved_name,
+            message.field.iter().map(|field| field.name()),
+        )?;
         self.check_options(&name, message.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
         for oneof in &mut message.oneof_decl {
-            self.check_options(&name, oneof.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+            self.check_options(
+                &name,
+                oneof.options.as_mut().map(|options| &mut options.uninterpreted_option),
+            )?;
         }
         for range in &mut message.extension_range {
-            self.check_options(&name, range.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+            self.check_options(
+                &name,
+                range.options.as_mut().map(|options| &mut options.uninterpreted_option),
+            )?;
         }
         message
             .field
@@ -191,10 +208,16 @@ impl DeclarationChecker<'_> {
         }
         let names = declared.value.iter().map(|value| value.name());
         check_reserved(&name, declared.reserved_range.len(), &declared.reserved_name, names)?;
-        self.check_options(&name, declared.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+        self.check_options(
+            &name,
+            declared.options.as_mut().map(|options| &mut options.uninterpreted_option),
+        )?;
         for value in &mut declared.value {
             let name = full_name(&name, value.name())?;
-            self.check_options(&name, value.options.as_mut().map(|options| &mut options.uninterpreted_option))?;
+            self.check_options(
+                &name,
+                value.options.as_mut().map(|options| &mut options.uninterpreted_option),
+            )?;
         }
         Ok(())
     }

@@ -84,7 +84,12 @@ impl Temporal {
         match self {
             Self::Timestamp => {
                 let time = DateTime::from_timestamp(first, 0)?;
-                Some(format!("{}T{}{}Z", format_date(time.date_naive())?, time.time(), format_fraction(second)?))
+                Some(format!(
+                    "{}T{}{}Z",
+                    format_date(time.date_naive())?,
+                    time.time(),
+                    format_fraction(second)?
+                ))
             }
             Self::Duration => {
                 let is_valid =

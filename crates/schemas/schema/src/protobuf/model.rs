@@ -10,7 +10,7 @@ use prost_reflect::{
 use super::{
     compile::CompiledFile,
     logical::LogicalType,
-    scalar::{WideInteger, Scalar},
+    scalar::{Scalar, WideInteger},
     wire::{FieldReader, WireType, unzigzag},
 };
 use crate::{InvalidSchema, Mismatch};
@@ -284,16 +284,19 @@ impl ModelBuilder {
         let mut fields = Vec::new();
         for field in proto.field.iter().filter_map(|field| message.get_field(field.number().cast_unsigned()))
         {
-            let built =
-                self.build_field(field.field_descriptor_proto(), field.kind(), syntax, || field.default_value());
-            let decimal_params =
-                field.field_descriptor_proto().options.as_ref().and_then(|_| declared_decimal_params(&field.options()));
+            let built = self
+                .build_field(field.field_descriptor_proto(), field.kind(), syntax, || field.default_value());
+            let decimal_params = field
+                .field_descriptor_proto()
+                .options
+                .as_ref()
+                .and_then(|_| declared_decimal_params(&field.options()));
             fields.push(Field { decimal_params, ..built });
         }
         for field in message.extensions().filter(|_| !message.is_map_entry()) {
             let syntax = field.parent_file().syntax();
-            let built =
-                self.build_field(field.field_descriptor_proto(), field.kind(), syntax, || field.default_value());
+            let built = self
+                .build_field(field.field_descriptor_proto(), field.kind(), syntax, || field.default_value());
             fields.push(Field {
                 name: field.json_name().to_owned(),
                 has_presence: !field.is_list(),
@@ -322,7 +325,8 @@ impl ModelBuilder {
         }
     }
 
-    fn build_field(&mut self,
+    fn build_field(
+        &mut self,
         proto: &FieldDescriptorProto,
         kind: Kind,
         syntax: Syntax,

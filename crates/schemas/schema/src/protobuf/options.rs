@@ -10,7 +10,8 @@ pub(super) fn assignments(options: &DynamicMessage, package: &str) -> Result<Vec
     let mut assignments = Vec::new();
     for SetField { name, is_extension, kind, value } in set_fields(options)? {
         let is_shadowed = package.split('.').skip(1).any(|part| name.split('.').next() == Some(part));
-        let name = if is_extension { format!("({}{name})", if is_shadowed { "." } else { "" }) } else { name };
+        let name =
+            if is_extension { format!("({}{name})", if is_shadowed { "." } else { "" }) } else { name };
         for item in literals(value, &kind)? {
             // Outside braces the parser does not accept `inf`, so write infinity as a number that overflows.
             let is_float = matches!(kind, Kind::Float | Kind::Double);

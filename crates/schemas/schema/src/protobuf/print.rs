@@ -177,7 +177,9 @@ impl Printer<'_> {
                     maps.insert(field.number());
                     MessageSlot::Map
                 }
-                _ => extending.remove(message.full_name()).map_or(MessageSlot::Message(message), MessageSlot::Extension),
+                _ => extending
+                    .remove(message.full_name())
+                    .map_or(MessageSlot::Message(message), MessageSlot::Extension),
             }
         });
         let slots = slots.collect();
@@ -193,7 +195,9 @@ impl Printer<'_> {
         while let Some(MessageSlot::Message(_) | MessageSlot::Extension(_)) = scope.slots.front() {
             match scope.slots.pop_front() {
                 Some(MessageSlot::Message(message)) => {
-                    self.block(&format!("message {}", message.name()), |printer| printer.print_message_body(&message))?;
+                    self.block(&format!("message {}", message.name()), |printer| {
+                        printer.print_message_body(&message)
+                    })?;
                 }
                 Some(MessageSlot::Extension(field)) => self.print_extensions(&[field])?,
                 _ => {}
@@ -333,8 +337,9 @@ impl Printer<'_> {
                         group.full_name()
                     )));
                 }
-                return self
-                    .block(&format!("{label}group {} {tail}", group.name()), |printer| printer.print_message_body(group));
+                return self.block(&format!("{label}group {} {tail}", group.name()), |printer| {
+                    printer.print_message_body(group)
+                });
             }
             Kind::Message(entry) if is_map => {
                 let (key, value) = (entry.map_entry_key_field().kind(), entry.map_entry_value_field().kind());
@@ -390,8 +395,9 @@ impl Printer<'_> {
                 if printer.assignments(&method.options(), method.full_name())?.is_empty() {
                     printer.line(&format!("{head};"));
                 } else {
-                    printer
-                        .block(&head, |printer| printer.print_option_statements(&method.options(), method.full_name()))?;
+                    printer.block(&head, |printer| {
+                        printer.print_option_statements(&method.options(), method.full_name())
+                    })?;
                 }
             }
             Ok(())

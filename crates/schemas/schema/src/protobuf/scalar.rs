@@ -10,7 +10,7 @@ use base64::{
 use num_bigint::BigInt;
 use prost_reflect::Kind;
 
-use super::wire::{WireValue, WireType, unzigzag, zigzag};
+use super::wire::{WireType, WireValue, unzigzag, zigzag};
 use crate::Mismatch;
 
 /// The limit on the digits of a decimal number, and on the magnitude of its scale.
@@ -129,11 +129,15 @@ impl Scalar {
                 out.push_str(if self.check_range(integer)? == 0 { "false" } else { "true" })
             }
             (_, ScalarValue::Integer(integer)) => out.push_str(&self.check_range(integer)?.to_string()),
-            (Self::Float, ScalarValue::Float(float)) if float.is_finite() => out.push_str(&format!("{float:?}")),
+            (Self::Float, ScalarValue::Float(float)) if float.is_finite() => {
+                out.push_str(&format!("{float:?}"))
+            }
             (Self::Float | Self::Double, ScalarValue::Float(float)) => print_double(float.into(), out),
             (Self::Double, ScalarValue::Double(double)) => print_double(double, out),
             (Self::String, ScalarValue::Bytes(bytes)) => print_string(utf8(bytes)?, out),
-            (Self::Bytes, ScalarValue::Bytes(bytes)) => out.extend(["\"", &BASE64_STANDARD.encode(bytes), "\""]),
+            (Self::Bytes, ScalarValue::Bytes(bytes)) => {
+                out.extend(["\"", &BASE64_STANDARD.encode(bytes), "\""])
+            }
             _ => return Err(self.out_of_range("the writer's value")),
         }
         Ok(())
@@ -146,8 +150,10 @@ impl Scalar {
             Self::Float => parse_float::<f32>(text).map(|float| float.to_bits().into()),
             Self::Bool => text.parse::<bool>().ok().map(u64::from),
             _ => {
-                let integer =
-                    text.parse().ok().or_else(|| WideInteger::try_from(rescale(parse_decimal_digits(text)?, 0)?).ok());
+                let integer = text
+                    .parse()
+                    .ok()
+                    .or_else(|| WideInteger::try_from(rescale(parse_decimal_digits(text)?, 0)?).ok());
                 let integer = self.check_range(integer.ok_or_else(|| self.out_of_range(text))?)?;
                 Some(if matches!(self, Self::Sint32 | Self::Sint64) {
                     zigzag(integer as i64)
@@ -201,8 +207,9 @@ pub(super) fn base64(text: &str) -> Option<Vec<u8>> {
 }
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Mismatch> {
-    str::from_utf8(bytes)
-        .map_err(|error| Mismatch::new(format!("the string is not UTF-8 from byte {} on", error.valid_up_to())))
+    str::from_utf8(bytes).map_err(|error| {
+        Mismatch::new(format!("the string is not UTF-8 from byte {} on", error.valid_up_to()))
+    })
 }
 
 pub(super) fn print_string(text: &str, out: &mut String) {

@@ -68,7 +68,9 @@ impl<'a> ShapeBuilder<'a> {
 
     fn value_shape(&mut self, field: &Field) -> Shape {
         match field.kind {
-            Type::Message(id) | Type::Group(id) => self.message_shape(&self.model.messages[id], field.decimal_params),
+            Type::Message(id) | Type::Group(id) => {
+                self.message_shape(&self.model.messages[id], field.decimal_params)
+            }
             Type::Enum(_) | Type::Scalar(Scalar::String) => Shape::Text,
             Type::Scalar(Scalar::Double) => Shape::Float64,
             Type::Scalar(Scalar::Float) => Shape::Float32,

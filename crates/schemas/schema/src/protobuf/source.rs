@@ -96,7 +96,9 @@ fn tokenize(text: &str) -> Result<Vec<Token<'_>>, ErrorAtOffset> {
                     _ => return Err((offset, TokenError::UnterminatedComment)),
                 }
             }
-            [b'"' | b'\'', ..] => (string_length(rest).ok_or((offset, TokenError::UnterminatedString))?, true),
+            [b'"' | b'\'', ..] => {
+                (string_length(rest).ok_or((offset, TokenError::UnterminatedString))?, true)
+            }
             [b' ' | b'\t'..=b'\r', ..] => (1, false),
             _ => (rest.iter().take_while(|byte| is_word(byte)).count().max(1), true),
         };
@@ -122,7 +124,7 @@ fn string_length(text: &[u8]) -> Option<usize> {
 /// Checks that the brackets of the kinds in `openers` are properly matched, and nest at most `depth_max` deep.
 fn check_brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<(), ErrorAtOffset> {
     let mut open = Vec::new();
-    for Token { at, bytes } in tokens {
+    for Token { offset: at, bytes } in tokens {
         let opener = match bytes {
             [b'}'] => b'{',
             [b']'] => b'[',

@@ -3,8 +3,8 @@
 
 use super::{
     model::{Field, Label, Message, Model, Type},
-    scalar::{self, ScalarValue, Scalar},
-    wire::{FieldReader, WireValue, WireType},
+    scalar::{self, Scalar, ScalarValue},
+    wire::{FieldReader, WireType, WireValue},
 };
 use crate::{Mismatch, limits::DEPTH_MAX};
 
@@ -18,7 +18,12 @@ pub(super) fn check_depth(depth: usize) -> Result<(), Mismatch> {
 }
 
 /// Validates the encoded `bytes` of a message that is nested in `level` others.
-pub(super) fn check_message(model: &Model, message: &Message, bytes: &[u8], level: usize) -> Result<(), Mismatch> {
+pub(super) fn check_message(
+    model: &Model,
+    message: &Message,
+    bytes: &[u8],
+    level: usize,
+) -> Result<(), Mismatch> {
     check_depth(level)?;
     let (mut fields, mut present) = (FieldReader(bytes), vec![false; message.required.len()]);
     while !fields.0.is_empty() {
@@ -75,7 +80,9 @@ pub(super) fn each_value<'a>(
 
 fn check_value(model: &Model, field: &Field, raw: WireValue, level: usize) -> Result<(), Mismatch> {
     match field.kind {
-        Type::Message(id) | Type::Group(id) => check_message(model, &model.messages[id], raw.bytes, level + 1),
+        Type::Message(id) | Type::Group(id) => {
+            check_message(model, &model.messages[id], raw.bytes, level + 1)
+        }
         Type::Scalar(Scalar::String) => scalar::utf8(raw.bytes).map(drop),
         Type::Scalar(scalar) => scalar.read(raw).map(drop),
         Type::Enum(id) => match (Scalar::Int32.read(raw)?, &model.enums[id]) {

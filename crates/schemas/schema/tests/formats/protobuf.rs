@@ -32,6 +32,8 @@ fn proto3(declarations: &str) -> Schema {
 fn assert_refused<T: std::fmt::Debug>(result: Result<T, impl std::fmt::Display>, expected_text: &str) {
     match result {
         Ok(value) => panic!("expected an error with '{expected_text}', got {value:?}"),
-        Err(error) => assert!(error.to_string().contains(expected_text), "expected '{expected_text}' in: {error}"),
+        Err(error) => {
+            assert!(error.to_string().contains(expected_text), "expected '{expected_text}' in: {error}")
+        }
     }
 }

@@ -240,7 +240,8 @@ impl State {
                 }
             }
             Exchange::Chosen(Sasl::Scram(mechanism)) => {
-                let first = scram::ClientFirst::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
+                let first =
+                    scram::ClientFirst::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
                 let (user, secret) = (first.user.clone(), image.secret().unwrap_or_default());
                 self.attempt.1 = Some(user.clone());
                 let token = image.token(&user).filter(|token| token.expires_ms > broker.env.clock.wall_ms());
@@ -259,7 +260,8 @@ impl State {
                 Ok((token, None))
             }
             Exchange::Chosen(Sasl::Token) => {
-                let token = klamm_bearer::extract_token(token).map_err(|why| Refused::Failed(why.to_string()))?;
+                let token =
+                    klamm_bearer::extract_token(token).map_err(|why| Refused::Failed(why.to_string()))?;
                 match broker.check_token(listener.tokens.as_deref(), token) {
                     Ok((principal, expires_ms)) => {
                         Ok((Vec::new(), Some(Known { principal, until_ms: Some(expires_ms) })))

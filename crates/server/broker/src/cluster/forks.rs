@@ -94,7 +94,8 @@ impl Broker {
         let (name, id, source) = (new.name.clone(), new.id, fork.source.id);
         let end_offsets = cuts.iter().map(|cut| cut.end).collect();
         let failed = || errors::unfinished("the topic may have been created");
-        let reply = self.change(id, Command::ForkTopic { source, new, end_offsets }).await.map_err(|_| failed())?;
+        let reply =
+            self.change(id, Command::ForkTopic { source, new, end_offsets }).await.map_err(|_| failed())?;
         created(&name, reply)?;
         for (index, cut) in (0..).zip(cuts) {
             if let Some(batch) = cut.rest {

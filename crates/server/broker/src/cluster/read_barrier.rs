@@ -41,7 +41,9 @@ impl Freshness {
         let mut proven = self.0.lock().await;
         let now = broker.env.clock.monotonic();
         if proven.is_none_or(|proven| now > proven + PROVEN) {
-            timeout(WRITE_MAX, cluster.ask(Command::ControllerHeartbeat)).await.map_err(|_| ShardError::Busy)??;
+            timeout(WRITE_MAX, cluster.ask(Command::ControllerHeartbeat))
+                .await
+                .map_err(|_| ShardError::Busy)??;
             *proven = Some(now);
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use klamm_cluster::{Command, ConfigError, ConfigOwner, ConfigsChange, Reply, BrokerStatus, Topic};
+use klamm_cluster::{BrokerStatus, Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Topic};
 use klamm_model::{BrokerId, TopicName};
 use klamm_protocol::{ErrorCode, Str, Uuid};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use klamm_cluster::{
     ConfigChange, ConfigOwner, ConfigsChange,
-    topic_config::{ValueType, InvalidValue},
+    topic_config::{InvalidValue, ValueType},
 };
 use klamm_protocol::ErrorCode;
 

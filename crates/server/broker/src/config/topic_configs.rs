@@ -1,6 +1,6 @@
 //! The configurations of topics as DescribeConfigs and CreateTopics report them: each value with its source.
 
-use klamm_cluster::topic_config::{CONFIGS, Config, Configs, ValueType, STORAGE_CLASS};
+use klamm_cluster::topic_config::{CONFIGS, Config, Configs, STORAGE_CLASS, ValueType};
 use klamm_model::StorageClass;
 
 use crate::{
@@ -63,7 +63,8 @@ pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> imp
 
 /// The defaults of topics that the broker's settings do not have. Nobody can change them.
 pub(crate) fn unset_defaults(settings: &[Setting]) -> impl Iterator<Item = Row> {
-    let unset = |config: &&Config| config.broker_key.is_some_and(|key| settings.iter().all(|s| s.name != key));
+    let unset =
+        |config: &&Config| config.broker_key.is_some_and(|key| settings.iter().all(|s| s.name != key));
     CONFIGS.iter().filter(unset).filter_map(|config| {
         let (name, value) = (config.broker_key?, Some(config.default.to_owned()));
         Some(Row {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_cluster::{Cluster, BrokerStatus};
+use klamm_cluster::{BrokerStatus, Cluster};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 
 /// The owner answers a poll after this time, if no entry became durable.

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use klamm_group::{Command as GroupCommand, GroupRecord, Groups, Reply as GroupReply};
 use klamm_machine::{
-    ReplayContext, Corrupt, Decision, Machine, SpaceError, DecideContext, SnapshotPair, PayloadReader, PayloadWriter, Record,
+    Corrupt, DecideContext, Decision, Machine, PayloadReader, PayloadWriter, Record, ReplayContext,
+    SnapshotPair, SpaceError,
 };
 use klamm_shard::{Shard, ShardError};
 use klamm_transaction::{

@@ -53,7 +53,9 @@ pub(crate) async fn handle<'a>(
             let partition_index = partition.partition_index;
             let error_code = match (&refused, &topic) {
                 (Some(code), _) | (None, Err(code)) => *code,
-                (None, Ok(topic)) if !topic.has_partition(partition_index) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                (None, Ok(topic)) if !topic.has_partition(partition_index) => {
+                    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                }
                 (None, Ok(topic)) => {
                     let offset = NewOffset {
                         topic: topic.name.clone(),

@@ -1,6 +1,6 @@
 //! CreatePartitions v0-3 (KIP-195). An assignment chooses the leaders (`cluster/assignments.rs`).
 
-use klamm_cluster::{Command, AddPartitionsError, Reply};
+use klamm_cluster::{AddPartitionsError, Command, Reply};
 use klamm_model::TopicName;
 use klamm_protocol::{
     CreatePartitionsRequest, CreatePartitionsResponse, ErrorCode, Uuid,

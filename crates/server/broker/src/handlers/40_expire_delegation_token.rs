@@ -15,7 +15,8 @@ pub(crate) async fn handle(
 ) -> Result<ExpireDelegationTokenResponse, Stop> {
     let expired = async {
         let (token, now_ms) = (find(incoming, &request.hmac)?, incoming.broker.env.clock.wall_ms());
-        let expires_ms = now_ms.saturating_add(request.expiry_time_period_ms.max(0)).min(token.max_expires_ms);
+        let expires_ms =
+            now_ms.saturating_add(request.expiry_time_period_ms.max(0)).min(token.max_expires_ms);
         let change = match request.expiry_time_period_ms {
             ..0 => SecurityChange::RemoveToken(token.id.clone()),
             _ => SecurityChange::RenewToken { id: token.id.clone(), expires_ms },

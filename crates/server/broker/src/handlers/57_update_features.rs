@@ -149,7 +149,9 @@ async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
             broker.followers.have(cluster.durable()).await;
             Ok(())
         }
-        Reply::FormatLevelRaised(Err(error)) => Err(invalid(FormatLevel::FEATURE, level.0, &error.to_string())),
+        Reply::FormatLevelRaised(Err(error)) => {
+            Err(invalid(FormatLevel::FEATURE, level.0, &error.to_string()))
+        }
         _ => Err(coded(ErrorCode::KAFKA_STORAGE_ERROR)),
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use axum::Json;
 use klamm_broker::{INSIDE, Operation, Principal, Resource};
 use klamm_client::{Client, ConfigOwner, Options, Place};
-use klamm_cluster::topic_config::{CONFIGS, Config, ValueType, REPLICATION_FACTOR};
+use klamm_cluster::topic_config::{CONFIGS, Config, REPLICATION_FACTOR, ValueType};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -9,9 +9,9 @@ use pgwire::{
     messages::{PgWireBackendMessage as BackendMessage, copy::CopyInResponse, response::EmptyQueryResponse},
 };
 
-use super::{QueryHandler, Portal, describe_rows};
+use super::{Portal, QueryHandler, describe_rows};
 use crate::{
-    copy::{CopyStatement, CopyFormat},
+    copy::{CopyFormat, CopyStatement},
     cursor::Cursor,
     local::{Command, command_tag},
     upload::CopyUpload,
@@ -57,7 +57,9 @@ impl QueryHandler {
                 output.warn(warning).await?;
                 "SET"
             }
-            Command::Empty => return output.enqueue(BackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await,
+            Command::Empty => {
+                return output.enqueue(BackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await;
+            }
             Command::Begin => {
                 self.transaction_has_writes.get_or_insert(false);
                 "BEGIN"
@@ -67,7 +69,11 @@ impl QueryHandler {
                 "COMMIT"
             }
             Command::Rollback { to_savepoint } => {
-                match if *to_savepoint { self.transaction_has_writes } else { self.transaction_has_writes.take() } {
+                match if *to_savepoint {
+                    self.transaction_has_writes
+                } else {
+                    self.transaction_has_writes.take()
+                } {
                     Some(true) => {
                         return Err(user_error(
                             "0A000",
@@ -107,12 +113,17 @@ impl QueryHandler {
         output.complete_command(&format_tag(count), result.warnings()).await
     }
 
-    async fn start_copy(&mut self, CopyStatement { query, target, layout }: &CopyStatement, output: &mut Output) -> PgWireResult<()> {
+    async fn start_copy(
+        &mut self,
+        CopyStatement { query, target, layout }: &CopyStatement,
+        output: &mut Output,
+    ) -> PgWireResult<()> {
         let Some(table) = target else {
             let result = self.session.run(query.clone(), Vec::new()).await.map_err(sql_to_wire_error)?;
             return Cursor::new(result).send_copy_data(layout, output).await;
         };
-        let columns = self.session.describe(query.clone(), Vec::new()).await.map_err(sql_to_wire_error)?.columns;
+        let columns =
+            self.session.describe(query.clone(), Vec::new()).await.map_err(sql_to_wire_error)?.columns;
         let upload = CopyUpload::new(table.clone(), &columns.expect("it is a SELECT"), layout.clone());
         let (width, is_binary) = (upload.columns.fields().len(), layout.format == CopyFormat::Binary);
         self.upload = Some(upload);

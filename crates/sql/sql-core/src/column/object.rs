@@ -35,7 +35,12 @@ pub(crate) struct Object {
 }
 
 impl Object {
-    pub(crate) fn new(all: &Fields, projected: &Fields, inference: Option<&Inference>, capacity: usize) -> Self {
+    pub(crate) fn new(
+        all: &Fields,
+        projected: &Fields,
+        inference: Option<&Inference>,
+        capacity: usize,
+    ) -> Self {
         let unknown = Inference::default();
         let columns = projected.iter().map(|field| {
             let inference = inference.map(|object| object.field(field.name()).unwrap_or(&unknown));

@@ -20,7 +20,7 @@ use datafusion::{
 };
 use jiter::{Jiter, JiterError, Peek};
 
-use super::{resize_offsets, accepts_any_json};
+use super::{accepts_any_json, resize_offsets};
 use crate::{
     bytes,
     infer::Class,
@@ -110,7 +110,8 @@ impl Scalars {
                 let value = json.known_float(next)?;
                 let text = json.slice_to_current(start);
                 // A double preserves 15 digits of any number in its range. Longer or out-of-range numbers need the exact check.
-                if text.len() > 15 || !(value.is_normal() && value.abs() <= *magnitude_max || text.len() <= 3) {
+                if text.len() > 15 || !(value.is_normal() && value.abs() <= *magnitude_max || text.len() <= 3)
+                {
                     return Ok(self.push_number(str::from_utf8(text).unwrap_or_default()));
                 }
                 values.push(value);
@@ -177,7 +178,9 @@ impl Scalars {
                 let count = if self.is_inferred { usize::from(is_cell) } else { usize::MAX };
                 let spellings =
                     [["false", "true"], ["0", "1"], ["f", "t"], ["no", "yes"], ["n", "y"], ["off", "on"]];
-                let value = |pair: &[&str; 2]| pair.iter().position(|spelling| spelling.eq_ignore_ascii_case(trimmed));
+                let value = |pair: &[&str; 2]| {
+                    pair.iter().position(|spelling| spelling.eq_ignore_ascii_case(trimmed))
+                };
                 push(
                     values,
                     spellings.iter().take(count).find_map(value).map(|value| (value == 1, true)),
@@ -186,7 +189,9 @@ impl Scalars {
             }
             Values::Times(values, unit_nanos, has_zone) => {
                 let time = match (self.is_inferred, *unit_nanos) {
-                    (false, DAY_NANOS) if Number::parse(trimmed).is_some() => return self.push_number(trimmed),
+                    (false, DAY_NANOS) if Number::parse(trimmed).is_some() => {
+                        return self.push_number(trimmed);
+                    }
                     (false, _) => Time::any(trimmed),
                     (true, DAY_NANOS) => time::date(trimmed),
                     (true, _) => Time::rfc3339(trimmed)
@@ -196,8 +201,9 @@ impl Scalars {
                 push(values, time.and_then(|time| time.in_units_of(*unit_nanos)), self.is_inferred)
             }
             _ if self.is_inferred
-                && Number::parse(trimmed)
-                    .map_or(!is_cell && !NOT_FINITE.contains(&trimmed), |number| number.looks_like_code()) =>
+                && Number::parse(trimmed).map_or(!is_cell && !NOT_FINITE.contains(&trimmed), |number| {
+                    number.looks_like_code()
+                }) =>
             {
                 Fit::Rejected
             }
@@ -244,7 +250,9 @@ impl Scalars {
             Values::Floats(values, _) => values.resize(rows, 0.0),
             Values::Decimals(values, _) => values.resize(rows, i256::ZERO),
             Values::Booleans(values) => values.resize(rows, false),
-            Values::Texts(offsets, buffer) | Values::Bytes(offsets, buffer) => buffer.truncate(resize_offsets(offsets, rows)),
+            Values::Texts(offsets, buffer) | Values::Bytes(offsets, buffer) => {
+                buffer.truncate(resize_offsets(offsets, rows))
+            }
         }
     }
 

@@ -93,7 +93,10 @@ impl Mean {
 }
 
 /// Returns a one-value accumulator for each row. It is empty for NULL, and for a row that the filter rejects.
-fn means_from_rows<'a>(values: &'a ArrayRef, filter: Option<&'a BooleanArray>) -> impl Iterator<Item = Mean> + 'a {
+fn means_from_rows<'a>(
+    values: &'a ArrayRef,
+    filter: Option<&'a BooleanArray>,
+) -> impl Iterator<Item = Mean> + 'a {
     let is_selected = move |row| filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
     let values = values.as_primitive::<Int64Type>().iter().enumerate();
     values.map(move |(row, value)| value.filter(|_| is_selected(row)).map(Mean::of).unwrap_or_default())

@@ -20,7 +20,7 @@ use datafusion::{
 use super::{
     convert::{self, TieRounding},
     literal,
-    operation::{OperationKind, CheckedOperation},
+    operation::{CheckedOperation, OperationKind},
     overflow::{Reporter, describe_columns},
     rewrite_node,
     sum::CheckedSum,
@@ -143,7 +143,9 @@ fn checked_operation(expr: &Expr, schema: &DFSchema) -> Option<(OperationKind, D
 }
 
 fn check_sum(function: &mut Arc<AggregateUDF>, args: &[Expr], schema: &DFSchema) -> bool {
-    let is_exact = |arg: &Expr| arg.get_type(schema).is_ok_and(|data_type| data_type.is_integer() || data_type.is_decimal());
+    let is_exact = |arg: &Expr| {
+        arg.get_type(schema).is_ok_and(|data_type| data_type.is_integer() || data_type.is_decimal())
+    };
     let wraps = function.name() == "sum"
         && function.inner().downcast_ref::<CheckedSum>().is_none()
         && args.iter().all(is_exact);

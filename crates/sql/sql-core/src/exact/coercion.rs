@@ -44,7 +44,12 @@ impl AnalyzerRule for Coercion {
         let mut has_changed = false;
         let changed = plan.transform_up_with_subqueries(|node| {
             let is_dml_condition = is_update_or_delete && matches!(node, LogicalPlan::Filter(_));
-            let context = Context { reporter: &self.0, is_wide, keeps_default_types: !is_wide && !writes, is_dml_condition };
+            let context = Context {
+                reporter: &self.0,
+                is_wide,
+                keeps_default_types: !is_wide && !writes,
+                is_dml_condition,
+            };
             let node = rewrite_node(node, |expr, schema| context.expr(expr, schema))?
                 .transform_data(|node| context.node(node))?;
             has_changed |= node.transformed;
@@ -85,7 +90,9 @@ impl Context<'_> {
             NotEq, Plus,
         };
         let widen_arguments = |args: &mut Vec<Expr>, name: &str| {
-            coerce_operands(args, schema, |operands| operands.iter().map(|operand| numbers::widen_aggregate_argument(operand, name)).collect())
+            coerce_operands(args, schema, |operands| {
+                operands.iter().map(|operand| numbers::widen_aggregate_argument(operand, name)).collect()
+            })
         };
         let is_average = |name: &str, args: &[Expr]| {
             name == "avg"
@@ -116,10 +123,14 @@ impl Context<'_> {
             Expr::Case(case) => {
                 if let Some(subject) = &mut case.expr {
                     let whens = case.when_then_expr.iter_mut().map(|(when, _)| &mut **when);
-                    coerce_operands(std::iter::once(&mut **subject).chain(whens), schema, |operands| self.compare(operands));
+                    coerce_operands(std::iter::once(&mut **subject).chain(whens), schema, |operands| {
+                        self.compare(operands)
+                    });
                 }
                 let thens = case.when_then_expr.iter_mut().map(|(_, then)| &mut **then);
-                coerce_operands(thens.chain(case.else_expr.as_deref_mut()), schema, |operands| self.merge(operands));
+                coerce_operands(thens.chain(case.else_expr.as_deref_mut()), schema, |operands| {
+                    self.merge(operands)
+                });
                 // Coerce the `CASE` now, because until it is coerced it reports the type of its first branch.
                 return TypeCoercionRewriter::new(schema).f_up(expr);
             }
@@ -156,7 +167,9 @@ impl Context<'_> {
             Expr::AggregateFunction(call) if self.is_wide => {
                 widen_arguments(&mut call.params.args, call.func.name())
             }
-            Expr::WindowFunction(call) if self.is_wide => widen_arguments(&mut call.params.args, call.fun.name()),
+            Expr::WindowFunction(call) if self.is_wide => {
+                widen_arguments(&mut call.params.args, call.fun.name())
+            }
             Expr::Cast(old) if matches!(old.field.data_type(), DataType::Timestamp(..)) => {
                 let new = Operand::new(&old.expr, schema)
                     .and_then(|operand| times::convert(&operand, old.field.data_type(), self));
@@ -171,7 +184,8 @@ impl Context<'_> {
     fn between(&self, between: &Between, schema: &DFSchema) -> Option<Expr> {
         let [mut low, mut high] =
             [&between.low, &between.high].map(|bound| [(*between.expr).clone(), (**bound).clone()]);
-        let changes = [&mut low, &mut high].map(|pair| coerce_operands(pair, schema, |operands| self.compare(operands)));
+        let changes = [&mut low, &mut high]
+            .map(|pair| coerce_operands(pair, schema, |operands| self.compare(operands)));
         let ([above, low], [below, high]) = (low, high);
         let within = above.gt_eq(low).and(below.lt_eq(high));
         changes.contains(&true).then(|| if between.negated { !within } else { within })
@@ -238,8 +252,9 @@ impl Context<'_> {
                 Operand::new(&value.or(row.get(index))?.clone().unalias(), input.schema())
             };
             let operands: Option<Vec<_>> = union.inputs.iter().zip(&rows).map(operand).collect();
-            for (row, new) in
-                rows.iter_mut().zip(operands.and_then(|column_operands| self.merge(&column_operands)).unwrap_or_default())
+            for (row, new) in rows
+                .iter_mut()
+                .zip(operands.and_then(|column_operands| self.merge(&column_operands)).unwrap_or_default())
             {
                 let (table, name) = row[index].qualified_name();
                 (row[index], has_changed) = (new.alias_qualified(table, name), true);

@@ -53,7 +53,8 @@ impl TypePlanner for FloatTypePlanner {
 pub fn rewrite(statement: &mut Statement) -> Result<()> {
     let _ = visit(statement, &mut quantified::AnyRewriter);
     let mut literals = LiteralRewriter::default();
-    let mut pass = |literals: &mut LiteralRewriter| visit(statement, literals).break_value().map_or(Ok(()), Err);
+    let mut pass =
+        |literals: &mut LiteralRewriter| visit(statement, literals).break_value().map_or(Ok(()), Err);
     pass(&mut literals)?;
     // Run a second pass, because timestamps before the first one outside the nanosecond range may need a common type with it, as in
     // `VALUES`.
@@ -103,7 +104,9 @@ impl VisitorMut for LiteralRewriter {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<DataFusionError> {
         let SetExpr::Values(values) = &mut *query.body else { return ControlFlow::Continue(()) };
         for column in 0..values.rows.first().map_or(0, |row| row.content.len()) {
-            unify_values_column(values.rows.iter_mut().filter_map(|row| row.content.get_mut(column)).collect());
+            unify_values_column(
+                values.rows.iter_mut().filter_map(|row| row.content.get_mut(column)).collect(),
+            );
         }
         ControlFlow::Continue(())
     }
@@ -146,8 +149,8 @@ impl LiteralRewriter {
         match data_type {
             SqlType::Numeric(size @ ExactNumberInfo::None)
             | SqlType::Decimal(size @ ExactNumberInfo::None) => {
-                if let Some(digits) =
-                    Digits::of_text(&text).filter(|digits| digits.fits_decimal() && !NUMERIC.can_hold(*digits))
+                if let Some(digits) = Digits::of_text(&text)
+                    .filter(|digits| digits.fits_decimal() && !NUMERIC.can_hold(*digits))
                 {
                     *size = size_of_decimal(digits);
                 }
@@ -205,7 +208,8 @@ fn is_integer(text: &str) -> bool {
 /// Returns whether the type that DataFusion gives this numeric literal preserves its value.
 fn is_preserved(text: &str) -> bool {
     let is_double = |number: Number<'_>| {
-        number.to_exact_f64().is_some() && !(number.is_integer_literal() && Digits::of(&number).fit())
+        number.to_exact_f64().is_some()
+            && !(number.is_integer_literal() && Digits::of(&number).fits_decimal())
     };
     is_integer(text) || Number::parse(text).is_some_and(is_double)
 }

@@ -20,7 +20,7 @@ use super::{
     digits::{DOUBLE_DIGITS, Digits},
     literal,
     operand::{Context, Operand},
-    operation::{OperationKind, CheckedOperation},
+    operation::{CheckedOperation, OperationKind},
     overflow::precision_and_scale,
 };
 
@@ -110,7 +110,8 @@ pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec
     let any = |test: &dyn Fn(&Operand) -> bool| operands.iter().any(test);
     let (has_decimal, has_integer) =
         (any(&|operand| operand.data_type.is_decimal()), any(&|operand| operand.data_type.is_integer()));
-    let exceeds = |operand: &Operand, digits_max| operand.digits().is_some_and(|digits| digits.whole > digits_max);
+    let exceeds =
+        |operand: &Operand, digits_max| operand.digits().is_some_and(|digits| digits.whole > digits_max);
     match common_digits(operands) {
         Some(digits) => {
             let has_large_float = any(&|operand| operand.data_type.is_floating())
@@ -128,7 +129,8 @@ pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec
         }
         None => {
             let has_real = any(&|operand| operand.data_type == DataType::Float32);
-            let outgrows_real = any(&|operand| operand.data_type.is_integer() && exceeds(operand, REAL_DIGITS));
+            let outgrows_real =
+                any(&|operand| operand.data_type.is_integer() && exceeds(operand, REAL_DIGITS));
             (has_decimal || has_real && outgrows_real).then(|| cast_all(operands, &DataType::Float64))
         }
     }
@@ -155,8 +157,9 @@ pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<E
     let has_long_literal = operands.iter().any(|one| one.exceeds_double() && literal(&one.expr).is_some());
     let default_type = default_type.filter(|default_type| !(default_type.is_floating() && has_long_literal));
     if default_type.as_ref().is_some_and(|default_type| !default_type.is_decimal()) {
-        let digits = common_digits(operands)
-            .filter(|_| default_type == Some(DataType::Float64) && operands.iter().any(Operand::exceeds_double))?;
+        let digits = common_digits(operands).filter(|_| {
+            default_type == Some(DataType::Float64) && operands.iter().any(Operand::exceeds_double)
+        })?;
         return match context.is_wide {
             true => Some(cast_all(operands, &digits.data_type())),
             false => cast_with_checks(&DataType::Float64, Operand::exceeds_double),
@@ -165,10 +168,14 @@ pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<E
     let holds_constants = |default_type: &DataType| {
         let mut constants = operands.iter().filter(|one| one.is_constant());
         constants.all(|one| {
-            one.digits().zip(Digits::of_type(default_type)).is_some_and(|(needed, available)| available.can_hold(needed))
+            one.digits()
+                .zip(Digits::of_type(default_type))
+                .is_some_and(|(needed, available)| available.can_hold(needed))
         })
     };
-    if let Some(default_type) = default_type.filter(|default_type| context.keeps_default_types && holds_constants(default_type)) {
+    if let Some(default_type) =
+        default_type.filter(|default_type| context.keeps_default_types && holds_constants(default_type))
+    {
         return cast_with_checks(&default_type, is_float_column);
     }
     if let Some(digits) = common_digits(operands) {
@@ -204,7 +211,11 @@ pub(super) fn arithmetic(operands: &[Operand], op: Operator, context: &Context<'
             return None;
         }
         let is_exact = any(|operand| operand.exceeds_double() && operand.is_constant())
-            || if has_decimal { !context.keeps_default_types } else { context.is_wide && any(Operand::exceeds_double) };
+            || if has_decimal {
+                !context.keeps_default_types
+            } else {
+                context.is_wide && any(Operand::exceeds_double)
+            };
         if is_exact {
             let wide = |operand: &Operand| {
                 let digits = operand.digits()?;
@@ -213,11 +224,19 @@ pub(super) fn arithmetic(operands: &[Operand], op: Operator, context: &Context<'
                     DataType::Decimal256(digits.precision().min(76) as u8, digits.scale as i8),
                 ))
             };
-            let is_small = context.is_dml_condition || left.digits()?.precision() + right.digits()?.precision() < 38;
-            return operands.iter().map(|operand| if is_small { operand.as_decimal() } else { wide(operand) }).collect();
+            let is_small =
+                context.is_dml_condition || left.digits()?.precision() + right.digits()?.precision() < 38;
+            return operands
+                .iter()
+                .map(|operand| if is_small { operand.as_decimal() } else { wide(operand) })
+                .collect();
         }
         let checked_cast_if_needed = |operand: &Operand| {
-            if operand.exceeds_double() { operand.checked_cast(&DataType::Float64, context) } else { operand.expr.clone() }
+            if operand.exceeds_double() {
+                operand.checked_cast(&DataType::Float64, context)
+            } else {
+                operand.expr.clone()
+            }
         };
         return any(Operand::exceeds_double).then(|| operands.iter().map(checked_cast_if_needed).collect());
     }

@@ -61,7 +61,8 @@ impl Operand {
 fn decimal_literal(value: &ScalarValue, to: &DataType) -> Option<Expr> {
     let DataType::Decimal128(precision, scale) = *to else { return None };
     let text = value.to_string();
-    let number = Number::parse(text.trim())
-        .filter(|number| Digits::of_type(to).is_some_and(|available| available.can_hold(Digits::of(number))))?;
+    let number = Number::parse(text.trim()).filter(|number| {
+        Digits::of_type(to).is_some_and(|available| available.can_hold(Digits::of(number)))
+    })?;
     Some(lit(ScalarValue::Decimal128(Some(number.scaled(scale)?.0.to_i128()?), precision, scale)))
 }

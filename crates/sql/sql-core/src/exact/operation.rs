@@ -25,7 +25,7 @@ use datafusion::{
 use super::{
     convert::{Converted, TieRounding, convert},
     digits::NUMERIC,
-    overflow::{Reporter, is_within_precision, describe_columns, overflow, sql_name, wider_name},
+    overflow::{Reporter, describe_columns, is_within_precision, overflow, sql_name, wider_name},
 };
 use crate::excerpt;
 
@@ -62,8 +62,13 @@ pub(super) struct CheckedOperation {
 impl CheckedOperation {
     pub(super) fn call(kind: OperationKind, args: Vec<Expr>, to: &DataType, reporter: &Reporter) -> Expr {
         let signature = Signature::any(args.len(), Volatility::Immutable);
-        let operation =
-            Self { kind, to: to.clone(), columns: describe_columns(&args), reporter: reporter.clone(), signature };
+        let operation = Self {
+            kind,
+            to: to.clone(),
+            columns: describe_columns(&args),
+            reporter: reporter.clone(),
+            signature,
+        };
         ScalarUDF::from(operation).call(args)
     }
 
@@ -151,8 +156,8 @@ impl CheckedOperation {
             );
             // Wider types can help only with a coercion or a cast between decimals, whose target type DataFusion may have chosen too
             // narrow.
-            let may_widen =
-                self.to.is_decimal() && (self.kind == OperationKind::Coerce || input.data_type().is_decimal());
+            let may_widen = self.to.is_decimal()
+                && (self.kind == OperationKind::Coerce || input.data_type().is_decimal());
             return Err(if may_widen { overflow(message) } else { DataFusionError::Execution(message) });
         }
         if is_rounded && self.kind == OperationKind::Coerce {
@@ -230,7 +235,8 @@ impl ScalarUDFImpl for CheckedOperation {
                 let (mut left, mut are_scalars) = (array(0)?, is_scalar(&call.args[0]));
                 for (index, op) in (1..).zip(ops) {
                     let is_scalar = is_scalar(&call.args[index]);
-                    left = self.calculate(*op, &*datum(left, are_scalars), &*datum(array(index)?, is_scalar))?;
+                    left =
+                        self.calculate(*op, &*datum(left, are_scalars), &*datum(array(index)?, is_scalar))?;
                     are_scalars &= is_scalar;
                 }
                 left
@@ -247,7 +253,9 @@ impl ScalarUDFImpl for CheckedOperation {
                 times
             }
             OperationKind::CheckShiftCount => self.check_shift_counts(array(0)?)?,
-            OperationKind::Negate => numeric::neg(&array(0)?).map_err(|_| self.out_of_range("the negative", ""))?,
+            OperationKind::Negate => {
+                numeric::neg(&array(0)?).map_err(|_| self.out_of_range("the negative", ""))?
+            }
             OperationKind::Cast { ties, is_try } => self.cast(&array(0)?, &self.to, ties, is_try)?,
             OperationKind::Coerce => self.cast(&array(0)?, &self.to, TieRounding::ToEven, false)?,
             OperationKind::ClampToNanoseconds => {

@@ -79,7 +79,8 @@ struct Overflow(String);
 fn is_overflow(error: &DataFusionError) -> bool {
     let mut causes = std::iter::successors(Some(error as &dyn Error), |&cause| cause.source());
     let message = error.to_string();
-    causes.any(|cause| cause.is::<Overflow>()) || LIBRARY_OVERFLOW_MESSAGES.iter().any(|text| message.contains(text))
+    causes.any(|cause| cause.is::<Overflow>())
+        || LIBRARY_OVERFLOW_MESSAGES.iter().any(|text| message.contains(text))
 }
 
 pub(super) fn overflow(message: String) -> DataFusionError {

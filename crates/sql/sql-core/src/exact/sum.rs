@@ -143,10 +143,9 @@ impl<T: ArrowNumericType<Native: Hash + Eq>> Accumulator for SumAccumulator<T> {
         let values = values[0].as_primitive::<T>();
         self.count += values.len() - values.null_count();
         let sum = if self.output.is_distinct {
-            let mut new = values
-                .iter()
-                .flatten()
-                .filter(|value| *self.occurrences.entry(*value).and_modify(|count| *count += 1).or_insert(1) == 1);
+            let mut new = values.iter().flatten().filter(|value| {
+                *self.occurrences.entry(*value).and_modify(|count| *count += 1).or_insert(1) == 1
+            });
             new.try_fold(self.sum, T::Native::add_checked)
         } else {
             sum_checked(values).and_then(|sum| self.sum.add_checked(sum.unwrap_or_default()))
@@ -188,7 +187,8 @@ impl<T: ArrowNumericType<Native: Hash + Eq>> Accumulator for SumAccumulator<T> {
         if !self.output.is_distinct {
             return Ok(vec![self.evaluate()?]);
         }
-        let values = self.output.checked(PrimitiveArray::<T>::from_iter_values(self.occurrences.keys().copied()))?;
+        let values =
+            self.output.checked(PrimitiveArray::<T>::from_iter_values(self.occurrences.keys().copied()))?;
         Ok(vec![SingleRowListArrayBuilder::new(values).build_list_scalar()])
     }
 

@@ -12,7 +12,7 @@ use datafusion::{
 use super::{
     literal,
     operand::{Context, Operand},
-    operation::{OperationKind, CheckedOperation},
+    operation::{CheckedOperation, OperationKind},
 };
 
 const NANOSECONDS: DataType = DataType::Timestamp(TimeUnit::Nanosecond, None);
@@ -70,11 +70,14 @@ fn first_timestamp(operands: &[Operand]) -> Option<&DataType> {
     let is_timestamp = |data_type: &&DataType| matches!(data_type, DataType::Timestamp(..));
     let first = types().find(is_timestamp)?;
     let are_times = types().all(|operand_type| {
-        is_timestamp(&operand_type) || operand_type.is_string() || matches!(operand_type, DataType::Date32 | DataType::Date64)
+        is_timestamp(&operand_type)
+            || operand_type.is_string()
+            || matches!(operand_type, DataType::Date32 | DataType::Date64)
     });
-    let would_use_nanoseconds =
-        operands.iter().any(Operand::is_in_nanoseconds) || !types().all(|operand_type| is_timestamp(&operand_type));
-    (are_times && would_use_nanoseconds && operands.iter().any(Operand::may_exceed_nanosecond_range)).then_some(first)
+    let would_use_nanoseconds = operands.iter().any(Operand::is_in_nanoseconds)
+        || !types().all(|operand_type| is_timestamp(&operand_type));
+    (are_times && would_use_nanoseconds && operands.iter().any(Operand::may_exceed_nanosecond_range))
+        .then_some(first)
 }
 
 fn cast_to_microseconds(operands: &[Operand], first: &DataType) -> Vec<Expr> {
@@ -101,14 +104,16 @@ pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec
         }
         false => operand.expr.clone(),
     };
-    (!operands[0].may_exceed_nanosecond_range() || !operands[1..].iter().any(Operand::may_exceed_nanosecond_range))
-        .then(|| operands.iter().map(clamp).collect())
+    (!operands[0].may_exceed_nanosecond_range()
+        || !operands[1..].iter().any(Operand::may_exceed_nanosecond_range))
+    .then(|| operands.iter().map(clamp).collect())
 }
 
 /// Coerces values that end up in one column, or the operands of `-`.
 pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
     let first = first_timestamp(operands)?;
-    let has_far_constant = operands.iter().any(|operand| operand.is_constant() && operand.may_exceed_nanosecond_range());
+    let has_far_constant =
+        operands.iter().any(|operand| operand.is_constant() && operand.may_exceed_nanosecond_range());
     let may_change_unit = !context.keeps_default_types && !operands.iter().any(Operand::needs_nanoseconds);
     (context.is_wide || has_far_constant || may_change_unit).then(|| cast_to_microseconds(operands, first))
 }
@@ -116,7 +121,8 @@ pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<E
 /// Replaces a cast to nanosecond `TIMESTAMP` with one to microseconds, if the operand is or may be outside the range of nanoseconds.
 pub(super) fn convert(operand: &Operand, to: &DataType, context: &Context<'_>) -> Option<Expr> {
     let DataType::Timestamp(TimeUnit::Nanosecond, zone) = to else { return None };
-    let may_be_far = operand.may_exceed_nanosecond_range() || operand.data_type.is_string() && !operand.is_constant();
+    let may_be_far =
+        operand.may_exceed_nanosecond_range() || operand.data_type.is_string() && !operand.is_constant();
     (literal(&operand.expr).is_some_and(exceeds_nanosecond_range) || context.is_wide && may_be_far)
         .then(|| cast(operand.expr.clone(), DataType::Timestamp(TimeUnit::Microsecond, zone.clone())))
 }

@@ -65,7 +65,8 @@ fn to_doubles(column: &ArrayRef) -> Result<Vec<f64>> {
         let all = intervals.values().iter();
         return Ok(all
             .map(|interval| {
-                (f64::from(interval.months) * 30.0 + f64::from(interval.days)) * 864e5 + interval.nanoseconds as f64 / 1e6
+                (f64::from(interval.months) * 30.0 + f64::from(interval.days)) * 864e5
+                    + interval.nanoseconds as f64 / 1e6
             })
             .collect());
     }

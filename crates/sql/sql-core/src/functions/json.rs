@@ -150,8 +150,9 @@ fn documents(column: &ArrayRef) -> Result<StringArray> {
 /// Encodes each value as JSON. NaN and the infinities become strings.
 fn encode(column: &dyn Array) -> Result<StringArray> {
     let string = |text: &str| serde_json::Value::from(text).to_string();
-    let item =
-        |all: &StringArray, index| if all.is_valid(index) { all.value(index).to_owned() } else { "null".to_owned() };
+    let item = |all: &StringArray, index| {
+        if all.is_valid(index) { all.value(index).to_owned() } else { "null".to_owned() }
+    };
     let (nulls, rows) = (column.logical_nulls(), 0..column.len());
     let map_rows = |json: &dyn Fn(usize) -> String| -> Result<StringArray> {
         let is_valid = |row| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
@@ -180,7 +181,9 @@ fn encode(column: &dyn Array) -> Result<StringArray> {
         DataType::List(_) => {
             let lists = column.as_list::<i32>();
             let items = encode(lists.values())?;
-            map_rows(&|row| format!("[{}]", join_items(lists.value_offsets(), row, &|index| item(&items, index))))
+            map_rows(&|row| {
+                format!("[{}]", join_items(lists.value_offsets(), row, &|index| item(&items, index)))
+            })
         }
         DataType::LargeList(field) | DataType::FixedSizeList(field, _) => {
             encode(&cast_with_options(column, &DataType::List(Arc::clone(field)), &CastOptions::default())?)

@@ -132,7 +132,11 @@ impl AggregateUDFImpl for Trainer {
         if arguments.is_distinct {
             return plan_err!("{} takes no DISTINCT", self.name());
         }
-        Ok(Box::new(TrainingAccumulator { method: self.method, width: arguments.exprs.len(), numbers: Vec::new() }))
+        Ok(Box::new(TrainingAccumulator {
+            method: self.method,
+            width: arguments.exprs.len(),
+            numbers: Vec::new(),
+        }))
     }
 }
 

@@ -83,7 +83,8 @@ fn map_with_patterns<T>(
     fields: &[&'static str],
     each: impl Fn(T, &[PatternToken<'_>]) -> Result<String>,
 ) -> Result<ArrayRef> {
-    let parsed = patterns.iter().map(|pattern| pattern.map(|pattern| parse_pattern(pattern, fields)).transpose());
+    let parsed =
+        patterns.iter().map(|pattern| pattern.map(|pattern| parse_pattern(pattern, fields)).transpose());
     let parsed = parsed.collect::<Result<Vec<_>>>()?;
     let texts = values.zip(parsed.iter().cycle()).map(|(value, parts)| {
         value.zip(parts.as_deref()).map(|(value, parts)| each(value, parts)).transpose()
@@ -161,8 +162,13 @@ impl ScalarUDFImpl for PatternFunction {
         let values = value.to_array(call.number_rows)?;
         if is_to_char && value_type.is_numeric() {
             let texts = cast(&values, &DataType::Utf8)?;
-            return map_with_patterns(texts.as_string::<i32>().iter(), patterns, numbers::FIELDS, numbers::format)
-                .map(Into::into);
+            return map_with_patterns(
+                texts.as_string::<i32>().iter(),
+                patterns,
+                numbers::FIELDS,
+                numbers::format,
+            )
+            .map(Into::into);
         }
         let has_percent = |pattern: &str| pattern.contains('%');
         if patterns.iter().flatten().all(has_percent)
@@ -175,13 +181,19 @@ impl ScalarUDFImpl for PatternFunction {
             return exec_err!("{}: some patterns have a %, and some have none; use one kind", self.name());
         }
         if is_to_char {
-            return map_with_patterns(to_date_times(&values)?.into_iter(), patterns, times::FIELDS, times::format)
-                .map(Into::into);
+            return map_with_patterns(
+                to_date_times(&values)?.into_iter(),
+                patterns,
+                times::FIELDS,
+                times::format,
+            )
+            .map(Into::into);
         }
         let (texts, is_date) = (cast(&values, &DataType::Utf8)?, self.name() == "to_date");
-        let iso_texts = map_with_patterns(texts.as_string::<i32>().iter(), patterns, times::FIELDS, |text, parts| {
-            times::parse(text, parts, is_date)
-        })?;
+        let iso_texts =
+            map_with_patterns(texts.as_string::<i32>().iter(), patterns, times::FIELDS, |text, parts| {
+                times::parse(text, parts, is_date)
+            })?;
         call.args = vec![iso_texts.into()];
         call.arg_fields = vec![FieldRef::new(Field::new("text", DataType::Utf8, true))];
         self.inner.invoke_with_args(call)

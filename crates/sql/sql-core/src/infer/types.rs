@@ -48,7 +48,8 @@ impl Inference {
             Class::Scalar(data_type) => data_type,
             Class::Unknown | Class::Text | Class::Any => DataType::Utf8,
             Class::List => {
-                let item = self.item().map(Self::data_type).filter(|item| leaf_count(item) <= ITEM_LEAVES_MAX);
+                let item =
+                    self.item().map(Self::data_type).filter(|item| leaf_count(item) <= ITEM_LEAVES_MAX);
                 DataType::new_list(item.unwrap_or(DataType::Utf8), true)
             }
             Class::Object => DataType::Struct(self.fields(super::FIELDS_MAX)),
@@ -75,7 +76,9 @@ impl Inference {
                 .iter()
                 .flat_map(|(inner, field)| field.text_fallback_warnings(&format!("{name}.{inner}")))
                 .collect(),
-            Class::List => self.item().map(|item| item.text_fallback_warnings(&format!("{name}[]"))).unwrap_or_default(),
+            Class::List => {
+                self.item().map(|item| item.text_fallback_warnings(&format!("{name}[]"))).unwrap_or_default()
+            }
             Class::Any if self.flags & flag::KINDS == flag::NUMBER => {
                 as_text("has numbers that no type holds together")
             }

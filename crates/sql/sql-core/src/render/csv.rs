@@ -66,7 +66,8 @@ impl Csv {
             return out.push_str(text);
         }
         // A spreadsheet may trim leading spaces on import, so also check the trimmed text.
-        let is_formula = || text.starts_with(FORMULA_PREFIXES) || text.trim_start().starts_with(FORMULA_PREFIXES);
+        let is_formula =
+            || text.starts_with(FORMULA_PREFIXES) || text.trim_start().starts_with(FORMULA_PREFIXES);
         out.extend([if is_guarded && is_formula() { "\"'" } else { "\"" }, &text.replace('"', "\"\""), "\""]);
     }
 }

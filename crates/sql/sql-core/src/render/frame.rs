@@ -25,7 +25,11 @@ pub(super) struct Frame {
 
 impl Frame {
     pub(super) fn new(border_chars: &str, names: Vec<String>) -> Self {
-        Self { border_chars: border_chars.chars().collect(), pending_rows: vec![printable(names)], widths: Vec::new() }
+        Self {
+            border_chars: border_chars.chars().collect(),
+            pending_rows: vec![printable(names)],
+            widths: Vec::new(),
+        }
     }
 
     pub(super) fn push(&mut self, rows: Vec<Vec<String>>) -> String {

@@ -63,8 +63,8 @@ fn write(rows: &RecordBatch, encoders: Encoders) -> Result<Vec<u8>> {
     let (fields, failure, mut out) = (rows.schema_ref().fields(), Arc::clone(&encoders.failure), Vec::new());
     let options =
         EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(encoders));
-    let mut object =
-        ObjectEncoder::new(fields, rows.columns(), &options).map_err(|(field, error)| unwritable(field, &error))?;
+    let mut object = ObjectEncoder::new(fields, rows.columns(), &options)
+        .map_err(|(field, error)| unwritable(field, &error))?;
     for row in 0..rows.num_rows() {
         object.write(row, &mut out, |index| {
             failure.get().map_or(Ok(()), |error| Err(unwritable(&fields[index], error)))
@@ -91,8 +91,8 @@ impl EncoderFactory for Encoders {
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         let encoder = match array.data_type() {
             DataType::Struct(fields) => {
-                let mut object =
-                    ObjectEncoder::new(fields, array.as_struct().columns(), options).map_err(|(_, error)| error)?;
+                let mut object = ObjectEncoder::new(fields, array.as_struct().columns(), options)
+                    .map_err(|(_, error)| error)?;
                 encoder(move |row, out| _ = object.write(row, out, |_| Ok(())))
             }
             // The dictionary's values may contain a NULL, in addition to its keys.

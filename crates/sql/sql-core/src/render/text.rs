@@ -70,8 +70,9 @@ pub(super) fn unwritable(field: &Field, error: &ArrowError) -> DataFusionError {
 }
 
 pub(super) fn formatter(column: &dyn Array) -> Result<ArrayFormatter<'_>, ArrowError> {
-    let options =
-        FormatOptions::default().with_display_error(false).with_formatter_factory(Some(&FullDecimalFormatter));
+    let options = FormatOptions::default()
+        .with_display_error(false)
+        .with_formatter_factory(Some(&FullDecimalFormatter));
     let custom = FullDecimalFormatter.create_array_formatter(column, &options, None)?;
     custom.map_or_else(|| ArrayFormatter::try_new(column, &options), Ok)
 }

@@ -6,7 +6,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Fields};
 
 use super::{
     Piece, ReadOptions, TextFormat,
-    spelling::{FileContext, ColumnObservations, ColumnInterpretation},
+    spelling::{ColumnInterpretation, ColumnObservations, FileContext},
 };
 use crate::infer::Inference;
 
@@ -51,7 +51,8 @@ impl Columns {
         let mut cells = Vec::new();
         for record in records {
             if dialect.split_record(piece.record(record), &mut cells).is_ok() {
-                for (index, cell) in indexes.iter().zip(&cells).filter(|(_, cell)| !self.options.is_null(cell))
+                for (index, cell) in
+                    indexes.iter().zip(&cells).filter(|(_, cell)| !self.options.is_null(cell))
                 {
                     self.cells[*index].0.observe(cell);
                 }
@@ -93,13 +94,19 @@ impl Columns {
     }
 
     pub(super) fn context(&self) -> FileContext {
-        FileContext::from_columns(self.delimiter.unwrap_or(b','), self.cells.iter().map(|(observed, _)| observed))
+        FileContext::from_columns(
+            self.delimiter.unwrap_or(b','),
+            self.cells.iter().map(|(observed, _)| observed),
+        )
     }
 
     pub(super) fn interpretation(&self, name: &str, context: FileContext) -> ColumnInterpretation<'_> {
         match self.name_indexes.get(name).and_then(|index| self.cells.get(*index)) {
             Some((observed, _)) => observed.interpretation(context, &self.options),
-            None => ColumnInterpretation { inference: self.objects.field(name), ..ColumnInterpretation::default() },
+            None => ColumnInterpretation {
+                inference: self.objects.field(name),
+                ..ColumnInterpretation::default()
+            },
         }
     }
 

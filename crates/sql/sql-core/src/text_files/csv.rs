@@ -71,7 +71,8 @@ impl Syntax {
                 let (end, has_escapes) = self.closing_quote(bytes, 0).ok_or(QuoteError::Unclosed)?;
                 let inner = &rest[1..end];
                 cells.push(if has_escapes { self.unescaped(inner).into() } else { inner.into() });
-                rest = rest[end + 1..].trim_start_matches(|character| character == ' ' && self.delimiter != b' ');
+                rest = rest[end + 1..]
+                    .trim_start_matches(|character| character == ' ' && self.delimiter != b' ');
             } else {
                 let end = memchr(self.delimiter, bytes).unwrap_or(bytes.len());
                 cells.push(rest[..end].into());
@@ -100,11 +101,16 @@ impl Syntax {
     }
 
     fn unescaped(&self, inner: &str) -> String {
-        let is_special =
-            |character: &char| [self.quote, self.escape].contains(&Some(*character as u8)) && character.is_ascii();
+        let is_special = |character: &char| {
+            [self.quote, self.escape].contains(&Some(*character as u8)) && character.is_ascii()
+        };
         let (mut characters, mut text) = (inner.chars().peekable(), String::with_capacity(inner.len()));
         while let Some(character) = characters.next() {
-            text.push(if is_special(&character) { characters.next_if(is_special).unwrap_or(character) } else { character });
+            text.push(if is_special(&character) {
+                characters.next_if(is_special).unwrap_or(character)
+            } else {
+                character
+            });
         }
         text
     }

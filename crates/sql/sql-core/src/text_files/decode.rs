@@ -52,7 +52,11 @@ pub(super) enum SkipReason {
 impl Dialect {
     /// Splits a record into `cells`, or returns why it produces no row. The record may have extra cells if they are empty, and may lack
     /// trailing cells of unnamed columns.
-    pub(super) fn split_record<'a>(&self, record: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Result<(), SkipReason> {
+    pub(super) fn split_record<'a>(
+        &self,
+        record: &'a str,
+        cells: &mut Vec<Cow<'a, str>>,
+    ) -> Result<(), SkipReason> {
         if self.header.as_deref() == Some(record.trim_start_matches('\u{feff}')) {
             return Err(SkipReason::Header);
         }
@@ -96,7 +100,9 @@ impl Decoder {
             let name = format!("the column {} of {table}", excerpt(field.name().as_bytes()));
             let reading = self.columns.interpretation(field.name(), context);
             warnings.extend(reading.warning.map(|warning| format!("{name} {warning}")));
-            warnings.extend(reading.inference.into_iter().flat_map(|inference| inference.text_fallback_warnings(&name)));
+            warnings.extend(
+                reading.inference.into_iter().flat_map(|inference| inference.text_fallback_warnings(&name)),
+            );
         }
         warnings
     }
@@ -171,7 +177,9 @@ impl Decoder {
                         count("rows of empty cells that were skipped (or state empty_rows => 'keep')")
                     }
                     SkipReason::Header => count("repeated headers that were skipped"),
-                    SkipReason::Malformed(reason) => self.report_malformed(piece, record, &reason, warnings)?,
+                    SkipReason::Malformed(reason) => {
+                        self.report_malformed(piece, record, &reason, warnings)?
+                    }
                 }
                 continue;
             }
@@ -220,7 +228,13 @@ impl Decoder {
         Ok((self.batch(arrays, records.len())?, faults))
     }
 
-    fn report_malformed(&self, piece: &Piece, record: usize, reason: &str, warnings: &Warnings) -> Result<()> {
+    fn report_malformed(
+        &self,
+        piece: &Piece,
+        record: usize,
+        reason: &str,
+        warnings: &Warnings,
+    ) -> Result<()> {
         if !self.columns.options.ignores_errors {
             let function = if piece.dialect.is_some() { "read_csv" } else { "read_json" };
             return exec_err!(
@@ -229,13 +243,18 @@ impl Decoder {
                 piece.file()
             );
         }
-        warnings.count("broken rows that were left out", 1, || format!("{}: {reason}", piece.location(record)));
+        warnings
+            .count("broken rows that were left out", 1, || format!("{}: {reason}", piece.location(record)));
         Ok(())
     }
 
     fn batch(&self, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch> {
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        Ok(RecordBatch::try_new_with_options(Arc::new(Schema::new(self.projected.clone())), columns, &options)?)
+        Ok(RecordBatch::try_new_with_options(
+            Arc::new(Schema::new(self.projected.clone())),
+            columns,
+            &options,
+        )?)
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     csv::Syntax,
     encoding::detect_utf16,
     sniff::{DELIMITERS, sniff_delimiter},
-    spelling::{FileContext, ColumnObservations, Spelling, is_typed},
+    spelling::{ColumnObservations, FileContext, Spelling, is_typed},
 };
 
 /// The number of lines that are passed to `csv-nose` to choose between delimiters.
@@ -54,8 +54,10 @@ impl LineDialect {
         let mut dialect = Self { is_windows_1252, ..Self::default() };
         let texts: Vec<_> = values.iter().filter_map(|value| dialect.text(value)).collect();
         let lines: Vec<_> = texts.iter().map(|text| &**text).collect();
-        let mut candidates: Vec<_> =
-            DELIMITERS.into_iter().map(|delimiter| (delimiter, rows_of_width(&lines, delimiter, width))).collect();
+        let mut candidates: Vec<_> = DELIMITERS
+            .into_iter()
+            .map(|delimiter| (delimiter, rows_of_width(&lines, delimiter, width)))
+            .collect();
         candidates.retain(|(_, rows)| rows.len() * 2 > lines.len() && rows[0].len() > 1);
         // Prefer the delimiter that yields more typed cells, so that a column of lists such as `a|b` does not make `|` the delimiter.
         let typed_percent = |rows: &[Vec<Cow<'_, str>>]| {
@@ -69,7 +71,12 @@ impl LineDialect {
             let sniffed = sniff_delimiter(&lines[..lines.len().min(SNIFF_LINES)]);
             candidates.sort_by_cached_key(|(delimiter, rows)| {
                 let explains_commas = *delimiter != b',' && has_commas_only_in_numbers(rows);
-                std::cmp::Reverse((explains_commas, rows.len(), typed_percent(rows), Some(*delimiter) == sniffed))
+                std::cmp::Reverse((
+                    explains_commas,
+                    rows.len(),
+                    typed_percent(rows),
+                    Some(*delimiter) == sniffed,
+                ))
             });
         }
         let (delimiter, rows) =

@@ -68,7 +68,11 @@ impl JsonScanState {
             }
             (Self::TopLevel | Self::ArrayStart | Self::AfterComma, Some(b'{')) => {
                 let Some(end) = value_end(text) else {
-                    return if is_eof { Err(StructureError::UnclosedObject) } else { Ok(ScanStep::NeedMoreText) };
+                    return if is_eof {
+                        Err(StructureError::UnclosedObject)
+                    } else {
+                        Ok(ScanStep::NeedMoreText)
+                    };
                 };
                 if *self != Self::TopLevel {
                     *self = Self::AfterItem;

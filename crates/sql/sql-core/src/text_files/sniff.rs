@@ -73,7 +73,11 @@ impl Dialect {
             None => {
                 let default_delimiter = if file.to_lowercase().contains(".tsv") { b'\t' } else { b',' };
                 let occurs = |byte: &u8| *byte == default_delimiter || text.as_bytes().contains(byte);
-                choose_delimiter(DELIMITERS.into_iter().filter(occurs).map(read).collect(), default_delimiter, &warn)
+                choose_delimiter(
+                    DELIMITERS.into_iter().filter(occurs).map(read).collect(),
+                    default_delimiter,
+                    &warn,
+                )
             }
         };
         let Some((first, below)) = candidate.rows[candidate.title_rows..].split_first() else {
@@ -83,7 +87,9 @@ impl Dialect {
             return Err((start + first.start, SniffError::Quote(cause)));
         }
         let description = "title rows that were skipped (state their number with skip => …)";
-        warnings.count(description, candidate.title_rows, || format!("{file}: {}", excerpt(candidate.rows[0].text.as_bytes())));
+        warnings.count(description, candidate.title_rows, || {
+            format!("{file}: {}", excerpt(candidate.rows[0].text.as_bytes()))
+        });
         let has_header = options.header.unwrap_or_else(|| {
             let is_data = is_data(first, below);
             let has_labels = has_years(first) || has_numbers_as_names(first, below);
@@ -126,7 +132,11 @@ fn skip_preamble(text: &str, lines: usize) -> (usize, Option<u8>) {
 }
 
 /// Returns the candidate whose delimiter fits the rows best, or the one with `default_delimiter` if none splits them.
-fn choose_delimiter<'a>(mut candidates: Vec<Candidate<'a>>, default_delimiter: u8, warn: &dyn Fn(&str)) -> Candidate<'a> {
+fn choose_delimiter<'a>(
+    mut candidates: Vec<Candidate<'a>>,
+    default_delimiter: u8,
+    warn: &dyn Fn(&str),
+) -> Candidate<'a> {
     let rank = |candidate: &Candidate<'_>| {
         let is_only_in_header = candidate.syntax.delimiter != default_delimiter
             && candidate.mismatched_rows() > 0
@@ -144,11 +154,16 @@ fn choose_delimiter<'a>(mut candidates: Vec<Candidate<'a>>, default_delimiter: u
             warn("files that are read as one column (if the first line is a title, state skip => 1)");
         }
     }
-    candidates.retain(|candidate| if best.is_none() { candidate.syntax.delimiter == default_delimiter } else { rank(candidate) == best });
+    candidates.retain(|candidate| {
+        if best.is_none() { candidate.syntax.delimiter == default_delimiter } else { rank(candidate) == best }
+    });
     if candidates.len() > 1 {
-        let lines: Vec<_> = candidates[0].rows[candidates[0].title_rows..].iter().map(|row| row.text).collect();
+        let lines: Vec<_> =
+            candidates[0].rows[candidates[0].title_rows..].iter().map(|row| row.text).collect();
         let sniffed = sniff_delimiter(&lines);
-        candidates.sort_by_key(|candidate| (candidate.mismatched_rows(), Some(candidate.syntax.delimiter) != sniffed));
+        candidates.sort_by_key(|candidate| {
+            (candidate.mismatched_rows(), Some(candidate.syntax.delimiter) != sniffed)
+        });
         let character = char::from(candidates[0].syntax.delimiter);
         warn(&format!(
             "files that several delimiters fit, read with '{character}' (state another with delimiter => '…')"
@@ -167,9 +182,11 @@ impl<'a> Candidate<'a> {
     fn best(text: &'a str, is_eof: bool, delimiter: u8, options: &ReadOptions) -> Self {
         let read = |syntax| Self::read(text, is_eof, syntax, options);
         let quote = options.quote.unwrap_or(Some(b'"'));
-        let mut candidate = read(Syntax { quote, escape: options.escape.flatten(), ..Syntax::new(delimiter) });
+        let mut candidate =
+            read(Syntax { quote, escape: options.escape.flatten(), ..Syntax::new(delimiter) });
         let has_all = |candidate: &Self, from: usize, predicate: fn(&str) -> bool| {
-            candidate.width() > 1 && candidate.rows[candidate.title_rows].cells[from..].iter().all(|cell| predicate(cell))
+            candidate.width() > 1
+                && candidate.rows[candidate.title_rows].cells[from..].iter().all(|cell| predicate(cell))
         };
         if delimiter != b' ' && has_all(&candidate, 1, |cell| cell.starts_with(' ')) {
             candidate = read(Syntax { skips_spaces: true, ..candidate.syntax });
@@ -211,7 +228,11 @@ impl<'a> Candidate<'a> {
             })
             && !text[..start].contains("\n\n");
         let seeks_titles = options.skip.is_none() && options.header != Some(false) && !is_plain;
-        Self { syntax, title_rows: if seeks_titles { count_title_rows(&rows, syntax.delimiter) } else { 0 }, rows }
+        Self {
+            syntax,
+            title_rows: if seeks_titles { count_title_rows(&rows, syntax.delimiter) } else { 0 },
+            rows,
+        }
     }
 
     fn width(&self) -> usize {
@@ -221,7 +242,9 @@ impl<'a> Candidate<'a> {
     /// Returns the number of rows that are malformed, or whose cells don't match the first row after the titles.
     fn mismatched_rows(&self) -> usize {
         let Some(first) = self.rows.get(self.title_rows) else { return 0 };
-        let fits = |row: &SampleRow<'_>| row.used_width() <= first.cells.len() && row.cells.len() >= first.used_width();
+        let fits = |row: &SampleRow<'_>| {
+            row.used_width() <= first.cells.len() && row.cells.len() >= first.used_width()
+        };
         self.rows[self.title_rows..].iter().filter(|row| row.error.is_some() || !fits(row)).count()
     }
 }
@@ -244,7 +267,8 @@ fn count_title_rows(rows: &[SampleRow<'_>], delimiter: u8) -> usize {
     let Some(width) = widths.chunk_by(|a, b| a == b).max_by_key(|same| same.len()).map(|same| same[0]) else {
         return 0;
     };
-    let reach = rows.iter().filter(|row| row.cells.len() == width).map(SampleRow::used_width).max().unwrap_or(0);
+    let reach =
+        rows.iter().filter(|row| row.cells.len() == width).map(SampleRow::used_width).max().unwrap_or(0);
     let is_full = |row: &SampleRow<'_>| row.error.is_none() && row.used_width() == reach;
     let mut full = (0..rows.len().min(TITLE_ROWS_MAX)).filter(|at| reach > 1 && is_full(&rows[*at]));
     let Some(first) = full.next() else { return 0 };
@@ -257,7 +281,9 @@ fn count_title_rows(rows: &[SampleRow<'_>], delimiter: u8) -> usize {
     }
     let (above, header) = (&rows[..first], &rows[first]);
     let has_data_above = above.windows(2).any(|pair| {
-        pair[0].filled().count() > 1 && pair[0].used_width() == pair[1].used_width() && is_header(&pair[0], &pair[1..])
+        pair[0].filled().count() > 1
+            && pair[0].used_width() == pair[1].used_width()
+            && is_header(&pair[0], &pair[1..])
     });
     if is_clear(first) && (header.follows_blank || !has_data_above) {
         return first;
@@ -310,8 +336,9 @@ fn is_header(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
 
 /// Returns whether the row looks like data: it has typed values in the same columns as the rows below it.
 fn is_data(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
-    let is_number =
-        |cell: &str| [Spelling::Point, Spelling::Comma].iter().any(|spelling| spelling.normalize(cell).is_some());
+    let is_number = |cell: &str| {
+        [Spelling::Point, Spelling::Comma].iter().any(|spelling| spelling.normalize(cell).is_some())
+    };
     let has_only_numbers = |column: usize| {
         below.iter().filter_map(|row| row.cells.get(column)).all(|cell| cell.is_empty() || is_number(cell))
     };

@@ -57,7 +57,10 @@ fn normalize_number(text: &str, point: char, thousands: char) -> Option<Cow<'_, 
     let mut standard = String::from(if unsigned == text { "" } else { "-" });
     match whole.chars().find(|character| !character.is_ascii_digit()) {
         None => standard += whole,
-        Some(character) if (character == thousands || THOUSANDS_SEPARATORS.contains(&character)) && !whole.starts_with('0') => {
+        Some(character)
+            if (character == thousands || THOUSANDS_SEPARATORS.contains(&character))
+                && !whole.starts_with('0') =>
+        {
             for (at, group) in whole.split(character).enumerate() {
                 let fits = group.len() == 3 || at == 0 && (1..3).contains(&group.len());
                 (fits && group.bytes().all(|byte| byte.is_ascii_digit())).then(|| standard += group)?;
@@ -78,7 +81,10 @@ fn digits(part: &str, length_max: usize) -> Option<u32> {
 /// Parses the numeric date at the start of a text. Returns it in ISO format, with the rest of the text.
 fn parse_numeric_date(text: &str, order: Spelling) -> Option<(String, &str)> {
     let (day, clock) = text.split_once(' ').unwrap_or((text, ""));
-    let character = day.chars().find(|character| !character.is_ascii_digit()).filter(|character| "./-".contains(*character))?;
+    let character = day
+        .chars()
+        .find(|character| !character.is_ascii_digit())
+        .filter(|character| "./-".contains(*character))?;
     let (year, month, day) = match day.split(character).collect::<Vec<_>>()[..] {
         [year, month, day] if year.len() == 4 && character != '.' => (year, month, day),
         [day, month, year] if year.len() == 4 && order == Spelling::DayFirst => (year, month, day),
@@ -90,7 +96,8 @@ fn parse_numeric_date(text: &str, order: Spelling) -> Option<(String, &str)> {
 
 /// Parses a date with an English month name at the start of a text. Returns it in ISO format, with the rest of the text.
 fn parse_named_month_date(text: &str) -> Option<(String, &str)> {
-    let (day, rest) = MONTH_NAME_FORMATS.iter().find_map(|form| NaiveDate::parse_and_remainder(text, form).ok())?;
+    let (day, rest) =
+        MONTH_NAME_FORMATS.iter().find_map(|form| NaiveDate::parse_and_remainder(text, form).ok())?;
     let clock = if rest.is_empty() { rest } else { rest.strip_prefix(' ')? };
     (day.year() >= 1000).then(|| (day.to_string(), clock))
 }
@@ -177,7 +184,10 @@ pub(super) struct FileContext {
 }
 
 impl FileContext {
-    pub(super) fn from_columns<'a>(delimiter: u8, columns: impl Iterator<Item = &'a ColumnObservations>) -> Self {
+    pub(super) fn from_columns<'a>(
+        delimiter: u8,
+        columns: impl Iterator<Item = &'a ColumnObservations>,
+    ) -> Self {
         let mut proven = columns.filter_map(|column| match &column.by_spelling {
             [Some(point), None, ..] if point.has_fractions => Some(Spelling::Point),
             [None, Some(comma), ..] if comma.has_fractions => Some(Spelling::Comma),
@@ -233,7 +243,8 @@ impl ColumnObservations {
     }
 
     pub(super) fn has_doubtful_numbers(&self, context: FileContext) -> bool {
-        self.by_spelling[1].is_some() && self.interpretation(context, &ReadOptions::default()).warning.is_some()
+        self.by_spelling[1].is_some()
+            && self.interpretation(context, &ReadOptions::default()).warning.is_some()
     }
 
     pub(super) fn keep_times_as_text(&mut self) {
@@ -241,14 +252,22 @@ impl ColumnObservations {
         self.by_spelling[2..].fill(None);
     }
 
-    pub(super) fn interpretation(&self, context: FileContext, options: &ReadOptions) -> ColumnInterpretation<'_> {
+    pub(super) fn interpretation(
+        &self,
+        context: FileContext,
+        options: &ReadOptions,
+    ) -> ColumnInterpretation<'_> {
         let plain = ColumnInterpretation { inference: Some(&self.plain), ..ColumnInterpretation::default() };
         let example = self.ambiguous_example.as_deref().unwrap_or_default();
         let spelled = |spelling: Spelling| match &self.by_spelling[spelling as usize] {
-            Some(observed) if !observed.changes_cells => ColumnInterpretation { inference: Some(&self.plain), ..ColumnInterpretation::default() },
-            Some(observed) if !observed.inference.data_type().is_string() => {
-                ColumnInterpretation { inference: Some(&observed.inference), spelling: Some(spelling), warning: None }
+            Some(observed) if !observed.changes_cells => {
+                ColumnInterpretation { inference: Some(&self.plain), ..ColumnInterpretation::default() }
             }
+            Some(observed) if !observed.inference.data_type().is_string() => ColumnInterpretation {
+                inference: Some(&observed.inference),
+                spelling: Some(spelling),
+                warning: None,
+            },
             Some(_) => ColumnInterpretation::default(),
             None => {
                 let warning = "has values that are not spelled as the options say, and is read as text";
@@ -297,7 +316,10 @@ impl ColumnObservations {
             }
             ([_, _, Some(_), Some(_)], ..) => {
                 let reading = spelled(Spelling::DayFirst);
-                ColumnInterpretation { spelling: reading.spelling.and(Some(Spelling::EitherOrder)), ..reading }
+                ColumnInterpretation {
+                    spelling: reading.spelling.and(Some(Spelling::EitherOrder)),
+                    ..reading
+                }
             }
             ([_, _, Some(_), _], ..) => spelled(Spelling::DayFirst),
             ([.., Some(_)], ..) => spelled(Spelling::MonthFirst),

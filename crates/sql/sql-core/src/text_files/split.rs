@@ -137,10 +137,12 @@ impl Splitter {
         while records.len() < PIECE_RECORDS_MAX && (at < PIECE_BYTES || records.is_empty()) {
             let step = match self.records.as_mut().expect("the dialect has been detected") {
                 RecordScanner::Json(objects) => objects.step(&text[at..], self.is_eof),
-                RecordScanner::Csv(dialect) => Ok(match dialect.syntax.record_end(&text[at..], self.is_eof) {
-                    Some((end, next)) => ScanStep::Record(0..end, next),
-                    None => ScanStep::NeedMoreText,
-                }),
+                RecordScanner::Csv(dialect) => {
+                    Ok(match dialect.syntax.record_end(&text[at..], self.is_eof) {
+                        Some((end, next)) => ScanStep::Record(0..end, next),
+                        None => ScanStep::NeedMoreText,
+                    })
+                }
             };
             match step.map_err(|reason| self.error(self.start + at, &reason))? {
                 ScanStep::Record(record, next) => {
@@ -148,7 +150,9 @@ impl Splitter {
                     at += next;
                 }
                 // Don't split a CRLF line ending between two pieces.
-                ScanStep::Skip(bytes) if at + bytes == text.len() && text.ends_with(b"\r") && !self.is_eof => {
+                ScanStep::Skip(bytes)
+                    if at + bytes == text.len() && text.ends_with(b"\r") && !self.is_eof =>
+                {
                     break;
                 }
                 ScanStep::Skip(bytes) => at += bytes,

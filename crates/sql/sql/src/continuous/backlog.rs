@@ -55,7 +55,8 @@ impl Backlog {
             self.minima = Some(found.map_err(|panic| ErrorKind::Internal.because(panic))??);
         }
         let least = |minima: &BTreeMap<i32, SuffixMinima>| {
-            let per_partition = minima.iter().filter_map(|(partition, minima)| minima.min_from(offsets[partition]));
+            let per_partition =
+                minima.iter().filter_map(|(partition, minima)| minima.min_from(offsets[partition]));
             per_partition.min().unwrap_or(i64::MAX)
         };
         Ok(self.minima.as_ref().map(least).filter(|ms| *ms > i64::MIN))
@@ -78,7 +79,8 @@ impl Backlog {
             .iter()
             .filter_map(|input| Some((input.source.topic.clone(), input.time.clone()?)));
         let (times, view, mut ends) = (Vec::from_iter(times), view.clone(), self.end_offsets.clone());
-        let start_offsets = ends.keys().map(|number| (view.topic_partition(*number), offsets[number])).collect();
+        let start_offsets =
+            ends.keys().map(|number| (view.topic_partition(*number), offsets[number])).collect();
         let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, start_offsets);
         fetcher.limit(FETCH_BYTES);
         self.look_ahead_task.spawn(async move {

@@ -23,8 +23,8 @@ use klamm_client::{At, Client, Compression, Fetcher, Isolation, Record, TopicPar
 use serde::{Deserialize, Serialize};
 
 use super::{
-    grouping::{Group, Groups, GroupId},
-    join::{JoinBuffers, BufferedRow, RowId},
+    grouping::{Group, GroupId, Groups},
+    join::{BufferedRow, JoinBuffers, RowId},
     watermark::Watermark,
 };
 use crate::{ErrorKind, entry::Layout, error::broker_error};
@@ -138,7 +138,8 @@ impl Checkpoint {
         let (partition, mut checkpoint) = (TopicPartition::new(topic, 0), Self::default());
         // Read past the last stable offset, because the marker of the last commit may still be in flight.
         let end = client.offsets([&partition], At::Latest, false).await.map_err(broker_error)?[&partition];
-        let start = client.offsets([&partition], At::Earliest, false).await.map_err(broker_error)?[&partition];
+        let start =
+            client.offsets([&partition], At::Earliest, false).await.map_err(broker_error)?[&partition];
         read_range(client, partition, start..end, |record| {
             checkpoint.replay(&record).ok_or_else(|| invalid_record_error(topic, &record))
         })
@@ -165,7 +166,8 @@ impl Checkpoint {
             ((b'g', group_id), None) => _ = self.groups.remove(&GroupId(group_id.into())),
             ((b'g', group_id), Some(mut value)) => {
                 let (end_ms, is_emitted) = (value.try_get_i64().ok()?, value.try_get_u8().ok()? != 0);
-                self.groups.insert(GroupId(group_id.into()), Group { end_ms, is_emitted, state: Arc::from(value) });
+                self.groups
+                    .insert(GroupId(group_id.into()), Group { end_ms, is_emitted, state: Arc::from(value) });
             }
             ((b'j', mut id), value) => {
                 let (side, time_ms, number) =
@@ -209,8 +211,10 @@ pub(super) async fn read_status(client: &Client, topic: &str) -> Result<(ViewPro
         let on_record = |record: Record| {
             match (record.key.as_deref(), &record.value) {
                 (Some(b"p"), Some(value)) => {
-                    (position, error) =
-                        (serde_json::from_slice(value).map_err(|_| invalid_record_error(topic, &record))?, None)
+                    (position, error) = (
+                        serde_json::from_slice(value).map_err(|_| invalid_record_error(topic, &record))?,
+                        None,
+                    )
                 }
                 (Some(b"e"), Some(value)) => error = Some(String::from_utf8_lossy(value).into_owned()),
                 _ => {}
@@ -233,7 +237,8 @@ async fn read_range(
     mut offsets: std::ops::Range<i64>,
     mut on_record: impl FnMut(Record) -> Result<()>,
 ) -> Result<()> {
-    let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, [(partition, offsets.start)].into());
+    let mut fetcher =
+        Fetcher::new(client.apart(), Isolation::ReadCommitted, [(partition, offsets.start)].into());
     while !offsets.is_empty() {
         for fetched in fetcher.poll().await.map_err(broker_error)? {
             offsets.start = fetched.next;

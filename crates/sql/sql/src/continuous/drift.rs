@@ -53,7 +53,8 @@ pub(super) fn operations(plan: &LogicalPlan) -> Result<Vec<String>> {
     plan.apply_with_subqueries(|node| {
         let schema = merge_schema(&node.inputs());
         if let LogicalPlan::Join(join) = node {
-            descriptions.extend(join.on.iter().map(|(key, _)| type_class(&type_of(key, &schema)).to_string()));
+            descriptions
+                .extend(join.on.iter().map(|(key, _)| type_class(&type_of(key, &schema)).to_string()));
         }
         node.apply_expressions(|expr| {
             expr.apply(|expr| {

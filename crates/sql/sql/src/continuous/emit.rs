@@ -18,8 +18,8 @@ use klamm_sql_core::{as_text, windows::START};
 use super::{
     Emit,
     checkpoint::group_record,
-    folding::{GroupChanges, GroupByRole, window_starts},
-    grouping::{Group, Groups, GroupId},
+    folding::{GroupByRole, GroupChanges, window_starts},
+    grouping::{Group, GroupId, Groups},
     pipeline::GroupByPlan,
     results,
     tombstones::take_source_positions,
@@ -148,7 +148,8 @@ impl StepOutput {
 impl GroupByPlan {
     async fn results(&self, groups: &[(GroupId, Group)]) -> Result<GroupResults> {
         let (keys, roles) = (self.aggregator.keys(groups)?, &self.aggregator.roles);
-        let window = roles.iter().any(|role| *role != GroupByRole::Key).then(|| (START, window_starts(groups)));
+        let window =
+            roles.iter().any(|role| *role != GroupByRole::Key).then(|| (START, window_starts(groups)));
         let named = self.names.iter().zip(&keys).zip(roles).filter(|(_, role)| **role == GroupByRole::Key);
         let named: Vec<_> =
             window.into_iter().chain(named.map(|((name, key), _)| (&**name, Arc::clone(key)))).collect();
@@ -158,8 +159,10 @@ impl GroupByPlan {
             // Encode floats as text, because JSON would write null for NaN and both infinities.
             Format::Json.encode(&as_text(&RecordBatch::try_from_iter(named)?, DataType::is_floating)?)?
         };
-        let mut records: Vec<_> =
-            record_keys.into_iter().map(|name| (Record { key: name.value, ..Record::default() }, None)).collect();
+        let mut records: Vec<_> = record_keys
+            .into_iter()
+            .map(|name| (Record { key: name.value, ..Record::default() }, None))
+            .collect();
 
         let numbers = Arc::new(UInt32Array::from_iter_values(0..groups.len() as u32));
         let input = RecordBatch::try_new(

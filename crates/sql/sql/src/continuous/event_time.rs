@@ -50,8 +50,10 @@ impl EventTime {
 
     /// Returns the event time of each row, in milliseconds. `rows` must include the columns that the expression reads.
     pub(super) fn millis(&self, rows: &RecordBatch) -> Result<Vec<Option<i64>>> {
-        let times =
-            self.expr.evaluate(&project_by_name(rows, self.decoder.schema())?)?.into_array(rows.num_rows())?;
+        let times = self
+            .expr
+            .evaluate(&project_by_name(rows, self.decoder.schema())?)?
+            .into_array(rows.num_rows())?;
         Ok(event_times(&times)?.iter().map(|nanos| Some(nanos? / 1_000_000)).collect())
     }
 
@@ -67,8 +69,12 @@ pub(super) fn strip_time_casts<'a>(time: &'a Expr, schema: &DFSchema) -> &'a Exp
             if unit != TimeUnit::Second && matches!(zone.as_deref(), None | Some("+00:00" | "UTC")))
     };
     match time {
-        Expr::Cast(cast) if is_utc_subsecond(time) && is_utc_subsecond(&cast.expr) => strip_time_casts(&cast.expr, schema),
-        Expr::ScalarFunction(call) if call.name() == "clamped_nanoseconds" => strip_time_casts(&call.args[0], schema),
+        Expr::Cast(cast) if is_utc_subsecond(time) && is_utc_subsecond(&cast.expr) => {
+            strip_time_casts(&cast.expr, schema)
+        }
+        Expr::ScalarFunction(call) if call.name() == "clamped_nanoseconds" => {
+            strip_time_casts(&call.args[0], schema)
+        }
         other => other,
     }
 }

@@ -25,7 +25,7 @@ use klamm_sql_core::windows::WindowShape;
 
 use super::{
     drift,
-    grouping::{Group, Groups, GroupId},
+    grouping::{Group, GroupId, Groups},
 };
 
 /// The number of rows that are passed to the accumulators at a time. This bounds memory, since hopping windows duplicate rows.
@@ -106,7 +106,11 @@ impl Aggregator {
 
     /// Converts the groups of `old` to this aggregator's state types. Returns an empty list if the types are equal, and `None` if an
     /// integer would lose precision.
-    pub(super) fn convert_groups(&self, old: &Self, groups: &Groups) -> Result<Option<Vec<(GroupId, Group)>>> {
+    pub(super) fn convert_groups(
+        &self,
+        old: &Self,
+        groups: &Groups,
+    ) -> Result<Option<Vec<(GroupId, Group)>>> {
         if self.states.types == old.states.types {
             return Ok(Some(Vec::new()));
         }
@@ -118,16 +122,23 @@ impl Aggregator {
             *column = cast(column, to)?;
         }
         let states = self.states.encode(columns, groups.len())?;
-        let converted = groups
-            .iter()
-            .zip(&states)
-            .map(|((group_id, group), state)| (group_id.clone(), Group { state: state.data().into(), ..*group }));
+        let converted = groups.iter().zip(&states).map(|((group_id, group), state)| {
+            (group_id.clone(), Group { state: state.data().into(), ..*group })
+        });
         Ok(Some(converted.collect()))
     }
 
-    pub(super) fn fold(&self, groups: &Groups, rows: &RecordBatch, watermark_ms: i64) -> Result<GroupChanges> {
+    pub(super) fn fold(
+        &self,
+        groups: &Groups,
+        rows: &RecordBatch,
+        watermark_ms: i64,
+    ) -> Result<GroupChanges> {
         let of_role = |is_key| {
-            self.roles.iter().zip(rows.columns()).filter(move |(role, _)| (**role == GroupByRole::Key) == is_key)
+            self.roles
+                .iter()
+                .zip(rows.columns())
+                .filter(move |(role, _)| (**role == GroupByRole::Key) == is_key)
         };
         let keys = self
             .keys
@@ -144,8 +155,10 @@ impl Aggregator {
         }
         // An accumulator must not learn of a group before its first row, or the group's sum would be 0 instead of NULL.
         let mut count = assignment.existing.last().map_or(0, |(number, ..)| number + 1);
-        let mut accumulators =
-            self.restore_accumulators(assignment.existing.iter().map(|(number, _, group)| (*number, group)), count)?;
+        let mut accumulators = self.restore_accumulators(
+            assignment.existing.iter().map(|(number, _, group)| (*number, group)),
+            count,
+        )?;
         for chunk in assignment.rows.chunks(CHUNK_ROWS) {
             let (picked, numbers): (Vec<_>, Vec<_>) = chunk.iter().copied().unzip();
             count = numbers.iter().fold(count, |count, number| count.max(number + 1));
@@ -200,7 +213,8 @@ impl Aggregator {
 
     /// Returns one column for each aggregate, with a row for each group.
     pub(super) fn values(&self, groups: &[(GroupId, Group)]) -> Result<Vec<ArrayRef>> {
-        let accumulators = self.restore_accumulators(groups.iter().map(|(_, group)| group).enumerate(), groups.len())?;
+        let accumulators =
+            self.restore_accumulators(groups.iter().map(|(_, group)| group).enumerate(), groups.len())?;
         accumulators.into_iter().map(|mut accumulator| accumulator.evaluate(EmitTo::All)).collect()
     }
 

@@ -105,7 +105,9 @@ impl Groups {
     }
 
     pub(super) fn remove(&mut self, group_id: &GroupId) -> Option<Group> {
-        self.open.remove(group_id).inspect(|old| self.bytes -= group_id.0.len() + GROUP_OVERHEAD_BYTES + old.state.len())
+        self.open
+            .remove(group_id)
+            .inspect(|old| self.bytes -= group_id.0.len() + GROUP_OVERHEAD_BYTES + old.state.len())
     }
 
     /// Removes and returns the groups whose windows are complete, ordered by window end.
@@ -114,8 +116,10 @@ impl Groups {
             return Vec::new();
         }
         let mut closed: Vec<_> = self.open.extract_if(.., |_, group| group.end_ms <= watermark_ms).collect();
-        self.bytes -=
-            closed.iter().map(|(group_id, group)| group_id.0.len() + GROUP_OVERHEAD_BYTES + group.state.len()).sum::<usize>();
+        self.bytes -= closed
+            .iter()
+            .map(|(group_id, group)| group_id.0.len() + GROUP_OVERHEAD_BYTES + group.state.len())
+            .sum::<usize>();
         self.first_end_ms = self.open.values().map(|group| group.end_ms).min().unwrap_or(i64::MAX);
         closed.sort_by_key(|(_, group)| group.end_ms);
         closed
@@ -151,9 +155,9 @@ impl Groups {
             for (start_ms, end_ms) in windows(time_ms) {
                 let number = *numbers.entry((key, start_ms)).or_insert_with(|| {
                     let (number, group_id) = (assignment.groups.len(), GroupId::new(key, start_ms));
-                    assignment
-                        .existing
-                        .extend(self.open.get(&group_id).map(|group| (number, group_id.clone(), group.clone())));
+                    assignment.existing.extend(
+                        self.open.get(&group_id).map(|group| (number, group_id.clone(), group.clone())),
+                    );
                     assignment.groups.push((group_id, end_ms));
                     number
                 });
@@ -175,9 +179,12 @@ impl Groups {
         for key_rows in sorted.chunk_by(|a, b| a.0 == b.0) {
             let key = key_rows[0].0;
             let open = self.open.range(GroupId::new(key, i64::MIN)..GroupId::new(key, i64::MAX));
-            let mut parts: Vec<_> =
-                open.map(|(group_id, group)| (group_id.parts().1, group.end_ms, Part::Open(group_id, group))).collect();
-            parts.extend(key_rows.iter().map(|&(_, time_ms, row)| (time_ms, time_ms + gap_ms, Part::Row(row))));
+            let mut parts: Vec<_> = open
+                .map(|(group_id, group)| (group_id.parts().1, group.end_ms, Part::Open(group_id, group)))
+                .collect();
+            parts.extend(
+                key_rows.iter().map(|&(_, time_ms, row)| (time_ms, time_ms + gap_ms, Part::Row(row))),
+            );
             parts.sort_by_key(|(start_ms, ..)| *start_ms);
             // Replace each part's end with the running maximum, which is the end of its session so far.
             (1..parts.len()).for_each(|at| parts[at].1 = parts[at].1.max(parts[at - 1].1));
@@ -213,8 +220,10 @@ mod tests {
     ) -> (Vec<(i64, i64)>, usize) {
         let mut groups = Groups::default();
         for &(start_ms, end_ms) in open {
-            groups
-                .insert(GroupId::new(b"k", start_ms), Group { end_ms, is_emitted: false, state: Arc::default() });
+            groups.insert(
+                GroupId::new(b"k", start_ms),
+                Group { end_ms, is_emitted: false, state: Arc::default() },
+            );
         }
         let rows: Vec<_> = times.iter().map(|time| (&b"k"[..], *time)).collect();
         let assignment = groups.assign(Some(shape), &rows, watermark_ms);

@@ -27,10 +27,10 @@ use datafusion::{
 };
 use klamm_sql_core::functions::event_times;
 
-pub(super) use self::buffers::{JoinBuffers, BufferedRow, RowId};
+pub(super) use self::buffers::{BufferedRow, JoinBuffers, RowId};
 use super::{
     folding::{RowCodec, normalize_zero},
-    lineage::{joins_topics, in_topic_columns},
+    lineage::{in_topic_columns, joins_topics},
     stage::Stage,
 };
 
@@ -82,16 +82,19 @@ impl Join {
         };
         let equal = join.on.iter().map(|(left, right)| left.clone().eq(right.clone()));
         let condition = conjunction(equal.chain(join.filter.clone())).unwrap_or(lit(true));
-        let bound = bound::time_bound(join, &condition).ok_or_else(|| plan_datafusion_err!("{TIME_BOUND_REQUIRED}"))?;
+        let bound = bound::time_bound(join, &condition)
+            .ok_or_else(|| plan_datafusion_err!("{TIME_BOUND_REQUIRED}"))?;
         let keys = bound::keys(join, &condition);
 
         let fields = join.schema.fields().iter().enumerate();
-        let all_columns =
-            Schema::new(Vec::from_iter(fields.map(|(index, field)| Field::clone(field).with_name(column_name(index)))));
+        let all_columns = Schema::new(Vec::from_iter(
+            fields.map(|(index, field)| Field::clone(field).with_name(column_name(index))),
+        ));
         let build_plan = |feed| {
             let named = join.schema.iter().enumerate();
-            let named = named
-                .map(|(index, (table, field))| ident(column_name(index)).alias_qualified(table.cloned(), field.name()));
+            let named = named.map(|(index, (table, field))| {
+                ident(column_name(index)).alias_qualified(table.cloned(), field.name())
+            });
             let joined = LogicalPlanBuilder::scan("__joined", feed, None)?.project(named)?.build()?;
             let replace = |node: LogicalPlan| {
                 Ok(if joins_topics(&node) { Transformed::yes(joined.clone()) } else { Transformed::no(node) })
@@ -104,7 +107,8 @@ impl Join {
             used.insert(join.schema.index_of_column(column)?);
         }
         let used = Vec::from_iter(used);
-        let (left, right) = used.split_at(used.partition_point(|index| *index < join.left.schema().fields().len()));
+        let (left, right) =
+            used.split_at(used.partition_point(|index| *index < join.left.schema().fields().len()));
 
         let mut sides = Vec::new();
         for (side, (input, used)) in [(&join.left, left), (&join.right, right)].into_iter().enumerate() {
@@ -120,14 +124,18 @@ impl Join {
                 time,
                 match_delay_ms_max: bound.match_delay_ms_max[side],
                 is_preserved: are_preserved[side],
-                columns: RowCodec::new(used.iter().map(|index| all_columns.field(*index).data_type().clone()).collect())?,
+                columns: RowCodec::new(
+                    used.iter().map(|index| all_columns.field(*index).data_type().clone()).collect(),
+                )?,
             });
         }
         let named = used.iter().map(|index| join.schema.qualified_field(*index));
         let named = named.map(|(table, field)| (table.cloned(), Arc::clone(field))).collect();
         let join = Self {
             sides: sides.try_into().ok().expect("a join has two sides"),
-            keys: RowCodec::new(keys.iter().map(|[key, _]| key.get_type(&join.schema)).collect::<Result<_>>()?)?,
+            keys: RowCodec::new(
+                keys.iter().map(|[key, _]| key.get_type(&join.schema)).collect::<Result<_>>()?,
+            )?,
             schema: Arc::new(all_columns.project(&used)?),
             condition: state
                 .create_physical_expr(condition, &DFSchema::new_with_metadata(named, Default::default())?)?,
@@ -160,12 +168,15 @@ impl Join {
             self.join_and_buffer(buffers, side, &rows, &mut emit)?;
         }
         for (side_index, side) in (0..2).zip(&self.sides) {
-            let expired =
-                watermark_ms.map(|ms| buffers.expire(side_index, ms - side.match_delay_ms_max)).unwrap_or_default();
-            let unmatched: Vec<_> = expired.iter().filter(|row| side.is_preserved && !row.is_matched).collect();
+            let expired = watermark_ms
+                .map(|ms| buffers.expire(side_index, ms - side.match_delay_ms_max))
+                .unwrap_or_default();
+            let unmatched: Vec<_> =
+                expired.iter().filter(|row| side.is_preserved && !row.is_matched).collect();
             if !unmatched.is_empty() {
                 let mut both = self.sides.each_ref().map(|side| side.nulls(unmatched.len()));
-                both[usize::from(side_index)] = side.columns.decode(unmatched.iter().map(|row| &*row.columns))?;
+                both[usize::from(side_index)] =
+                    side.columns.decode(unmatched.iter().map(|row| &*row.columns))?;
                 emit(self.joined_batch(both, unmatched.len())?)?;
             }
         }
@@ -193,12 +204,18 @@ impl Join {
                 continue;
             }
             let (key, time_ms) = (Arc::from(keys.row(row).data()), nanos / 1_000_000);
-            let new =
-                BufferedRow { key: Arc::clone(&key), columns: columns.row(row).data().into(), is_matched: false };
+            let new = BufferedRow {
+                key: Arc::clone(&key),
+                columns: columns.row(row).data().into(),
+                is_matched: false,
+            };
             let id = buffers.add(side_index, time_ms, new);
             if has_key {
-                let partners =
-                    buffers.find(1 - side_index, &key, time_ms - other.match_delay_ms_max..=time_ms + side.match_delay_ms_max);
+                let partners = buffers.find(
+                    1 - side_index,
+                    &key,
+                    time_ms - other.match_delay_ms_max..=time_ms + side.match_delay_ms_max,
+                );
                 pairs.extend(partners.map(|partner| [id.min(partner), id.max(partner)]));
             }
             if pairs.len() >= CHUNK_PAIRS {
@@ -215,7 +232,9 @@ impl Join {
         };
         let rows = self.joined_batch([decode_side(0)?, decode_side(1)?], pairs.len())?;
         let is_match = self.condition.evaluate(&rows)?.into_array(pairs.len())?;
-        for (pair, _) in pairs.iter().zip(is_match.as_boolean()).filter(|(_, is_match)| *is_match == Some(true)) {
+        for (pair, _) in
+            pairs.iter().zip(is_match.as_boolean()).filter(|(_, is_match)| *is_match == Some(true))
+        {
             let preserved = pair.iter().zip(&self.sides).filter(|(_, side)| side.is_preserved);
             preserved.for_each(|(id, _)| buffers.mark_matched(*id));
         }

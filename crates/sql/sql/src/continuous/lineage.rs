@@ -43,7 +43,9 @@ pub(super) fn joins_topics(plan: &LogicalPlan) -> bool {
 /// Rewrites an expression over the plan's output in terms of the topic's columns. Returns `None` if it depends on more than the record.
 /// Above a join of two topics, each column is qualified with the number of its side.
 pub(super) fn in_topic_columns(expr: &Expr, plan: &LogicalPlan) -> Option<Expr> {
-    replace_columns(expr.clone().unalias(), |column| column_origin(plan, plan.schema().maybe_index_of_column(&column)?))
+    replace_columns(expr.clone().unalias(), |column| {
+        column_origin(plan, plan.schema().maybe_index_of_column(&column)?)
+    })
 }
 
 /// Replaces each column in `expr` with the result of `replace`. Returns `None` if any column has no replacement.

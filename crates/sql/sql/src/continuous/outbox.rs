@@ -65,7 +65,8 @@ impl Outbox {
             }
         }
         for rows in &output.rows {
-            let rows_per_record = rows.num_rows().div_ceil(slice_bytes(rows) / RESULTS_RECORD_BYTES + 1).max(1);
+            let rows_per_record =
+                rows.num_rows().div_ceil(slice_bytes(rows) / RESULTS_RECORD_BYTES + 1).max(1);
             for first in (0..rows.num_rows()).step_by(rows_per_record) {
                 let part = rows.slice(first, rows_per_record.min(rows.num_rows() - first));
                 *sequence += 1;
@@ -81,7 +82,9 @@ impl Outbox {
         let (scope, table, started) =
             (Arc::clone(&self.scope), Arc::clone(&self.table), self.scope.shared.env.clock.monotonic());
         if self.pending.is_empty() {
-            if started > self.next_write + results::HISTORY_RETENTION && !std::mem::replace(&mut self.is_vacuumed, true) {
+            if started > self.next_write + results::HISTORY_RETENTION
+                && !std::mem::replace(&mut self.is_vacuumed, true)
+            {
                 tokio::spawn(table.vacuum_and_compact(Arc::new(scope.context.state())));
             }
         } else if self.write_task.is_empty() && (started >= self.next_write || self.is_full()) {

@@ -29,8 +29,8 @@ use super::{
     drift,
     event_time::{EventTime, strip_event_time},
     folding::{Aggregator, GroupByRole},
-    join::{TIME_BOUND_REQUIRED, Join},
-    lineage::{append_topic_columns, has_topic, is_topic, joins_topics, in_topic_columns, scans},
+    join::{Join, TIME_BOUND_REQUIRED},
+    lineage::{append_topic_columns, has_topic, in_topic_columns, is_topic, joins_topics, scans},
     stage::Stage,
     tombstones,
 };
@@ -98,7 +98,9 @@ impl Pipeline {
         })?;
         let operations = drift::operations(&coerced)?;
         let truncation_warnings = Arc::default();
-        let (state, plan) = storable(lossless::check_new_table(DataFrame::new(state, plan), &truncation_warnings)?)?.into_parts();
+        let (state, plan) =
+            storable(lossless::check_new_table(DataFrame::new(state, plan), &truncation_warnings)?)?
+                .into_parts();
         let state = Arc::new(state);
         check_functions(&plan)?;
 
@@ -147,7 +149,11 @@ impl Pipeline {
                     None => tombstones::plan(&state, &rows, topic.schema()).await?,
                     Some(_) => None,
                 };
-                let rows = if tombstones.is_some() { append_topic_columns(rows, &tombstones::SOURCE_POSITION_COLUMNS)? } else { rows };
+                let rows = if tombstones.is_some() {
+                    append_topic_columns(rows, &tombstones::SOURCE_POSITION_COLUMNS)?
+                } else {
+                    rows
+                };
                 (None, Stage::over_topic(&state, topic.schema(), rows).await?, tombstones)
             }
             _ => return plan_err!("{TIME_BOUND_REQUIRED}"),
@@ -222,7 +228,9 @@ fn window_lag_ms(join: &Join, shape: WindowShape, time: &Expr) -> Result<i64> {
 impl GroupByPlan {
     /// Returns the event time of the window, as an expression over the topic's columns.
     fn window_time(&self, aggregate: &Aggregate) -> Result<Option<Expr>> {
-        let Some(at) = self.aggregator.roles.iter().position(|role| *role != GroupByRole::Key) else { return Ok(None) };
+        let Some(at) = self.aggregator.roles.iter().position(|role| *role != GroupByRole::Key) else {
+            return Ok(None);
+        };
         match in_topic_columns(&aggregate.group_expr[at], &aggregate.input) {
             None => plan_err!("the time of a window must come from the topic's records"),
             time => Ok(time),
@@ -288,15 +296,17 @@ impl GroupByPlan {
             let named = aggregate.schema.iter().enumerate().map(|(index, (table, field))| {
                 ident(name(index)).alias_qualified(table.cloned(), field.name())
             });
-            let groups =
-                LogicalPlanBuilder::scan("__groups", feed, None)?.project(named.chain([ident(GROUP_NUMBER_COLUMN)]))?;
+            let groups = LogicalPlanBuilder::scan("__groups", feed, None)?
+                .project(named.chain([ident(GROUP_NUMBER_COLUMN)]))?;
             above
                 .iter()
                 .rev()
                 .try_fold(groups, |plan, node| match node {
                     LogicalPlan::Filter(filter) => plan.filter(filter.predicate.clone()),
                     LogicalPlan::SubqueryAlias(alias) => plan.alias(alias.alias.clone()),
-                    projection => plan.project(projection.expressions().into_iter().chain([ident(GROUP_NUMBER_COLUMN)])),
+                    projection => {
+                        plan.project(projection.expressions().into_iter().chain([ident(GROUP_NUMBER_COLUMN)]))
+                    }
                 })?
                 .build()
         };

@@ -52,9 +52,14 @@ pub(super) async fn create(table: &Delta, results: &Schema, emit: Emit) -> Resul
         .map(|field| Field::new(field.name(), field.data_type().clone(), true))
         .collect();
     if emit == Emit::Changes {
-        fields.extend([Field::new(KEY_COLUMN, DataType::Utf8, true), Field::new(OPEN_COLUMN, DataType::Boolean, true)]);
+        fields.extend([
+            Field::new(KEY_COLUMN, DataType::Utf8, true),
+            Field::new(OPEN_COLUMN, DataType::Boolean, true),
+        ]);
     }
-    table.create(&Schema::new(fields), (emit == Emit::Changes).then_some(OPEN_COLUMN), HISTORY_RETENTION).await
+    table
+        .create(&Schema::new(fields), (emit == Emit::Changes).then_some(OPEN_COLUMN), HISTORY_RETENTION)
+        .await
 }
 
 pub(super) async fn read(scope: &Scope, view: &View) -> Result<Arc<dyn TableProvider>> {
@@ -128,8 +133,10 @@ pub(super) fn change_rows(
     }
     columns.push((KEY_COLUMN, to_text_array(groups.iter().map(|(record, _)| record.key.as_deref()))));
     columns.push((OPEN_COLUMN, Arc::new(BooleanArray::from(vec![are_open; groups.len()]))));
-    columns
-        .push((DELETED_COLUMN, Arc::new(groups.iter().map(|(_, row)| Some(row.is_none())).collect::<BooleanArray>())));
+    columns.push((
+        DELETED_COLUMN,
+        Arc::new(groups.iter().map(|(_, row)| Some(row.is_none())).collect::<BooleanArray>()),
+    ));
     Ok(RecordBatch::try_from_iter_with_nullable(
         columns.into_iter().map(|(name, column)| (name, column, true)),
     )?)
@@ -160,15 +167,23 @@ async fn write_to(
     if emit == Emit::Final {
         return Ok(append(table, scope.context.read_batch(rows)?, commit).await.map(drop)?);
     }
-    let matches_row = target_column(OPEN_COLUMN).eq(lit(true)).and(target_column(KEY_COLUMN).eq(source_column(KEY_COLUMN)));
-    Ok(upsert(table, scope.context.read_batch(last_of_each_key(&rows)?)?, matches_row, source_column(DELETED_COLUMN), commit)?
-        .await
-        .map(drop)?)
+    let matches_row =
+        target_column(OPEN_COLUMN).eq(lit(true)).and(target_column(KEY_COLUMN).eq(source_column(KEY_COLUMN)));
+    Ok(upsert(
+        table,
+        scope.context.read_batch(last_of_each_key(&rows)?)?,
+        matches_row,
+        source_column(DELETED_COLUMN),
+        commit,
+    )?
+    .await
+    .map(drop)?)
 }
 
 fn last_of_each_key(rows: &RecordBatch) -> Result<RecordBatch> {
     let mut seen = HashSet::new();
-    let mut is_last: Vec<_> = rows[KEY_COLUMN].as_string::<i32>().iter().rev().map(|key| seen.insert(key)).collect();
+    let mut is_last: Vec<_> =
+        rows[KEY_COLUMN].as_string::<i32>().iter().rev().map(|key| seen.insert(key)).collect();
     is_last.reverse();
     Ok(filter_record_batch(rows, &is_last.into())?)
 }

@@ -21,9 +21,9 @@ use super::{
     backlog::Backlog,
     checkpoint::{Checkpoint, position_record, row_record},
     emit::StepOutput,
-    view_name,
     outbox::Outbox,
     pipeline::Pipeline,
+    view_name,
 };
 use crate::{
     ErrorKind,
@@ -117,7 +117,8 @@ impl Runner {
     }
 
     async fn step(&mut self, records: Records) -> Result<()> {
-        let (mut output, previous_watermark_ms) = (StepOutput::default(), self.checkpoint.position.watermark.ms());
+        let (mut output, previous_watermark_ms) =
+            (StepOutput::default(), self.checkpoint.position.watermark.ms());
         let mut intake = self.decode_step_input(records, &mut output).await?;
         let stop = intake.stop_reason.take();
         if stop.is_none() {
@@ -135,7 +136,12 @@ impl Runner {
 
     /// Runs the step's rows through the pipeline. `previous_watermark_ms` is the watermark against which the rows were checked for
     /// lateness.
-    async fn process(&mut self, mut intake: StepInput, previous_watermark_ms: Option<i64>, output: &mut StepOutput) -> Result<()> {
+    async fn process(
+        &mut self,
+        mut intake: StepInput,
+        previous_watermark_ms: Option<i64>,
+        output: &mut StepOutput,
+    ) -> Result<()> {
         let Self { view, pipeline, checkpoint, memory, .. } = self;
         let Checkpoint { position, groups, buffers, .. } = checkpoint;
         let input = match &pipeline.join {
@@ -155,8 +161,11 @@ impl Runner {
                     output.add_in_order(rows, Some(stage.run(intake.tombstones).await?))?
                 }
                 (Some(grouped), _) => {
-                    let folded =
-                        grouped.aggregator.fold(groups, &rows, previous_watermark_ms.map_or(i64::MIN, window_watermark))?;
+                    let folded = grouped.aggregator.fold(
+                        groups,
+                        &rows,
+                        previous_watermark_ms.map_or(i64::MIN, window_watermark),
+                    )?;
                     output.add_changed(grouped, view.emit, groups, folded).await?;
                 }
             }
@@ -166,13 +175,15 @@ impl Runner {
         }
         position.has_cut_times |= !pipeline.truncation_warnings.texts().is_empty();
         position.written += output.records.len();
-        (checkpoint.position.state_rows, checkpoint.position.state_bytes) = (checkpoint.len(), checkpoint.bytes());
+        (checkpoint.position.state_rows, checkpoint.position.state_bytes) =
+            (checkpoint.len(), checkpoint.bytes());
         memory.try_resize(checkpoint.bytes())
     }
 
     async fn commit(&mut self, mut output: StepOutput, is_stopping: bool) -> Result<()> {
         self.outbox.queue(&mut self.checkpoint.position.sequence, &mut output).await?;
-        let progress = Some((self.checkpoint.position.offsets.clone(), self.checkpoint.position.watermark.ms()));
+        let progress =
+            Some((self.checkpoint.position.offsets.clone(), self.checkpoint.position.watermark.ms()));
         if output.state.is_empty() && progress == self.committed && !is_stopping {
             return Ok(());
         }

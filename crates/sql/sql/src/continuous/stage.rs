@@ -61,7 +61,14 @@ impl Stage {
                     (provider_as_source(table.clone()), None, Vec::new());
             }
         })?;
-        Ok(Self { state: Arc::clone(state), plan, feed, table_memory, columns_read, joins_tables: !loaded.is_empty() })
+        Ok(Self {
+            state: Arc::clone(state),
+            plan,
+            feed,
+            table_memory,
+            columns_read,
+            joins_tables: !loaded.is_empty(),
+        })
     }
 
     /// Creates a stage in which the step's rows replace the plan's topic, whose schema is `topic`.
@@ -134,7 +141,8 @@ impl TableProvider for StepTable {
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let schema = project_schema(&self.schema, projection)?;
-        let rows = self.rows.lock().iter().map(|rows| project_by_name(rows, &schema)).collect::<Result<_>>()?;
+        let rows =
+            self.rows.lock().iter().map(|rows| project_by_name(rows, &schema)).collect::<Result<_>>()?;
         Ok(MemorySourceConfig::try_new_exec(&[rows], schema, None)?)
     }
 }

@@ -27,7 +27,11 @@ use crate::{Access, Error, ViewMetrics, error::broker_error, scope::Scope};
 impl ViewProgress {
     /// Returns the metrics of the view with this id.
     pub(super) fn metrics(&self, id: &str) -> ViewMetrics {
-        ViewMetrics { name: view_name(id).to_owned(), late: self.late as u64, undecoded: self.undecoded as u64 }
+        ViewMetrics {
+            name: view_name(id).to_owned(),
+            late: self.late as u64,
+            undecoded: self.undecoded as u64,
+        }
     }
 }
 
@@ -49,7 +53,11 @@ impl View {
             let starts = client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)?;
             let ends = client.offsets(&partitions, At::Latest, true).await.map_err(broker_error)?;
             let lag = ends.iter().map(|(partition, end)| {
-                end - position.offsets.get(&self.partition_number(partition)).map_or(0, |next| *next).max(starts[partition])
+                end - position
+                    .offsets
+                    .get(&self.partition_number(partition))
+                    .map_or(0, |next| *next)
+                    .max(starts[partition])
             });
             let state = match (self.is_paused, &error) {
                 (true, _) => "paused",

@@ -43,7 +43,9 @@ pub(super) async fn plan(
     while let Some(plan) = node {
         if let LogicalPlan::Filter(filter) = plan {
             let all = split_conjunction(&filter.predicate).into_iter();
-            conditions.extend(all.filter_map(|one| in_topic_columns(one, &filter.input)).filter(uses_only_hidden_columns));
+            conditions.extend(
+                all.filter_map(|one| in_topic_columns(one, &filter.input)).filter(uses_only_hidden_columns),
+            );
         }
         node = plan.inputs().into_iter().find(|input| has_topic(input));
     }

@@ -43,7 +43,12 @@ impl Watermark {
     }
 
     /// Records the event times of a partition's records.
-    pub(super) fn observe_times(&mut self, partition: i32, times_ms: impl Iterator<Item = i64>, wall_ms: i64) {
+    pub(super) fn observe_times(
+        &mut self,
+        partition: i32,
+        times_ms: impl Iterator<Item = i64>,
+        wall_ms: i64,
+    ) {
         let mut newest_ms = None;
         for ms in times_ms {
             if ms <= wall_ms + SKEW_MS_MAX {
@@ -96,7 +101,11 @@ impl Watermark {
     }
 
     /// Returns the partitions that are not idle, each with its latest event time, earliest first.
-    fn active_partitions(&self, partitions: impl Iterator<Item = i32>, idle: Duration) -> Vec<(Option<i64>, i32)> {
+    fn active_partitions(
+        &self,
+        partitions: impl Iterator<Item = i32>,
+        idle: Duration,
+    ) -> Vec<(Option<i64>, i32)> {
         let active = partitions.filter(|partition| {
             self.quiet.get(partition).is_none_or(|(since, until)| *until - *since < idle)
         });

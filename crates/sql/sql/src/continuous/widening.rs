@@ -9,7 +9,8 @@ use crate::{entry::Layout, topic::hidden};
 /// Returns `layout` with its column types widened to hold `value` too. New fields are not added.
 pub(super) fn widen_layout(layout: &Layout, value: Option<&[u8]>) -> Layout {
     let mut wider = layout.widened(value.into_iter());
-    let widened_column = |old: &(String, String)| wider.columns.iter().find(|new| new.0 == old.0).unwrap_or(old).clone();
+    let widened_column =
+        |old: &(String, String)| wider.columns.iter().find(|new| new.0 == old.0).unwrap_or(old).clone();
     wider.columns = layout.columns.iter().map(widened_column).collect();
     wider
 }

@@ -235,7 +235,8 @@ pub(super) fn fields(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
 
 /// Looks up a field by name. It falls back to a case-insensitive match, because SQL folds declared names to lower case.
 pub(super) fn find_field<'a>(object: &RawObject<'a>, name: &str) -> Option<&'a RawValue> {
-    let ignoring_case = || object.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| value);
+    let ignoring_case =
+        || object.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| value);
     object.get(name).or_else(ignoring_case).copied()
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    connect::{self, RawObject, ConnectType, UncertainValue, find_field, variable_decimal},
+    connect::{self, ConnectType, RawObject, UncertainValue, find_field, variable_decimal},
     shape::{SchemaColumn, Shape},
     unseen::UnseenFields,
 };
@@ -150,11 +150,15 @@ impl Parser {
         }
         let schema: Value = serde_json::from_str(text).unwrap_or_default();
         let after = connect::fields(&schema).filter(|(name, _)| *name == "after");
-        let columns =
-            after.flat_map(|(_, after)| connect::fields(after)).enumerate().map(|(ordinal, (name, field))| {
+        let columns = after.flat_map(|(_, after)| connect::fields(after)).enumerate().map(
+            |(ordinal, (name, field))| {
                 let has_default = !field["default"].is_null() || field["optional"] == false;
-                (name.to_owned(), SchemaColumn { ordinal, kind: ConnectType::from_schema(field), has_default })
-            });
+                (
+                    name.to_owned(),
+                    SchemaColumn { ordinal, kind: ConnectType::from_schema(field), has_default },
+                )
+            },
+        );
         let columns: BTreeMap<_, _> = columns.collect();
         columns.iter().for_each(|(name, column)| self.shape.describe(name, column));
         if self.schemas.len() == CACHED_SCHEMAS_MAX {
@@ -209,7 +213,8 @@ fn cell(value: &RawValue, plain: impl FnOnce(&str) -> Result<String, UncertainVa
 /// bytes; in a map, it is the only entry.
 fn is_placeholder(json: &str) -> bool {
     let [text, ..] = PLACEHOLDERS;
-    let inner = json.trim_matches(|character: char| "[]{}\"\\".contains(character) || character.is_ascii_whitespace());
+    let inner = json
+        .trim_matches(|character: char| "[]{}\"\\".contains(character) || character.is_ascii_whitespace());
     let is_entry = || inner.split(':').map(|part| part.trim_matches(['"', '\\', ' '])).eq([text, text]);
     let is_bytes = || {
         inner

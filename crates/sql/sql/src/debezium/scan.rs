@@ -31,7 +31,8 @@ use super::{
 use crate::{ErrorKind, streamed::StreamSource, topic::hidden};
 
 /// The columns of the topic that a scan reads.
-pub(super) const TOPIC_COLUMNS: [&str; 5] = ["key", "value", hidden::PARTITION, hidden::OFFSET, hidden::TIMESTAMP];
+pub(super) const TOPIC_COLUMNS: [&str; 5] =
+    ["key", "value", hidden::PARTITION, hidden::OFFSET, hidden::TIMESTAMP];
 
 /// One scan of a Debezium table.
 pub(super) struct Scan {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use datafusion::arrow::datatypes::{DataType, Field, Fields};
 use klamm_sql_core::{infer::Inference, number::decimal_type};
 
-use super::connect::{Digits, ConnectType, UncertainValue, base64};
+use super::connect::{ConnectType, Digits, UncertainValue, base64};
 
 /// The maximum number of columns in a table, as in PostgreSQL.
 pub(super) const COLUMNS_MAX: usize = 1600;
@@ -116,7 +116,8 @@ impl Shape {
         let Some(column) = self.columns.get(name) else { return Vec::new() };
         let (subject, types) = (format!("the column {name} of {table}"), column.types(false));
         let inference = column.inference.as_ref().and_then(|inference| inference.field("v"));
-        let mut remarks = inference.map(|inference| inference.text_fallback_warnings(&subject)).unwrap_or_default();
+        let mut remarks =
+            inference.map(|inference| inference.text_fallback_warnings(&subject)).unwrap_or_default();
         if types.len() > 1 && column.data_type(false) == DataType::Utf8 {
             let types: Vec<_> = types.iter().map(ToString::to_string).collect();
             remarks.push(format!("{subject} is text, since its events have the types {}", types.join(", ")));

@@ -47,14 +47,21 @@ impl Properties {
     }
 
     /// Describes the parts of an index that let a scan with these filters skip rows. Returns `None` if the index does not help.
-    pub(crate) fn method_for_filters(&self, index: &Index, schema: &Schema, filters: &[Expr]) -> Option<&'static str> {
+    pub(crate) fn method_for_filters(
+        &self,
+        index: &Index,
+        schema: &Schema,
+        filters: &[Expr],
+    ) -> Option<&'static str> {
         let is_narrowed = |column: &str, is_sorted: bool| {
             let is_served =
                 |ranges: &[Operator]| filters.iter().any(|filter| restricts_column(filter, column, ranges));
             match schema.field_with_name(column) {
                 _ if !is_sorted => is_served(&[]),
                 // Require both bounds for floats: an open-ended range may include NaN, which Parquet's statistics omit.
-                Ok(field) if field.data_type().is_floating() => is_served(&UPPER_BOUND_OPERATORS) && is_served(&LOWER_BOUND_OPERATORS),
+                Ok(field) if field.data_type().is_floating() => {
+                    is_served(&UPPER_BOUND_OPERATORS) && is_served(&LOWER_BOUND_OPERATORS)
+                }
                 _ => is_served(&[UPPER_BOUND_OPERATORS, LOWER_BOUND_OPERATORS].concat()),
             }
         };

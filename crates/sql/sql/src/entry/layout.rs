@@ -76,7 +76,9 @@ mod shared {
         inference.as_deref().serialize(serializer)
     }
 
-    pub(super) fn deserialize<'a, D: Deserializer<'a>>(deserializer: D) -> Result<Option<Arc<Inference>>, D::Error> {
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(
+        deserializer: D,
+    ) -> Result<Option<Arc<Inference>>, D::Error> {
         Ok(Option::<Inference>::deserialize(deserializer)?.map(Arc::new))
     }
 }

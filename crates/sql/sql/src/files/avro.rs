@@ -39,7 +39,9 @@ struct ContainerReader {
 
 pub(super) async fn fields(file: &File) -> Result<Fields> {
     let container = ContainerReader::open(file.clone()).await?;
-    let reader = ReaderBuilder::new().build(&container.header[..]).map_err(|error| invalid_avro_error(&file.name, error))?;
+    let reader = ReaderBuilder::new()
+        .build(&container.header[..])
+        .map_err(|error| invalid_avro_error(&file.name, error))?;
     let plain = |field: &Arc<Field>| match field.data_type() {
         DataType::Dictionary(_, symbols) => Field::new(field.name(), DataType::clone(symbols), true),
         other => Field::new(field.name(), other.clone(), true),

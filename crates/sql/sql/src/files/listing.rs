@@ -49,8 +49,8 @@ pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> R
     } else {
         "*"
     };
-    let pattern =
-        Pattern::new(wanted).map_err(|error| plan_datafusion_err!("{location} is not a valid glob: {}", error.msg))?;
+    let pattern = Pattern::new(wanted)
+        .map_err(|error| plan_datafusion_err!("{location} is not a valid glob: {}", error.msg))?;
     let matches = |path: &str| {
         let options = MatchOptions {
             require_literal_separator: true,

@@ -94,7 +94,9 @@ impl FileTable {
         if files.is_empty() {
             return Ok(None);
         }
-        let (reader, (file_fields, column_warnings)) = match Format::choose(&request, &mut files, &warnings).await? {
+        let (reader, (file_fields, column_warnings)) = match Format::choose(&request, &mut files, &warnings)
+            .await?
+        {
             Format::Parquet => {
                 let state = Box::new(scope.context.state());
                 let schemas =
@@ -104,12 +106,13 @@ impl FileTable {
                 (Reader::Parquet(schemas), columns)
             }
             Format::Avro => {
-                let schemas = join_requests(files.iter().map(|file| avro::fields(file).boxed()).collect()).await?;
+                let schemas =
+                    join_requests(files.iter().map(|file| avro::fields(file).boxed()).collect()).await?;
                 (Reader::Avro, union(&files, &schemas)?)
             }
             Format::Text(format) => {
-                let text =
-                    TextReader::open(scope, &files, format, request.options, request.declared.clone()).await?;
+                let text = TextReader::open(scope, &files, format, request.options, request.declared.clone())
+                    .await?;
                 let file_fields = text.fields();
                 (Reader::Text(Arc::new(text)), (file_fields, Vec::new()))
             }
@@ -120,7 +123,16 @@ impl FileTable {
         };
         let fields: Fields = file_fields.iter().chain(partitions.schema_ref().fields()).cloned().collect();
         let (name, schema) = (request.locations.join(", "), Arc::new(Schema::new(fields)));
-        Ok(Some(Arc::new(Self { name, files, file_fields, partitions, schema, reader, column_warnings, warnings })))
+        Ok(Some(Arc::new(Self {
+            name,
+            files,
+            file_fields,
+            partitions,
+            schema,
+            reader,
+            column_warnings,
+            warnings,
+        })))
     }
 
     fn partition_values(&self, file: usize) -> Result<Vec<ScalarValue>> {
@@ -167,9 +179,14 @@ impl TableProvider for FileTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let (schema, selected_files) = (project_schema(&self.schema, projection)?, self.prune_files(state, filters)?);
-        let wanted: Fields =
-            schema.fields().iter().filter(|field| self.file_fields.find(field.name()).is_some()).cloned().collect();
+        let (schema, selected_files) =
+            (project_schema(&self.schema, projection)?, self.prune_files(state, filters)?);
+        let wanted: Fields = schema
+            .fields()
+            .iter()
+            .filter(|field| self.file_fields.find(field.name()).is_some())
+            .cloned()
+            .collect();
         for (_, remark) in self.column_warnings.iter().filter(|(column, _)| wanted.find(column).is_some()) {
             self.warnings.note(remark);
         }
@@ -186,8 +203,12 @@ impl TableProvider for FileTable {
                 Box::new(move || scan.clone().rows(limit.is_none()))
             }
         };
-        let source =
-            FileRowSource { schema: Arc::clone(&schema), partitions: self.partitions.clone(), selected_files, open };
+        let source = FileRowSource {
+            schema: Arc::clone(&schema),
+            partitions: self.partitions.clone(),
+            selected_files,
+            open,
+        };
         Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(source)], None, [], false, limit)?))
     }
 }

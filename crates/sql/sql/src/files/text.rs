@@ -135,13 +135,15 @@ impl TextReader {
     /// Widens the cached columns to fit `rows`, for later attempts and statements. Returns `None` if no widening is needed, or else an
     /// error message with the mismatch and the remedy for a statement that can't be retried.
     fn widen_columns(&self, piece: &Piece, rows: &Rows) -> Option<String> {
-        let accepts_new_fields = self.progress.guesses.takes_all_fields() && self.columns.accepts_new_fields();
+        let accepts_new_fields =
+            self.progress.guesses.takes_all_fields() && self.columns.accepts_new_fields();
         let faults = || rows.misfits.iter().chain(rows.new_fields.iter().filter(|_| accepts_new_fields));
         let first = faults().next().filter(|_| self.declared.is_none())?;
         let mut records: Vec<_> = faults().map(|fault| fault.row).collect();
         records.dedup();
         let mut entries = self.cache.0.lock();
-        let cached = entries.iter().position(|(key, _)| *key == self.cache_key).and_then(|at| entries.remove(at));
+        let cached =
+            entries.iter().position(|(key, _)| *key == self.cache_key).and_then(|at| entries.remove(at));
         let mut columns = cached.map_or_else(|| self.initial_columns.clone(), |(_, columns)| columns);
         columns.observe(piece, records.into_iter());
         if entries.len() == CACHED_TABLES_MAX {
@@ -174,8 +176,8 @@ impl Scan {
     fn check(&self, piece: &Piece, rows: &Rows, wants_pass: &mut bool) -> Result<()> {
         let Progress { guesses, warnings, .. } = &*self.text.progress;
         if let Some(message) = self.text.widen_columns(piece, rows) {
-            let pass =
-                std::mem::take(wants_pass).then(|| self.clone().widen_from_all_files().map(|all| all.map(drop)).boxed());
+            let pass = std::mem::take(wants_pass)
+                .then(|| self.clone().widen_from_all_files().map(|all| all.map(drop)).boxed());
             match (guesses.writes(), rows.misfits.is_empty()) {
                 (true, false) => return Err(ErrorKind::Invalid.because(message)),
                 (false, false) => return Err(guesses.retry_error(message, pass)),
@@ -224,7 +226,8 @@ impl Scan {
 }
 
 async fn sample(files: &[File], format: TextFormat, options: &Arc<ReadOptions>) -> Result<Columns> {
-    let records_per_file = options.sample_records().unwrap_or((SAMPLE_RECORDS / files.len()).max(SAMPLE_RECORDS_MIN));
+    let records_per_file =
+        options.sample_records().unwrap_or((SAMPLE_RECORDS / files.len()).max(SAMPLE_RECORDS_MIN));
     let bytes_max = if options.sample_records().is_some() { usize::MAX } else { SAMPLE_BYTES_MAX };
     let open = |number: usize| pieces(&files[number], format, options, Arc::default()).into_future();
     let mut opened = stream::iter(0..files.len()).map(open).buffered(CONCURRENT_FILES_MAX).boxed();

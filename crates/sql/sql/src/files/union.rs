@@ -103,7 +103,10 @@ fn wider(a: &DataType, b: &DataType, is_exact: &mut bool) -> Option<DataType> {
 fn max_digits(data_type: &DataType) -> Option<(u32, u32)> {
     use DataType::{Decimal32, Decimal64, Decimal128, Decimal256, Int64, UInt64};
     match data_type {
-        Decimal32(precision, scale) | Decimal64(precision, scale) | Decimal128(precision, scale) | Decimal256(precision, scale) => {
+        Decimal32(precision, scale)
+        | Decimal64(precision, scale)
+        | Decimal128(precision, scale)
+        | Decimal256(precision, scale) => {
             Some(((i32::from(*precision) - i32::from(*scale)).max(0) as u32, (*scale).max(0) as u32))
         }
         UInt64 => Some((20, 0)),

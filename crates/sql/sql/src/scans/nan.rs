@@ -194,7 +194,9 @@ impl TableProvider for NanSafeTable {
         for filter in filters {
             safe_filters.extend((!has_floats(filter, &schema)?).then(|| filter.clone()));
         }
-        self.0.scan(state, projection, &safe_filters, limit.filter(|_| safe_filters.len() == filters.len())).await
+        self.0
+            .scan(state, projection, &safe_filters, limit.filter(|_| safe_filters.len() == filters.len()))
+            .await
     }
 }
 

@@ -48,7 +48,8 @@ impl old::ObjectStore for CompatStore {
         let put = put.await;
         if tries > 1
             && matches!(put, Err(old::Error::AlreadyExists { .. }))
-            && with_retries(|| self.0.get(&path).and_then(new::GetResult::bytes)).await? == Bytes::from(payload)
+            && with_retries(|| self.0.get(&path).and_then(new::GetResult::bytes)).await?
+                == Bytes::from(payload)
         {
             return Ok(PutResult { e_tag: None, version: None });
         }
@@ -161,12 +162,14 @@ impl MultipartUpload for Upload {
 async fn with_retries<T, F: Future<Output = new::Result<T>>>(mut call: impl FnMut() -> F) -> Result<T> {
     let mut delays = RETRY_DELAYS_MS.into_iter().map(Duration::from_millis);
     loop {
-        let delay =
-            match (tokio::time::timeout(ATTEMPT_TIMEOUT, call()).await.map_err(generic_error).flatten(), delays.next()) {
-                // Never retry on a local disk: after a failed fsync, a later success can't be trusted.
-                (Err(new::Error::Generic { store, .. }), Some(delay)) if store != "LocalFileSystem" => delay,
-                (outcome, _) => return outcome.map_err(old_error),
-            };
+        let delay = match (
+            tokio::time::timeout(ATTEMPT_TIMEOUT, call()).await.map_err(generic_error).flatten(),
+            delays.next(),
+        ) {
+            // Never retry on a local disk: after a failed fsync, a later success can't be trusted.
+            (Err(new::Error::Generic { store, .. }), Some(delay)) if store != "LocalFileSystem" => delay,
+            (outcome, _) => return outcome.map_err(old_error),
+        };
         tokio::time::sleep(delay).await;
     }
 }

@@ -26,7 +26,10 @@ use serde_json::Value;
 use super::StoredTable;
 use crate::{
     Access, ErrorKind,
-    delta::{Properties, append, fail_on_conflict, provider, source_column, target_column, upsert, table_writer_properties},
+    delta::{
+        Properties, append, fail_on_conflict, provider, source_column, table_writer_properties,
+        target_column, upsert,
+    },
     scans::nan::hide_floats,
     scope::Scope,
 };
@@ -99,7 +102,8 @@ impl WriteContext<'_> {
 
     async fn insert(&self, table: DeltaTable, rows: DataFrame, insert_op: InsertOp) -> Result<u64> {
         let rows = self.with_added_columns(&table, rows)?;
-        let same_key = conjunction(self.key.iter().map(|column| target_column(column).eq(source_column(column))));
+        let same_key =
+            conjunction(self.key.iter().map(|column| target_column(column).eq(source_column(column))));
         match (insert_op, same_key) {
             (InsertOp::Replace, None) => {
                 return plan_err!("INSERT OR REPLACE needs a table with a primary key");
@@ -121,7 +125,8 @@ impl WriteContext<'_> {
             _ => {}
         }
         let mode = if insert_op == InsertOp::Overwrite { SaveMode::Overwrite } else { SaveMode::Append };
-        let (rows, writer) = (Box::pin(Properties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
+        let (rows, writer) =
+            (Box::pin(Properties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
         let table = append(table, rows, fail_on_conflict())
             .with_writer_properties(writer)
             .with_save_mode(mode)
@@ -176,7 +181,10 @@ impl WriteContext<'_> {
 }
 
 /// Collects the rows of a query into an in-memory table, and adds their size to the reservation `memory`.
-pub(crate) async fn collect_in_memory(rows: DataFrame, memory: &mut MemoryReservation) -> Result<Arc<MemTable>> {
+pub(crate) async fn collect_in_memory(
+    rows: DataFrame,
+    memory: &mut MemoryReservation,
+) -> Result<Arc<MemTable>> {
     let (mut batches, mut all) = (rows.execute_stream().await?, Vec::new());
     while let Some(batch) = batches.try_next().await? {
         memory.try_grow(batch.get_array_memory_size())?;

@@ -102,12 +102,18 @@ impl Decoder {
             .map(|field| field.name())
             .filter(|name| self.all.find(name).is_some());
         names
-            .filter_map(|name| Some(inference.field(name)?.text_fallback_warnings(&format!("the column {name} of {topic}"))))
+            .filter_map(|name| {
+                Some(inference.field(name)?.text_fallback_warnings(&format!("the column {name} of {topic}")))
+            })
             .flatten()
             .collect()
     }
 
-    pub(crate) async fn decode(&self, partition: &TopicPartition, records: &[Record]) -> Result<DecodedRecords> {
+    pub(crate) async fn decode(
+        &self,
+        partition: &TopicPartition,
+        records: &[Record],
+    ) -> Result<DecodedRecords> {
         let resolved = match &self.resolver {
             Some(resolver) => resolver.resolve(records).boxed().await?,
             None => None,

@@ -41,7 +41,11 @@ impl Layout {
             let parts = records
                 .iter()
                 .map(|record| if field.name() == "key" { &record.key } else { &record.value }.as_deref());
-            if self.format == Format::Text { to_text_array(parts) } else { Arc::new(parts.collect::<BinaryArray>()) }
+            if self.format == Format::Text {
+                to_text_array(parts)
+            } else {
+                Arc::new(parts.collect::<BinaryArray>())
+            }
         };
         let reader = Reader { all, wanted, inference: self.inference.as_deref() };
         match &self.format {

@@ -82,8 +82,9 @@ impl<F: Fn(&str) -> Option<Fields>> VisitorMut for HiddenColumnRewriter<F> {
                     items.extend(tables.iter().map(|table| table.clone().wildcard(options.clone())));
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
-                    let is_topic =
-                        tables.iter().any(|table| table.is_topic && last_name_part(&table.name) == last_name_part(&name));
+                    let is_topic = tables
+                        .iter()
+                        .any(|table| table.is_topic && last_name_part(&table.name) == last_name_part(&name));
                     items.push(FromTable { name, is_topic, using_columns: vec![] }.wildcard(options));
                 }
                 other => items.push(other),

@@ -93,7 +93,10 @@ impl DataSink for TopicSink {
             let partitions = batch[hidden::PARTITION].as_primitive::<Int32Type>();
             let records = self.records(&batch, &mut encoder).await?;
             for (partition, record) in partitions.iter().zip(records) {
-                producer.send(&self.topic, partition, &record, Origin::default()).await.map_err(broker_error)?;
+                producer
+                    .send(&self.topic, partition, &record, Origin::default())
+                    .await
+                    .map_err(broker_error)?;
             }
             failed.check()?;
         }
@@ -148,7 +151,11 @@ impl TopicSink {
 
 /// Builds a record for each row from its hidden columns and its encoded fields. `encoded` has one record for each row for which
 /// `has_fields` is true.
-fn apply_hidden_columns(rows: &RecordBatch, has_fields: &BooleanArray, encoded: Vec<Record>) -> Result<Vec<Record>> {
+fn apply_hidden_columns(
+    rows: &RecordBatch,
+    has_fields: &BooleanArray,
+    encoded: Vec<Record>,
+) -> Result<Vec<Record>> {
     let mut encoded = encoded.into_iter();
     let (times, headers) =
         (rows[hidden::TIMESTAMP].as_primitive::<TimestampNanosecondType>(), rows[hidden::HEADERS].as_map());

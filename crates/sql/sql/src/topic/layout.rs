@@ -82,10 +82,11 @@ impl Layout {
 
     /// Determines the layout from the topic's `klamm.sql.*` configuration, or else from a sample of its records.
     pub(super) async fn of_topic(scope: &Scope, topic: &str, known: Option<Self>) -> Result<Self> {
-        let configs = match scope.shared.internal_client()?.configs(&ConfigOwner::Topic(topic.to_owned())).await {
-            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Vec::new(),
-            configs => configs.map_err(broker_error)?,
-        };
+        let configs =
+            match scope.shared.internal_client()?.configs(&ConfigOwner::Topic(topic.to_owned())).await {
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Vec::new(),
+                configs => configs.map_err(broker_error)?,
+            };
         let config = |name| configs.iter().find(|config| config.name == name)?.value.as_deref();
         let (format, schema) = (config("klamm.sql.format").unwrap_or("auto"), config("klamm.sql.schema"));
         Self::of_options(scope, topic, format, schema, &Fields::empty(), known).await
@@ -164,11 +165,13 @@ impl Layout {
         let mut layout = Self::new(format, &columns.iter().map(|field| in_microseconds(field)).collect());
         if layout.format == Format::Csv && scope.has_topic(topic).await? {
             // Sample with the internal client, because a caller that may only write also needs the detected delimiter.
-            let sample =
-                match sample(&scope.shared.internal_client()?, topic, SAMPLE_RECORDS).await.map_err(Error::from) {
-                    Err(error) if error.kind == ErrorKind::Denied => Vec::new(),
-                    sample => sample.map_err(|error| error.kind.because(error))?,
-                };
+            let sample = match sample(&scope.shared.internal_client()?, topic, SAMPLE_RECORDS)
+                .await
+                .map_err(Error::from)
+            {
+                Err(error) if error.kind == ErrorKind::Denied => Vec::new(),
+                sample => sample.map_err(|error| error.kind.because(error))?,
+            };
             layout.dialect = LineDialect::sniff(&values(&sample), Some(columns.len()));
         }
         let fields = layout.fields()?;
@@ -222,9 +225,14 @@ impl Layout {
         if matches!(self.format, Format::AvroConfluent(_)) && self.schema_id.is_none() {
             let client = scope.client()?;
             let mut oldest = None;
-            for (partition, start_offset) in start_offsets(client, topic).await?.into_iter().take(SAMPLE_PARTITIONS_MAX) {
-                let records =
-                    client.read(&partition, start_offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records;
+            for (partition, start_offset) in
+                start_offsets(client, topic).await?.into_iter().take(SAMPLE_PARTITIONS_MAX)
+            {
+                let records = client
+                    .read(&partition, start_offset, Isolation::ReadCommitted)
+                    .await
+                    .map_err(broker_error)?
+                    .records;
                 let first = records.iter().find_map(|record| {
                     Some((record.timestamp_ms, avro::schema_id(record.value.as_deref()?)?))
                 });

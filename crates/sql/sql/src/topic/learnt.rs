@@ -78,8 +78,10 @@ impl Learner {
     ) {
         let Some(first) = &self.initial_layout else { return };
         let mut entries = self.cache.0.lock();
-        let known =
-            entries.iter().position(|table| table.key.table == self.key.table).and_then(|at| entries.remove(at));
+        let known = entries
+            .iter()
+            .position(|table| table.key.table == self.key.table)
+            .and_then(|at| entries.remove(at));
         let mut table = known
             .filter(|table| table.key == self.key && table.layout.format == first.format)
             .unwrap_or_else(|| CachedLayout {

@@ -39,14 +39,17 @@ impl Scan {
             } else {
                 "_value"
             };
-            let what = format!("records of {topic} with fields that the result lacks (`{raw_value_expr}` has them)");
+            let what =
+                format!("records of {topic} with fields that the result lacks (`{raw_value_expr}` has them)");
             progress.warnings.count(&what, decoded.new_fields.len(), || {
                 format!("{} at {}", first.column, record_location(first.row))
             });
         }
         if let Some((row, reason)) = decoded.errors.first() {
             let what = format!("records of {topic} that were not fully decoded (see `_decode_error`)");
-            progress.warnings.count(&what, decoded.errors.len(), || format!("{}: {reason}", record_location(*row)));
+            progress
+                .warnings
+                .count(&what, decoded.errors.len(), || format!("{}: {reason}", record_location(*row)));
         }
         Ok(decoded.rows)
     }
@@ -66,7 +69,9 @@ impl Scan {
 
     async fn widen_from_all_records(&self) -> Result<Option<String>> {
         let (mut readers, mut first) = (JoinSet::new(), None);
-        for share in (0..self.reader_ranges.len()).filter(|_| self.learner.is_some() && self.decoder.has_inferred_columns()) {
+        for share in (0..self.reader_ranges.len())
+            .filter(|_| self.learner.is_some() && self.decoder.has_inferred_columns())
+        {
             let (scan, mut reader) = (self.clone(), Reader::new(self, share));
             readers.spawn(async move {
                 let mut first = None;
@@ -87,7 +92,8 @@ impl Scan {
     /// an error message with the mismatch and the remedy for a statement that can't be retried.
     fn widen_columns(&self, fetched: &Fetched, decoded: &DecodedRecords) -> Option<String> {
         let layout = self.decoder.layout();
-        let accepts_new_fields = self.progress.guesses.takes_all_fields() && layout.columns.len() < COLUMNS_MAX;
+        let accepts_new_fields =
+            self.progress.guesses.takes_all_fields() && layout.columns.len() < COLUMNS_MAX;
         let can_be_added = |fault: &&Fault| accepts_new_fields && !hidden::ALL.contains(&&*fault.column);
         let faults = || decoded.misfits.iter().chain(decoded.new_fields.iter().filter(can_be_added));
         let first = faults().next()?;
@@ -96,9 +102,9 @@ impl Scan {
         let mut contradictions = BTreeMap::new();
         for misfit in &decoded.misfits {
             let column = misfit.column.split('.').next().unwrap_or_default().to_owned();
-            contradictions
-                .entry(column)
-                .or_insert_with(|| misfit.contradiction(&record_location(&fetched.of, &fetched.records[misfit.row])));
+            contradictions.entry(column).or_insert_with(|| {
+                misfit.contradiction(&record_location(&fetched.of, &fetched.records[misfit.row]))
+            });
         }
         let values = rows.into_iter().filter_map(|row| fetched.records[row].value.as_deref());
         self.learner.as_ref()?.learn(values, contradictions);

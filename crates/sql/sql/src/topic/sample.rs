@@ -30,8 +30,11 @@ pub(super) async fn sample(client: &Client, topic: &str, target_count: usize) ->
     for offsets in [tails, heads] {
         let (mut count, mut bytes) = (0, 0);
         for (partition, offset) in offsets {
-            let records =
-                client.read(&partition, offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records;
+            let records = client
+                .read(&partition, offset, Isolation::ReadCommitted)
+                .await
+                .map_err(broker_error)?
+                .records;
             for record in records.into_iter().filter(|record| record.value.is_some()).take(per_partition) {
                 (count, bytes) = (count + 1, bytes + record.value.as_ref().map_or(0, Bytes::len));
                 sample.push(detached(record));

@@ -87,8 +87,11 @@ impl DataSource for Scan {
 
     /// Estimates the row count, which a join uses to keep its smaller side in memory. Transaction markers and compaction make it inexact.
     fn partition_statistics(&self, reader: Option<usize>) -> Result<Arc<Statistics>> {
-        let assignments =
-            self.reader_ranges.iter().enumerate().filter(|(index, _)| reader.is_none_or(|reader| reader == *index));
+        let assignments = self
+            .reader_ranges
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| reader.is_none_or(|reader| reader == *index));
         let rows: i64 = assignments.flat_map(|(_, ranges)| ranges).map(|(_, from, to)| to - from).sum();
         Ok(Arc::new(
             Statistics::new_unknown(self.decoder.schema()).with_num_rows(Precision::Inexact(rows as usize)),
@@ -156,9 +159,9 @@ impl Reader {
         while self.rows_left > 0 {
             if let Some(mut fetched) = self.fetched.pop_front() {
                 let end = self.unread.get(&fetched.of).map_or(0, |unread| unread.end);
-                fetched
-                    .records
-                    .truncate(fetched.records.partition_point(|record| record.offset < end).min(self.rows_left));
+                fetched.records.truncate(
+                    fetched.records.partition_point(|record| record.offset < end).min(self.rows_left),
+                );
                 self.rows_left -= fetched.records.len();
                 self.advance(&fetched.of, fetched.next);
                 if !fetched.records.is_empty() {
@@ -189,7 +192,9 @@ impl Reader {
         if log_start <= offset {
             return Err(Error::OutOfRange { of: partition, offset });
         }
-        let deleted = self.unread.get(&partition).map_or(0, |unread| log_start.min(unread.end) - offset).max(0) as usize;
+        let deleted =
+            self.unread.get(&partition).map_or(0, |unread| log_start.min(unread.end) - offset).max(0)
+                as usize;
         self.progress.warnings.count(
             "offsets that were deleted before the statement read them",
             deleted,

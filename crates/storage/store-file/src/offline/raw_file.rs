@@ -127,7 +127,9 @@ impl RawFile {
                     }
                 }
                 Err(EntryError::Version(found)) => return Err(self.newer_error("an entry", found, 1)),
-                Err(EntryError::Kind(found)) => return Err(self.newer_error("the kind of an entry", found, 3)),
+                Err(EntryError::Kind(found)) => {
+                    return Err(self.newer_error("the kind of an entry", found, 3));
+                }
                 _ => at = self.find(ENTRY_MAGIC, at + 1).unwrap_or(limit),
             }
         }

@@ -66,8 +66,10 @@ pub(super) async fn create_active_file(
     let header = FileHeader { shard, first }.encode();
     let end = FILE_HEADER_BYTES as u64;
     let handle = Some(Arc::clone(&spare.file));
-    catalog
-        .insert(first, JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: KeyIndex::default() });
+    catalog.insert(
+        first,
+        JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: KeyIndex::default() },
+    );
     let mut writer = new_writer(first, (spare.file, spare.appender), end, spare.bytes, ahead);
     let rename = Some((spare.path, journal.join(format!("{:020}.log", first.0))));
     writer.stage(0, vec![Bytes::copy_from_slice(&header)], None, rename);

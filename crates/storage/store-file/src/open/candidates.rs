@@ -61,7 +61,8 @@ pub(super) async fn candidates(
     ids: impl Iterator<Item = &SegmentId>,
 ) -> Result<Vec<DiscoveredFile>, OpenError> {
     let files = ids.filter(|id| id.generation == 0);
-    let inspections = files.map(|id| inspect_file(Arc::clone(disk), journal.join(file_name(*id)), id.first, shard));
+    let inspections =
+        files.map(|id| inspect_file(Arc::clone(disk), journal.join(file_name(*id)), id.first, shard));
     inspect_all(inspections.collect()).await
 }
 
@@ -109,7 +110,11 @@ async fn inspect_file(
 }
 
 /// Checks that the files' slot ranges don't overlap, and that they cover every slot from the head marker on.
-pub(super) fn check_slots(files: &[DiscoveredFile], head: Option<Slot>, journal: &Path) -> Result<(), OpenError> {
+pub(super) fn check_slots(
+    files: &[DiscoveredFile],
+    head: Option<Slot>,
+    journal: &Path,
+) -> Result<(), OpenError> {
     let damaged =
         |path: &Path, what: String| Err(OpenError::Damaged { path: path.to_owned(), position: 0, what });
     let (mut covered, mut is_head_covered) = (head.unwrap_or(Slot(0)), head.is_none());
@@ -132,5 +137,9 @@ pub(super) fn check_slots(files: &[DiscoveredFile], head: Option<Slot>, journal:
         is_head_covered = true;
         covered = end.unwrap_or(covered);
     }
-    if is_head_covered { Ok(()) } else { damaged(journal, format!("slot {covered}, the head, is in no file")) }
+    if is_head_covered {
+        Ok(())
+    } else {
+        damaged(journal, format!("slot {covered}, the head, is in no file"))
+    }
 }

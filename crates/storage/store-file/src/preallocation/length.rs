@@ -97,7 +97,10 @@ async fn truncate_torn_tail(shared: &Shared) -> io::Result<()> {
 /// Enlarges the preallocation window, and allocates space for `bytes` of entries plus that window.
 async fn grow_with_larger_window(shared: &Shared, bytes: u64) -> io::Result<()> {
     let headroom = shared.options.headroom_bytes();
-    extend_file(shared, |writer| writer.ahead.raised(bytes).capped_at(headroom).file_length(writer.end + bytes)).await?;
+    extend_file(shared, |writer| {
+        writer.ahead.raised(bytes).capped_at(headroom).file_length(writer.end + bytes)
+    })
+    .await?;
     let mut writer = shared.writer.lock();
     writer.ahead = writer.ahead.raised(bytes).capped_at(headroom);
     shared.record_allocation_success(&writer);

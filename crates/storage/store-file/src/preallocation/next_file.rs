@@ -17,7 +17,9 @@ pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u6
         let path = journal.join(format!("next-{number}.tmp"));
         match disk.open(&path, OpenMode::Create).await {
             Ok(file) => break (path, file),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && number < NAME_RETRIES_MAX => number += 1,
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && number < NAME_RETRIES_MAX => {
+                number += 1
+            }
             Err(error) => return Err(error),
         }
     };

@@ -113,7 +113,8 @@ impl File for FaultyFile {
         }
         let after = self.1.write_full_after.swap(0, Ordering::Relaxed);
         if after > 0 {
-            let prefix: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).take(after as usize).collect();
+            let prefix: Vec<u8> =
+                slices.iter().flat_map(|slice| slice.to_vec()).take(after as usize).collect();
             self.0.write_at(position, &mut [IoSlice::new(&prefix)])?;
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -147,8 +148,10 @@ impl File for FaultyFile {
         if let Some(held) = held {
             held.acquire().await.unwrap().forget();
         }
-        let refused =
-            self.1.allocation_failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let refused = self
+            .1
+            .allocation_failures
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if refused.is_ok() || self.1.full.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -248,7 +251,10 @@ async fn sync_error_is_fatal() {
     let late = put(store, &entry(1, 9, b"late")).await;
     assert!(matches!(late, Err(PutError::Refused(_))), "a sync is never retried: {late:?}");
     let duplicate = put(store, &entries[0]).await;
-    assert!(matches!(duplicate, Err(PutError::Refused(_))), "an unsynced entry is not trusted: {duplicate:?}");
+    assert!(
+        matches!(duplicate, Err(PutError::Refused(_))),
+        "an unsynced entry is not trusted: {duplicate:?}"
+    );
     assert!(store.roll(Slot(9)).await.is_err());
     let messages = messages.lock();
     assert!(

@@ -222,14 +222,17 @@ async fn open(temp: &Temp, changes: u64) -> (Opened, Arc<CrashState>) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), spare_created).await.expect("the next journal file is made");
+    tokio::time::timeout(Duration::from_secs(30), spare_created)
+        .await
+        .expect("the next journal file is made");
     state.changes_left.store(changes, Ordering::Relaxed);
     (opened, state)
 }
 
 fn journal_file_names(temp: &Temp) -> Vec<String> {
     let journal_file_names = std::fs::read_dir(temp.path().join("journal")).unwrap();
-    let mut journal_file_names: Vec<_> = journal_file_names.map(|item| item.unwrap().file_name().into_string().unwrap()).collect();
+    let mut journal_file_names: Vec<_> =
+        journal_file_names.map(|item| item.unwrap().file_name().into_string().unwrap()).collect();
     journal_file_names.retain(|name| !name.starts_with("next-"));
     journal_file_names.sort();
     journal_file_names
@@ -249,9 +252,10 @@ async fn merge_survives_a_crash_after_any_step() {
         let done = state.changes_left.load(Ordering::Relaxed) > 0;
         opened.files.close().await;
         drop(opened);
-        let opened = FileStore::open(Arc::new(OsDisk::default()), temp.path(), SHARD, small_files(), no_fatal())
-            .await
-            .unwrap();
+        let opened =
+            FileStore::open(Arc::new(OsDisk::default()), temp.path(), SHARD, small_files(), no_fatal())
+                .await
+                .unwrap();
         check_retained_batches(&opened.files).await;
         let expected = if result.is_ok() { (1, 1) } else { (0, 4) };
         assert_eq!(
@@ -356,7 +360,11 @@ async fn listing_waits_for_a_canceled_merge_to_commit() {
     .unwrap();
     let replaced = opened.files.replaced();
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert!(journal_file_names(&temp).contains(&"00000000000000000000-1.seg".to_owned()), "{:?}", journal_file_names(&temp));
+    assert!(
+        journal_file_names(&temp).contains(&"00000000000000000000-1.seg".to_owned()),
+        "{:?}",
+        journal_file_names(&temp)
+    );
     assert_eq!(opened.files.replaced(), replaced);
     assert_eq!(Segments::list(&*opened.files).await.unwrap(), listed);
     assert!(replaced.iter().all(|id| listed.iter().all(|info| info.id != *id)), "what is listed stays");

@@ -12,7 +12,7 @@ use klamm_store::{
 use tokio::sync::Semaphore;
 
 use crate::{
-    faults::{open, reopen, wait_for_spare, poll_once},
+    faults::{open, poll_once, reopen, wait_for_spare},
     temp::{Temp, entry, get, key, keys, put},
 };
 

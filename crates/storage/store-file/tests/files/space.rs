@@ -8,7 +8,7 @@ use klamm_store_file::{FileStore, Opened, Options};
 use tokio::sync::Semaphore;
 
 use crate::{
-    faults::{open, wait_for_spare, poll_once},
+    faults::{open, poll_once, wait_for_spare},
     temp::{SHARD, Temp, disk, entry, keys, no_fatal, put},
 };
 

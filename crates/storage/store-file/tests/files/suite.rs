@@ -37,7 +37,8 @@ impl Harness for FileHarness {
         if let Some(old) = opened.take() {
             old.files.close().await;
         }
-        *opened = Some(self.temp.try_open(crate::temp::small_files()).await.map_err(|error| error.to_string())?);
+        *opened =
+            Some(self.temp.try_open(crate::temp::small_files()).await.map_err(|error| error.to_string())?);
         Ok(())
     }
 

@@ -63,7 +63,8 @@ impl Profiles {
                 None if is_config && header != "default" => continue,
                 _ => header.as_str(),
             };
-            let services = section.get("services").and_then(|name| parse_sections.get(&format!("services {name}")));
+            let services =
+                section.get("services").and_then(|name| parse_sections.get(&format!("services {name}")));
             let profile = self.by_name.entry(name.to_owned()).or_default();
             profile.0.extend(section.0.clone());
             profile.0.extend(services.cloned().unwrap_or_default().0);

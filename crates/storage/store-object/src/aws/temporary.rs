@@ -138,7 +138,10 @@ impl Temporary {
             None => i64::MAX,
         };
         let earliest_ms = expires_ms.min(self.clock.wall_ms() + REFRESH_INTERVAL_MS_MIN);
-        Ok(CachedCredentials { keys: Arc::new(keys), refresh_at_ms: earliest_ms.max(expires_ms - REFRESH_BEFORE_MS) })
+        Ok(CachedCredentials {
+            keys: Arc::new(keys),
+            refresh_at_ms: earliest_ms.max(expires_ms - REFRESH_BEFORE_MS),
+        })
     }
 }
 

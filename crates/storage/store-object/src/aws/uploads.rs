@@ -33,8 +33,10 @@ pub(crate) fn configure(
     };
     for (name, value) in [("aws_server_side_encryption", Some(encryption)), ("aws_sse_kms_key_id", key)] {
         if let Some(value) = value {
-            builder = builder
-                .with_config(name.parse().map_err(|error| ConfigError::S3Library(error_summary(&error)))?, value);
+            builder = builder.with_config(
+                name.parse().map_err(|error| ConfigError::S3Library(error_summary(&error)))?,
+                value,
+            );
         }
     }
     Ok(builder)

@@ -125,9 +125,11 @@ impl ObjectStore for SlowStore {
         }
         let mut result = self.store.get_opts(location, options).await?;
         let GetResultPayload::Stream(body) = result.payload else { panic!("a store in memory streams") };
-        let (retained, retained_max) = (Arc::clone(&self.retained_bytes), Arc::clone(&self.retained_bytes_max));
+        let (retained, retained_max) =
+            (Arc::clone(&self.retained_bytes), Arc::clone(&self.retained_bytes_max));
         let body = body.map_ok(move |body| {
-            retained_max.fetch_max(body.len() + retained.fetch_add(body.len(), Ordering::Relaxed), Ordering::Relaxed);
+            retained_max
+                .fetch_max(body.len() + retained.fetch_add(body.len(), Ordering::Relaxed), Ordering::Relaxed);
             Bytes::from_owner(TrackedBody { body, retained_bytes: Arc::clone(&retained) })
         });
         result.payload = GetResultPayload::Stream(body.boxed());
@@ -243,7 +245,10 @@ async fn scans_keep_sixteen_gets_in_flight() {
     // The concurrency doubles over the first few round trips, and each of the three takeovers discards the prefetched entries.
     assert!((76..=86).contains(&scan), "a scan of {entries} entries took {scan} round trips");
     let (gets, concurrency) = store.take_get_stats();
-    assert!((1203..=1203 + 4 * 16).contains(&gets) && concurrency == 16, "{gets} gets, {concurrency} at a time");
+    assert!(
+        (1203..=1203 + 4 * 16).contains(&gets) && concurrency == 16,
+        "{gets} gets, {concurrency} at a time"
+    );
     let read = round_trips(load(&journal, Slot(entries), 4 << 20)).await;
     assert!((76..=81).contains(&read), "a load of {entries} entries took {read} round trips");
     assert_eq!(store.take_get_stats(), (1204, 16), "each once, and the end");
@@ -288,7 +293,11 @@ async fn prefetched_bytes_are_bounded() {
         // The read's own result holds up to 4 MiB, plus the entry that crosses that limit.
         load(&journal, tail.next.slot, 4 * MIB).await;
         let read = store.retained_bytes_max.swap(0, Ordering::Relaxed);
-        assert!(read <= retained_max + 4 * MIB, "a load of {} entries kept {read} bytes at once", sizes.len());
+        assert!(
+            read <= retained_max + 4 * MIB,
+            "a load of {} entries kept {read} bytes at once",
+            sizes.len()
+        );
         assert_eq!(store.retained_bytes.load(Ordering::Relaxed), 0);
     }
 }

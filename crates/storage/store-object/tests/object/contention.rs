@@ -40,7 +40,9 @@ fn conflict() -> Reply {
 /// Returns the server's URL through a proxy that responds with a conflict to the first create of each name.
 fn conflicting_proxy_url(server: &Server) -> String {
     let mut seen = HashSet::new();
-    rejecting_proxy_url(server, conflict(), move |request| request.is_create() && seen.insert(request.target.clone()))
+    rejecting_proxy_url(server, conflict(), move |request| {
+        request.is_create() && seen.insert(request.target.clone())
+    })
 }
 
 fn library_store(url: &str) -> Arc<dyn ObjectStore> {
@@ -152,10 +154,11 @@ async fn libraries_get_already_exists_only_for_objects() {
 async fn parts_and_deletes_of_libraries_are_retried() {
     for server in [started(Server::s3), started(Server::gcs)].into_iter().flatten() {
         let mut seen = HashSet::new();
-        let store = library_store(&rejecting_proxy_url(&server, Reply::error(503, "SlowDown"), move |request| {
-            let is_delete = request.method == "DELETE" || request.target.contains("?delete");
-            (is_delete || request.target.contains("uploadId=")) && seen.insert(request.target.clone())
-        }));
+        let store =
+            library_store(&rejecting_proxy_url(&server, Reply::error(503, "SlowDown"), move |request| {
+                let is_delete = request.method == "DELETE" || request.target.contains("?delete");
+                (is_delete || request.target.contains("uploadId=")) && seen.insert(request.target.clone())
+            }));
         let (path, parts) = (Path::from("large"), [vec![1_u8; 5 << 20], vec![2; 10]]);
         let mut upload = store.put_multipart(&path).await.unwrap();
         try_join_all(parts.clone().map(|part| upload.put_part(part.into()))).await.unwrap();

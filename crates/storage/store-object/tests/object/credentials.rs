@@ -212,7 +212,8 @@ async fn variables_override_the_default_profile() {
 
 #[tokio::test]
 async fn metadata_service_can_be_disabled() {
-    let error = MockCloud::new().login("s3://klamm", &[("AWS_EC2_METADATA_DISABLED", "true")]).await.unwrap_err();
+    let error =
+        MockCloud::new().login("s3://klamm", &[("AWS_EC2_METADATA_DISABLED", "true")]).await.unwrap_err();
     assert!(error.contains("there are no credentials"), "{error}");
 }
 

@@ -74,8 +74,8 @@ async fn abandoned_staging_files_are_removed() {
 #[tokio::test]
 async fn commands_remove_only_old_staging_files() {
     let folder = TempDir::new();
-    let files =
-        ["own/parts/a#1", "own/parts/a", "foreign/b#1", "own/parts/c#1"].map(|name| create_file(&folder, name));
+    let files = ["own/parts/a#1", "own/parts/a", "foreign/b#1", "own/parts/c#1"]
+        .map(|name| create_file(&folder, name));
     for old in &files[..3] {
         std::fs::File::options().write(true).open(old).unwrap().set_modified(UNIX_EPOCH).unwrap();
     }

@@ -43,13 +43,19 @@ async fn check_mistakes(server: Server, in_url: &[Mistake], in_environment: &[Mi
     for (valid, invalid, expected) in in_url {
         assert!(url.contains(valid), "{url}");
         let error = connect_error(&url.replace(valid, invalid), &environment).await;
-        assert!(matches!(&error, ConnectError::Refused(line) if line.contains(expected)), "{invalid}: {error:?}");
+        assert!(
+            matches!(&error, ConnectError::Refused(line) if line.contains(expected)),
+            "{invalid}: {error:?}"
+        );
     }
     for (name, invalid, expected) in in_environment {
         let mut environment = environment.clone();
         environment.insert((*name).to_owned(), (*invalid).to_owned());
         let error = connect_error(&url, &environment).await;
-        assert!(matches!(&error, ConnectError::Refused(line) if line.contains(expected)), "{name}: {error:?}");
+        assert!(
+            matches!(&error, ConnectError::Refused(line) if line.contains(expected)),
+            "{name}: {error:?}"
+        );
     }
     drop(server);
     let error = connect_error(&url, &environment).await;

@@ -109,5 +109,9 @@ async fn competing_processes_lose_no_acknowledged_entry() {
     }
     let takeovers = tail.next.epoch.0;
     assert!(takeovers as usize > 2 * TAKEOVERS_PER_CHILD, "they did fight: {takeovers} takeovers");
-    assert!(acknowledged.len() >= APPENDS_PER_TAKEOVER, "and got something done: {} entries", acknowledged.len());
+    assert!(
+        acknowledged.len() >= APPENDS_PER_TAKEOVER,
+        "and got something done: {} entries",
+        acknowledged.len()
+    );
 }

@@ -41,7 +41,8 @@ async fn verify_ca_and_client_certificates() {
     check_url(&format!("{client}&sslmode=verify-ca&sslrootcert={root}&gssencmode=disable")).await.unwrap();
     check_url(&format!("{client}&sslmode=require&ssl_max_protocol_version=TLSv1.2")).await.unwrap();
     assert_refused(&format!("{client}&sslmode=verify-full&sslrootcert={root}"), "another host").await;
-    assert_refused(&format!("{client}&sslmode=verify-ca&sslrootcert={directory}/ca.pem"), "sslrootcert").await;
+    assert_refused(&format!("{client}&sslmode=verify-ca&sslrootcert={directory}/ca.pem"), "sslrootcert")
+        .await;
     assert_refused(&format!("{url}&sslmode=verify-ca&sslrootcert={root}"), "sslcert").await;
 }
 

@@ -44,8 +44,12 @@ async fn detects_a_restored_old_backup() {
     let Some(server) = server(&[]) else { return };
     let driver = Arc::new(open_ready(&server.url()).await.driver(suite::SHARD));
     let server = Arc::new(Mutex::new(server));
-    suite::old_state_is_noticed(&driver, run_blocking(&server, Server::back_up), run_blocking(&server, Server::restore))
-        .await;
+    suite::old_state_is_noticed(
+        &driver,
+        run_blocking(&server, Server::back_up),
+        run_blocking(&server, Server::restore),
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -82,7 +86,10 @@ async fn calls_to_a_frozen_server_time_out() {
     // From here on, the paused clock advances whenever the runtime is idle, so deadlines expire immediately.
     tokio::time::pause();
     let put = driver.put(NAME, vec!["any".into()], Written::ignore()).await;
-    assert!(matches!(&put, Err(PutError::Unknown(reason)) if reason.contains("no response in time")), "{put:?}");
+    assert!(
+        matches!(&put, Err(PutError::Unknown(reason)) if reason.contains("no response in time")),
+        "{put:?}"
+    );
     assert!(driver.get(NAME).await.is_err());
     assert!(driver.delete(&[NAME]).await.is_err());
     assert!(blobs.get("a/b").await.is_err());

@@ -17,5 +17,8 @@ pub(crate) async fn measure<F: Future<Output = ()>>(label: &str, in_flight: usiz
     let start = Instant::now();
     let calls = stream::iter(0..).take_while(|_| std::future::ready(start.elapsed() < DURATION)).map(call);
     let completed = pin!(calls.buffer_unordered(in_flight)).count().await;
-    println!("{label}, {in_flight} in flight: {:.0} a second", completed as f64 / start.elapsed().as_secs_f64());
+    println!(
+        "{label}, {in_flight} in flight: {:.0} a second",
+        completed as f64 / start.elapsed().as_secs_f64()
+    );
 }

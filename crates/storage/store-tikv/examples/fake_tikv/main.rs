@@ -32,8 +32,10 @@ use tonic::{
 
 use crate::{
     messages::{
-        RawBatchDeleteRequest, RawBatchScanRequest, RawDeleteRequest, RawWriteResponse, Empty, RawGetRequest, RawGetResponse, Member, GetMembersResponse, GetByIdRequest, GetRegionRequest, RawPutRequest,
-        RegionError, ResponseHeader, RawScanRequest, RawScanResponse, Store, GetStoreResponse, RawCasRequest, RawCasResponse,
+        Empty, GetByIdRequest, GetMembersResponse, GetRegionRequest, GetStoreResponse, Member,
+        RawBatchDeleteRequest, RawBatchScanRequest, RawCasRequest, RawCasResponse, RawDeleteRequest,
+        RawGetRequest, RawGetResponse, RawPutRequest, RawScanRequest, RawScanResponse, RawWriteResponse,
+        RegionError, ResponseHeader, Store,
     },
     regions::Regions,
     storage::{Storage, VALUE_BYTES_MAX},
@@ -109,10 +111,18 @@ impl Service<http::Request<Body>> for Pd {
                     member_id: 1,
                     client_urls: vec![format!("http://{address}")],
                 };
-                GetMembersResponse { header: Some(header()), members: vec![member.clone()], leader: Some(member) }
+                GetMembersResponse {
+                    header: Some(header()),
+                    members: vec![member.clone()],
+                    leader: Some(member),
+                }
             }),
-            "/pdpb.PD/GetRegion" => unary(request, move |query: GetRegionRequest| locked(&cluster).regions.find_by_key(&query.key)),
-            "/pdpb.PD/GetRegionByID" => unary(request, move |query: GetByIdRequest| locked(&cluster).regions.find_by_id(query.id)),
+            "/pdpb.PD/GetRegion" => unary(request, move |query: GetRegionRequest| {
+                locked(&cluster).regions.find_by_key(&query.key)
+            }),
+            "/pdpb.PD/GetRegionByID" => {
+                unary(request, move |query: GetByIdRequest| locked(&cluster).regions.find_by_id(query.id))
+            }
             "/pdpb.PD/GetStore" => unary(request, move |query: GetByIdRequest| {
                 let store = Store { id: query.id, address: address.clone() };
                 GetStoreResponse { header: Some(header()), store: Some(store) }
@@ -179,7 +189,10 @@ impl Cluster {
     }
 
     fn put(&mut self, put: RawPutRequest) -> RawWriteResponse {
-        let refusal = self.regions.region_error(put.context.as_ref(), &put.key).or_else(|| check_value_size(&put.value));
+        let refusal = self
+            .regions
+            .region_error(put.context.as_ref(), &put.key)
+            .or_else(|| check_value_size(&put.value));
         match refusal {
             Some(refusal) => RawWriteResponse { region_error: Some(refusal), error: String::new() },
             None => write_response(self.storage.change(&put.key, Some(put.value), put.for_cas)),
@@ -200,8 +213,10 @@ impl Cluster {
     }
 
     fn swap(&mut self, swap: RawCasRequest) -> RawCasResponse {
-        let refusal =
-            self.regions.region_error(swap.context.as_ref(), &swap.key).or_else(|| check_value_size(&swap.value));
+        let refusal = self
+            .regions
+            .region_error(swap.context.as_ref(), &swap.key)
+            .or_else(|| check_value_size(&swap.value));
         if refusal.is_some() || !swap.previous_not_exist {
             return RawCasResponse { region_error: refusal, ..RawCasResponse::default() };
         }

@@ -4,7 +4,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::messages::{
-    Context, Empty, Epoch, EpochNotMatch, NotLeader, Peer, Region, RegionError, GetRegionResponse,
+    Context, Empty, Epoch, EpochNotMatch, GetRegionResponse, NotLeader, Peer, Region, RegionError,
 };
 
 /// The ids of the two stores. Both hold a replica of every region.

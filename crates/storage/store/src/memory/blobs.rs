@@ -35,7 +35,9 @@ impl Blobs for MemoryBlobs {
         let folder = format!("{folder}/");
         let values = self.0.lock();
         let in_folder = values.range(folder.clone()..).take_while(|(name, _)| name.starts_with(&folder));
-        Ok(in_folder.map(|(name, value)| BlobInfo { name: name.clone(), bytes: value.len() as u64 }).collect())
+        Ok(in_folder
+            .map(|(name, value)| BlobInfo { name: name.clone(), bytes: value.len() as u64 })
+            .collect())
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {

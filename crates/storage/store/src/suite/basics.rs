@@ -7,7 +7,7 @@ use klamm_model::Slot;
 
 use super::{
     Harness, journal_over, open,
-    owner::{Owner, read_chain, key, describe},
+    owner::{Owner, describe, key, read_chain},
 };
 use crate::{Driver, EntryHash, EntryKind, Journal, Listing, Name, PutError, Tail, Value, Written, flatten};
 
@@ -45,7 +45,11 @@ pub(super) async fn reads_are_bounded<H: Harness>(harness: H) {
     assert_eq!(journal.read(Slot(1), 97).await.unwrap().len(), 1, "an entry of one byte has 97");
     assert_eq!(journal.read(Slot(1), 98).await.unwrap().len(), 2, "until the bytes are passed");
     for bytes_max in [0, 98, 250] {
-        assert_eq!(read_chain(&*journal, bytes_max).await.unwrap().1.len(), 6, "in pieces of {bytes_max} bytes");
+        assert_eq!(
+            read_chain(&*journal, bytes_max).await.unwrap().1.len(),
+            6,
+            "in pieces of {bytes_max} bytes"
+        );
     }
 }
 
@@ -203,6 +207,7 @@ pub(super) async fn written_is_told<H: Harness>(harness: H) {
     let (written, notified) = Written::channel();
     journal.append(owner.records("a"), written).await.unwrap();
     // The notification is either sent, or dropped if written and durable coincide. It must not stay pending.
-    let _ =
-        tokio::time::timeout(std::time::Duration::from_secs(20), notified).await.expect("the token is used up");
+    let _ = tokio::time::timeout(std::time::Duration::from_secs(20), notified)
+        .await
+        .expect("the token is used up");
 }

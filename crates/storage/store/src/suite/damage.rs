@@ -7,7 +7,7 @@ use klamm_model::Slot;
 
 use super::{
     Harness, open,
-    owner::{Owner, claim, key, describe},
+    owner::{Owner, claim, describe, key},
 };
 use crate::{AcquireError, Carrier, Driver, EntryHash, Journal, Name, ReadError, Written};
 

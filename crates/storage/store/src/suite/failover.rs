@@ -11,8 +11,9 @@ use klamm_model::Slot;
 use parking_lot::Mutex;
 
 use super::{
-    Outcome, run_scenario, journal_over,
-    owner::{Owner, claim, head, key, describe},
+    Outcome, journal_over,
+    owner::{Owner, claim, describe, head, key},
+    run_scenario,
 };
 use crate::{
     AppendError, Driver, DriverError, Journal, Listing, Name, PutError, Value, Written, flatten,
@@ -144,7 +145,10 @@ async fn takeover_leaves_no_gap(mut setup: Setup) {
 
 async fn lost_entries_are_not_cached(mut setup: Setup) {
     let _ = setup.append_without_standby().await;
-    assert!(Owner::try_take_over(&*setup.journal, claim(1, 1)).await.is_err(), "a takeover needs the standby");
+    assert!(
+        Owner::try_take_over(&*setup.journal, claim(1, 1)).await.is_err(),
+        "a takeover needs the standby"
+    );
     setup.primary.fail_over().await;
     Owner::take_over(&*setup.journal, 1, 2).await.append(&*setup.journal, "c").await;
     assert_eq!(setup.stored().await, "T1 a T2 c");

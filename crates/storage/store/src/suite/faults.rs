@@ -90,7 +90,12 @@ impl<D: Driver> Held<D> {
     /// Returns the held calls whose callers are still waiting, with their numbers.
     pub fn waiting(&self) -> Vec<(usize, Op)> {
         let calls = self.calls.lock();
-        calls.iter().enumerate().filter(|(_, call)| call.is_waiting()).map(|(id, call)| (id, call.op)).collect()
+        calls
+            .iter()
+            .enumerate()
+            .filter(|(_, call)| call.is_waiting())
+            .map(|(id, call)| (id, call.op))
+            .collect()
     }
 
     /// Waits until at least `count` calls are waiting, and returns their numbers.

@@ -138,7 +138,10 @@ pub(super) fn key(epoch: u32, slot: u64) -> Key {
 }
 
 /// Scans the journal, then reads and verifies all entries from the head to the tail, about `bytes_max` at a time.
-pub(super) async fn read_chain(journal: &dyn Journal, bytes_max: usize) -> Result<(Tail, Vec<Entry>), ReadError> {
+pub(super) async fn read_chain(
+    journal: &dyn Journal,
+    bytes_max: usize,
+) -> Result<(Tail, Vec<Entry>), ReadError> {
     let tail = journal.tail().await?;
     let mut next = tail.head.as_ref().map_or(Slot(0), |head| head.slot);
     let mut entries: Vec<Entry> = Vec::new();

@@ -6,7 +6,7 @@ use klamm_model::Slot;
 
 use super::{
     Harness, Held, Op, Yielder, journal_over, open,
-    owner::{Owner, claim, head, key, describe},
+    owner::{Owner, claim, describe, head, key},
     trim::entries,
 };
 use crate::{AppendError, Carrier, Driver, Header, Journal, Name, PutError, Tail, Written};
@@ -113,7 +113,8 @@ impl<D: Driver> ActiveOwner<D> {
 /// Creates a journal with one owner and a few entries. If `trimmed` is true, the journal has already been trimmed once.
 async fn active_owner<H: Harness>(harness: &H, trimmed: bool) -> ActiveOwner<H::Driver> {
     let journal = open(harness).await;
-    let mut active = ActiveOwner { owner: Owner::take_over(&*journal, 1, 0).await, journal, headers: Vec::new() };
+    let mut active =
+        ActiveOwner { owner: Owner::take_over(&*journal, 1, 0).await, journal, headers: Vec::new() };
     if trimmed {
         active.append_and_trim().await.unwrap();
     }
@@ -212,12 +213,18 @@ pub(super) async fn acquire_during_trims<H: Harness>(_: H) {
         new.append(&*other, "new").await;
         let description = describe(&*open(&harness).await).await;
         assert!(
-            description.ends_with(&format!("T{} new", new.ownership.epoch)) && !description.contains("zombie"),
+            description.ends_with(&format!("T{} new", new.ownership.epoch))
+                && !description.contains("zombie"),
             "{at}: {description}"
         );
         let before = description.find(" T2").map_or(&description[..], |end| &description[..end]);
-        let acknowledged = active.headers.iter().filter(|header| header.key.slot < new.ownership.takeover).count();
-        assert_eq!(acknowledged, active.headers.len(), "{at}: an acknowledged entry is off the chain {before}");
+        let acknowledged =
+            active.headers.iter().filter(|header| header.key.slot < new.ownership.takeover).count();
+        assert_eq!(
+            acknowledged,
+            active.headers.len(),
+            "{at}: an acknowledged entry is off the chain {before}"
+        );
     }
 }
 

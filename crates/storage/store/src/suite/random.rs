@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 
 use super::{
     Harness, Held, Op, Yielder, journal_over, open,
-    owner::{Owner, read_chain, claim, head},
+    owner::{Owner, claim, head, read_chain},
 };
 use crate::{
     AcquireError, AppendError, Carrier, Driver as _, EntryHash, EntryKind, Head, Header, Journal, ReadError,
@@ -111,7 +111,11 @@ impl Oracle {
         let (mut hash, mut left) = (end, acknowledged.len());
         while let Some(header) = self.entries.get(&hash) {
             if let Some(expected) = acknowledged.get(&header.key.slot) {
-                assert_eq!(*expected, hash, "{context}: slot {} is not what was acknowledged", header.key.slot);
+                assert_eq!(
+                    *expected, hash,
+                    "{context}: slot {} is not what was acknowledged",
+                    header.key.slot
+                );
                 left -= 1;
             }
             hash = header.previous;
@@ -284,12 +288,14 @@ impl<H: Harness> Broker<H> {
             if self.acquiring.is_none() {
                 self.incarnation += 1;
                 let claim = claim(i32::try_from(id % 2).expect("small"), self.incarnation * 8 + id as u8);
-                self.acquiring = Some(tokio::spawn(async move { Owner::try_take_over(&*journal, claim).await }));
+                self.acquiring =
+                    Some(tokio::spawn(async move { Owner::try_take_over(&*journal, claim).await }));
             }
             return;
         };
         if self.trim.is_none() && rng.percent(40) {
-            let checkpoint = self.acknowledged_headers.iter().rposition(|header| header.kind == EntryKind::Checkpoint);
+            let checkpoint =
+                self.acknowledged_headers.iter().rposition(|header| header.kind == EntryKind::Checkpoint);
             if let Some(checkpoint) = checkpoint {
                 // The marker may point to an entry before the checkpoint.
                 let back = if rng.percent(50) { 0 } else { rng.below(checkpoint + 1) };

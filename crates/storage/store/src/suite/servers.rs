@@ -14,7 +14,7 @@ use klamm_model::Slot;
 
 use super::{
     journal_over,
-    owner::{Owner, read_chain, claim},
+    owner::{Owner, claim, read_chain},
 };
 use crate::{Driver, EntryHash, Journal, ReadError, Written};
 

@@ -6,7 +6,7 @@ use klamm_model::{Epoch, Slot};
 
 use super::{
     Harness, Held, Yielder, journal_over, open,
-    owner::{Owner, claim, key, describe},
+    owner::{Owner, claim, describe, key},
 };
 use crate::{
     AcquireError, AppendError, Driver, Entry, Journal, Name, Nonce, PutError, ReadError, Tail, Written,
@@ -134,8 +134,9 @@ pub(super) async fn rival_takeovers_at_one_tail<H: Harness>(harness: H) {
     let candidates = [(&left, 1), (&right, 2)].map(|(held, writer)| {
         held.hold_puts();
         let journal = journal_over(held);
-        let task =
-            tokio::spawn(async move { Owner::try_take_over(&*journal, claim(writer, 0)).await.map(|o| o.ownership) });
+        let task = tokio::spawn(async move {
+            Owner::try_take_over(&*journal, claim(writer, 0)).await.map(|o| o.ownership)
+        });
         (held, task)
     });
     // Both candidates have scanned the empty journal. The put of `right` lands first.
@@ -208,7 +209,11 @@ pub(super) async fn candidate_overtaken_by_an_append<H: Harness>(harness: H) {
     held.until(1).await;
     held.go(3).await;
     let new = candidate.await.unwrap().unwrap();
-    assert_eq!((new.ownership.epoch, new.ownership.takeover), (Epoch(2), Slot(4)), "it scanned again each time [8]");
+    assert_eq!(
+        (new.ownership.epoch, new.ownership.takeover),
+        (Epoch(2), Slot(4)),
+        "it scanned again each time [8]"
+    );
     let fenced = old.try_append(&*one, "zombie").await;
     assert_eq!(fenced, Err(AppendError::Occupied(Slot(4))));
     assert_eq!(describe(&*open(&harness).await).await, "T1 a b c T2");

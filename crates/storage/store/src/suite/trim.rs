@@ -7,7 +7,7 @@ use klamm_model::{Epoch, Slot};
 use super::{
     Fate::{LostAfter, LostBefore},
     Harness, Held, Lossy, Op, journal_over, open,
-    owner::{Owner, head, describe},
+    owner::{Owner, describe, head},
 };
 use crate::{AppendError, Carrier, Driver, Journal, Listing, Name, ReadError, Written};
 

@@ -7,7 +7,7 @@ use klamm_model::Slot;
 use super::{
     Fate::{self, LostAfter, LostBefore, Refused},
     Harness, Lossy, SHARD, open,
-    owner::{Owner, claim, head, key, describe},
+    owner::{Owner, claim, describe, head, key},
 };
 use crate::{AcquireError, AppendError, Carrier, Journal, Written};
 

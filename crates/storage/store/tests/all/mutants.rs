@@ -61,7 +61,8 @@ impl<B: Bug> Harness for Mutant<B> {
 
 /// Returns true if a scenario detected a violation. A timeout, or a failure for incomplete coverage, does not count.
 fn detected_bug(outcome: &Outcome) -> bool {
-    let is_inconclusive = |message: &String| message.starts_with("hangs for") || message.starts_with("not tried");
+    let is_inconclusive =
+        |message: &String| message.starts_with("hangs for") || message.starts_with("not tried");
     outcome.result.as_ref().is_err_and(|message| !is_inconclusive(message))
 }
 

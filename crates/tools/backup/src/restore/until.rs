@@ -81,8 +81,11 @@ pub(super) fn up_to(body: Bytes, end: i64) -> Result<Bytes> {
         if header.next_offset() <= end {
             kept.extend_from_slice(batch.bytes());
         } else if header.base_offset < end {
-            let (head, rest) =
-                PatchedHead::assign_offset(&before(&batch, end, CAP).map_err(damaged)?, header.base_offset, 0);
+            let (head, rest) = PatchedHead::assign_offset(
+                &before(&batch, end, CAP).map_err(damaged)?,
+                header.base_offset,
+                0,
+            );
             kept.extend_from_slice(&head.join(&rest));
         }
     }

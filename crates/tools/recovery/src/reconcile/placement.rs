@@ -71,9 +71,10 @@ fn cancel_moves(shards: &mut Shards, owner: &Owner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
     for (id, _) in cluster.moves() {
         let Some(place) = cluster.partition(id) else { continue };
-        shards
-            .metadata
-            .amend(&ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, place.shard)] }, owner);
+        shards.metadata.amend(
+            &ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, place.shard)] },
+            owner,
+        );
         report.changes.push(format!("the move of {} is cancelled", partition_name(&cluster, id)));
     }
 }
@@ -121,7 +122,8 @@ fn best_copy(shards: &Shards, id: PartitionId, home: ShardId) -> Option<ShardId>
 /// Tells the metadata that a partition is in another shard.
 fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &Owner) {
     let metadata = &mut shards.metadata;
-    metadata.amend(&ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, to)] }, owner);
+    metadata
+        .amend(&ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, to)] }, owner);
     metadata.amend(
         &ClusterRecord::Moved { partition: id, reserved_end: Offset::MAX, leader_epoch: Epoch(0) },
         owner,

@@ -175,7 +175,11 @@ fn overlay_skips_only_inconsistent_pairs() {
         type Reply = ();
         type Record = <klamm_cluster::Cluster as Machine>::Record;
 
-        fn decide(&self, (): (), _: klamm_machine::DecideContext) -> klamm_machine::Decision<Self::Record, ()> {
+        fn decide(
+            &self,
+            (): (),
+            _: klamm_machine::DecideContext,
+        ) -> klamm_machine::Decision<Self::Record, ()> {
             klamm_machine::Decision::reply(())
         }
         fn space_bytes((): &()) -> Option<u64> {

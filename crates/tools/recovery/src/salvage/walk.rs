@@ -2,7 +2,7 @@
 
 use std::{ops::Range, path::Path};
 
-use klamm_machine::{ReplayContext, Record as _};
+use klamm_machine::{Record as _, ReplayContext};
 use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, Header};
 use klamm_store_file::offline::{ListedFile, RawEntry, RawFile};

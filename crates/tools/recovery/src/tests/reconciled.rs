@@ -6,7 +6,7 @@ use klamm_env::Env;
 use klamm_group::{
     CommittedOffset, ConsumerHeartbeat, Coordinator, Event, GroupConfig, GroupRecord, Output, Token,
 };
-use klamm_machine::{Machine as _, DecideContext};
+use klamm_machine::{DecideContext, Machine as _};
 use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
 use klamm_partition::{Command, Ending, Partition, Partitions, Phase};
 use klamm_transaction::{Participants, Producer, TransactionRecord};

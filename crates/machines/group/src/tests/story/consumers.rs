@@ -31,7 +31,9 @@ impl TopicLookup for OneLetterTopics {
 
 pub(super) fn topics(text: &str) -> Topics {
     let counts = text.split(',').filter_map(|topic| topic.split_once('='));
-    Topics::new(OneLetterTopics(counts.map(|(name, count)| (name.to_owned(), count.parse().unwrap())).collect()))
+    Topics::new(OneLetterTopics(
+        counts.map(|(name, count)| (name.to_owned(), count.parse().unwrap())).collect(),
+    ))
 }
 
 pub(super) fn partitions(text: &str) -> Partitions {

@@ -1,7 +1,7 @@
 //! Tests of compatibility between Avro reader and writer schemas. `testing/conformance/schemas/avro-pairs` compares many more pairs with
 //! Java.
 
-use super::{decimal, exponential_schema, record_with_field, parse, record};
+use super::{decimal, exponential_schema, parse, record, record_with_field};
 
 fn reasons(reader: &str, writer: &str) -> Vec<String> {
     parse(reader).incompatibilities(&parse(writer))
@@ -16,7 +16,10 @@ fn accepts_compatible_changes() {
     let pairs: &[(&str, &str)] = &[
         (&record(r#"{"name":"f","type":["null","int"],"default":null}"#), &record("")),
         (&record(""), &record_with_field(r#""int""#)),
-        (&record(r#"{"name":"g","aliases":["f"],"type":"double"}"#), &record_with_field(r#"["int","float"]"#)),
+        (
+            &record(r#"{"name":"g","aliases":["f"],"type":"double"}"#),
+            &record_with_field(r#"["int","float"]"#),
+        ),
         (&record_with_field(r#"["null","R","bytes"]"#), &record_with_field(r#"["R","string"]"#)),
         (&fixed("a.F", ""), &fixed("b.F", "")),
         (&fixed("a.G", r#","aliases":["b.F"]"#), &fixed("b.F", "")),
@@ -34,7 +37,10 @@ fn accepts_compatible_changes() {
 #[test]
 fn incompatibilities_include_the_field_path() {
     let inner = |fields: &str| {
-        record_with_field(&format!(r#"["null",{{"type":"array","items":{}}}]"#, record(fields).replace('R', "I")))
+        record_with_field(&format!(
+            r#"["null",{{"type":"array","items":{}}}]"#,
+            record(fields).replace('R', "I")
+        ))
     };
     let pairs: &[(&str, &str, &str)] = &[
         (
@@ -76,7 +82,8 @@ fn incompatibilities_include_the_field_path() {
 
 #[test]
 fn shared_types_are_compared_once() {
-    let (ints, longs) = (parse(&exponential_schema(1000, r#""int""#, "")), parse(&exponential_schema(1000, r#""long""#, "")));
+    let (ints, longs) =
+        (parse(&exponential_schema(1000, r#""int""#, "")), parse(&exponential_schema(1000, r#""long""#, "")));
     assert_eq!(longs.incompatibilities(&ints), [""; 0]);
     let reason = |field| format!("field f0.{field}: the reader's int can't read the writer's long");
     assert_eq!(ints.incompatibilities(&longs), ["a", "b"].map(reason));

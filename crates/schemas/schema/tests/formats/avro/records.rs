@@ -1,6 +1,6 @@
 //! Tests of encoding, validating and decoding Avro records with a single schema.
 
-use super::{assert_fails, decimal, exponential_schema, record_with_field, logical, parse, record};
+use super::{assert_fails, decimal, exponential_schema, logical, parse, record, record_with_field};
 
 const LIST: &str = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
 const UNION: &str =
@@ -59,7 +59,8 @@ fn values_round_trip_between_json_and_bytes() {
         (&logical("long", "timestamp-nanos"), r#""2262-04-11T23:47:16.854775807Z""#, "feffffffffffffffff01"),
         (&logical("long", "local-timestamp-micros"), r#""1970-01-01T00:00:00.000001""#, "02"),
     ] {
-        let (schema, json, body) = (parse(&record_with_field(field_type)), format!(r#"{{"f":{json}}}"#), bytes(hex));
+        let (schema, json, body) =
+            (parse(&record_with_field(field_type)), format!(r#"{{"f":{json}}}"#), bytes(hex));
         assert_eq!(schema.encode(&json, None).as_ref(), Ok(&body), "{json}");
         assert_eq!(schema.validate(&body), Ok(()), "{json}");
         assert_eq!(schema.decode(&body, None), Ok(json));
@@ -117,7 +118,10 @@ fn encoding_rejects_lossy_or_invalid_input() {
         (&logical("long", "timestamp-nanos"), r#""2300-01-01T00:00:00Z""#, "out of range"),
         (&logical("long", "local-timestamp-millis"), r#""2026-01-01T00:00:00Z""#, "a timestamp"),
     ] {
-        assert_fails(parse(&record_with_field(field_type)).encode(&format!(r#"{{"f":{json}}}"#), None), expected_error);
+        assert_fails(
+            parse(&record_with_field(field_type)).encode(&format!(r#"{{"f":{json}}}"#), None),
+            expected_error,
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use klamm_schema::Mismatch;
 
-use super::{assert_fails, decimal, record_with_field, logical, parse, record};
+use super::{assert_fails, decimal, logical, parse, record, record_with_field};
 
 const ENUM: &str = r#"{"type":"enum","name":"E","symbols":["A","B"]}"#;
 
@@ -28,7 +28,10 @@ fn fields_are_found_by_name_and_alias() {
         read(&list(&writer), &format!("[{written},{written}]"), &list(&reader)),
         Ok(format!("[{expected},{expected}]"))
     );
-    assert_fails(read(&writer, written, &record_with_field(r#""int""#)), "field f: the writer lacks the field");
+    assert_fails(
+        read(&writer, written, &record_with_field(r#""int""#)),
+        "field f: the writer lacks the field",
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use klamm_schema::{Field, Import, InvalidSchema, Schema, SchemaType, Shape, TimeUnit, limits::DEPTH_MAX};
 
-use super::{assert_fails, decimal, exponential_schema, record_with_field, logical, parse, record};
+use super::{assert_fails, decimal, exponential_schema, logical, parse, record, record_with_field};
 
 fn parse_with_imports(text: &str, imports: &[&Import]) -> Result<Schema, InvalidSchema> {
     Schema::parse(SchemaType::Avro, text, imports.iter().copied().cloned().collect())
@@ -81,7 +81,10 @@ fn a_repeated_definition_is_printed_as_its_name() {
     let twice =
         |second: &str| record(&format!(r#"{{"name":"a","type":{fixed}}},{{"name":"b","type":{second}}}"#));
     assert_eq!(parse(&twice(fixed)).text(), twice(r#""F""#));
-    assert_fails(parse_with_imports(&twice(&fixed.replace('1', "2")), &[]), "F has two different definitions");
+    assert_fails(
+        parse_with_imports(&twice(&fixed.replace('1', "2")), &[]),
+        "F has two different definitions",
+    );
 }
 
 #[test]
@@ -92,7 +95,10 @@ fn invalid_schema_errors_give_location_and_cause() {
         (r#""int" x"#, "more text"),
         ("7", "7 is not a type"),
         (&record_with_field(r#""Nope""#), "field f: the type 'Nope'"),
-        (&record_with_field(r#"["int",{"type":"int","logicalType":"date"}]"#), "field f: a union has int twice"),
+        (
+            &record_with_field(r#"["int",{"type":"int","logicalType":"date"}]"#),
+            "field f: a union has int twice",
+        ),
         (&record_with_field(r#"[["int"]]"#), "field f: a union has a union"),
         (&record_with_field(r#"{"type":"array"}"#), r#"field f: array lacks "items""#),
         (&record_with_field(r#"{"type":"fixed","name":"F","size":-1}"#), "field f: the size of fixed F"),
@@ -141,7 +147,8 @@ fn nests_up_to_the_limit() {
 #[test]
 fn imports_may_share_a_type() {
     let money = r#"{"type":"fixed","name":"Money","namespace":"base","size":1}"#;
-    let side = |name: &str, field_type: &str| record_with_field(field_type).replace("\"R\"", &format!("\"{name}\""));
+    let side =
+        |name: &str, field_type: &str| record_with_field(field_type).replace("\"R\"", &format!("\"{name}\""));
     let base = import("base.Money", money, &[]);
     let left = import("Left", &side("Left", r#""base.Money""#), &[&base]);
     let right = import("Right", &side("Right", r#""base.Money""#), &[&base]);
@@ -168,7 +175,11 @@ fn maps_avro_types_to_shapes() {
         (&logical("int", "unheard-of"), Shape::Int32),
         (r#"{"type":"int","logicalType":7}"#, Shape::Int32),
     ] {
-        assert_eq!(parse(&record_with_field(field_type)).shape(None).unwrap(), Shape::Record(vec![field("f", shape)]), "{field_type}");
+        assert_eq!(
+            parse(&record_with_field(field_type)).shape(None).unwrap(),
+            Shape::Record(vec![field("f", shape)]),
+            "{field_type}"
+        );
     }
 }
 

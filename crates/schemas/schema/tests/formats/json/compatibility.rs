@@ -72,7 +72,8 @@ fn types_and_limits_may_widen() {
 
 #[test]
 fn property_changes_depend_on_the_content_model() {
-    let (one, two) = (json!({"id": of_type("integer")}), json!({"id": of_type("integer"), "a/b": of_type("string")}));
+    let (one, two) =
+        (json!({"id": of_type("integer")}), json!({"id": of_type("integer"), "a/b": of_type("string")}));
     assert_widens(
         closed(one.clone()),
         closed(two.clone()),
@@ -88,7 +89,8 @@ fn property_changes_depend_on_the_content_model() {
     let partial = json!({"properties": one, "additionalProperties": of_type("string")});
     assert_widens(closed(two.clone()), partial.clone(), "forbids additional properties");
     assert_equivalent(partial, json!({"properties": two, "additionalProperties": of_type("string")}));
-    let by_pattern = |kind| json!({"patternProperties": {"^i": of_type(kind)}, "additionalProperties": false});
+    let by_pattern =
+        |kind| json!({"patternProperties": {"^i": of_type(kind)}, "additionalProperties": false});
     assert_widens(closed(one.clone()), by_pattern("number"), "#/properties/id/type");
     assert_eq!(reasons(&by_pattern("string"), &closed(one)).len(), 1);
 }
@@ -118,8 +120,15 @@ fn tuples_compare_across_drafts() {
 
 #[test]
 fn reader_may_add_alternatives_and_drop_constraints() {
-    assert_widens(of_type("string"), json!({"oneOf": [of_type("null"), of_type("string")]}), "the writer allows null");
-    assert_equivalent(json!({"type": ["string", "null"]}), json!({"oneOf": [of_type("null"), of_type("string")]}));
+    assert_widens(
+        of_type("string"),
+        json!({"oneOf": [of_type("null"), of_type("string")]}),
+        "the writer allows null",
+    );
+    assert_equivalent(
+        json!({"type": ["string", "null"]}),
+        json!({"oneOf": [of_type("null"), of_type("string")]}),
+    );
     assert_widens(
         json!({"type": ["string", "null"]}),
         json!({"type": ["string", "null", "array"]}),
@@ -169,7 +178,8 @@ fn change_in_recursive_schema_is_found_from_every_root() {
 #[test]
 fn a_change_in_an_import_is_found() {
     let with = |kind| {
-        parse(json!({"oneOf": [{"$ref": "id.json"}]}), vec![import("id.json", of_type(kind), Vec::new())]).unwrap()
+        parse(json!({"oneOf": [{"$ref": "id.json"}]}), vec![import("id.json", of_type(kind), Vec::new())])
+            .unwrap()
     };
     assert!(with("number").incompatibilities(&with("integer")).is_empty());
     assert!(with("integer").incompatibilities(&with("number"))[0].starts_with("id.json#/type: "));
@@ -179,7 +189,8 @@ fn a_change_in_an_import_is_found() {
 fn lenient_policy_allows_adding_and_removing_optional_properties() {
     let passes =
         |reader: &Value, writer: &Value| schema(reader).incompatibilities_lenient(&schema(writer)).is_empty();
-    let (one, two) = (json!({"a": of_type("string")}), json!({"a": of_type("string"), "b": of_type("string")}));
+    let (one, two) =
+        (json!({"a": of_type("string")}), json!({"a": of_type("string"), "b": of_type("string")}));
     let part = |properties| json!({"allOf": [{"$ref": "#/definitions/p"}, of_type("object")], "definitions": {"p": {"properties": properties}}});
     let versions =
         [closed(one.clone()), closed(two.clone()), json!({"properties": one}), json!({"properties": two})];

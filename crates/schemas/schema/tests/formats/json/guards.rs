@@ -6,7 +6,7 @@ use klamm_schema::{
 };
 use serde_json::{Value, json};
 
-use super::{DRAFT_2020, assert_refused, is_valid, definition_chain, schema};
+use super::{DRAFT_2020, assert_refused, definition_chain, is_valid, schema};
 
 fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
     format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
@@ -63,7 +63,10 @@ fn chain_limit_applies_only_to_references_on_the_same_value() {
 #[test]
 fn rejects_exponential_subschema_expansion() {
     for keyword in ["allOf", "anyOf", "oneOf"] {
-        assert_refused(definition_chain(20, |next| json!({ keyword: [next, next] })), "more than 10000 subschemas");
+        assert_refused(
+            definition_chain(20, |next| json!({ keyword: [next, next] })),
+            "more than 10000 subschemas",
+        );
     }
     let mut wide = definition_chain(10, |next| json!({"allOf": [next, next]}));
     wide["definitions"]["uses"] = json!({"items": vec![json!({"$ref": "#"}); 1000]});
@@ -124,7 +127,10 @@ fn new_patterns_that_are_costly_to_parse_are_refused() {
     }
     assert!(parse_new(&json!({"pattern": r"^(?i:\p{L}[a-z]+)(?<id>\d{3})$"})).is_ok());
     // An already registered schema that exceeds these limits still parses.
-    assert!(is_valid(&schema(json!({"pattern": "(?i:[a])".repeat(101)})), json!("A".repeat(101)).to_string()));
+    assert!(is_valid(
+        &schema(json!({"pattern": "(?i:[a])".repeat(101)})),
+        json!("A".repeat(101)).to_string()
+    ));
 }
 
 #[test]
@@ -167,7 +173,8 @@ fn chained_deep_definitions_compile_up_to_the_nesting_limit() {
         (r#"{"unevaluatedProperties":"#, "}", 2),
     ] {
         let text = |depth| {
-            let mut text = definition_chain(20, |next| nested(open, &next.to_string(), close, depth).parse().unwrap());
+            let mut text =
+                definition_chain(20, |next| nested(open, &next.to_string(), close, depth).parse().unwrap());
             text["$schema"] = DRAFT_2020.into();
             text
         };

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{DRAFT_4, DRAFT_2019, DRAFT_2020, assert_refused, is_valid, import, parse, schema};
+use super::{DRAFT_4, DRAFT_2019, DRAFT_2020, assert_refused, import, is_valid, parse, schema};
 
 #[test]
 fn text_keeps_order_and_digits() {
@@ -90,7 +90,10 @@ fn imports_resolve_by_any_name() {
         let mut text = json!({"properties": {"default": {"$ref": reference}}});
         id.into_iter().for_each(|id| text["$id"] = id.into());
         let parsed = parse(&text, vec![import(name, money.clone(), Vec::new())]).unwrap();
-        assert!(is_valid(&parsed, json!({"default": 1})) && !is_valid(&parsed, json!({"default": "1"})), "{text}");
+        assert!(
+            is_valid(&parsed, json!({"default": 1})) && !is_valid(&parsed, json!({"default": "1"})),
+            "{text}"
+        );
         assert_eq!(parsed.text(), text.to_string());
     }
 }

@@ -3,7 +3,7 @@
 use klamm_schema::{Field, Shape, TimeUnit};
 use serde_json::json;
 
-use super::{is_valid, definition_chain, schema};
+use super::{definition_chain, is_valid, schema};
 
 fn shape(text: impl ToString) -> Shape {
     schema(text).shape(None).unwrap()
@@ -63,7 +63,8 @@ fn shapes_are_bounded() {
         let sizes = fields.iter().map(|field| size(&field.shape));
         sizes.fold((1, 0), |(count, depth), inner| (count + inner.0, depth.max(inner.1 + 1)))
     }
-    let (count, depth) = size(&shape(definition_chain(200, |next| json!({"properties": {"a": next, "b": next}}))));
+    let (count, depth) =
+        size(&shape(definition_chain(200, |next| json!({"properties": {"a": next, "b": next}}))));
     assert!((1000..=101_000).contains(&count), "{count}");
     assert_eq!(depth, 100);
 }

@@ -74,7 +74,12 @@ fn each_type_round_trips_and_has_the_expected_shape() {
         ),
         ("google.protobuf.Int64Value v = 1", "0", b"\x0a\0", Shape::Int64),
         ("google.protobuf.Value v = 1", "null", b"\x0a\x02\x08\0", Shape::Json),
-        (DECIMAL_FIELD, "-0.05", b"\x0a\x07\x0a\x01\xfb\x10\x01\x18\x02", Shape::Decimal { precision: 5, scale: 2 }),
+        (
+            DECIMAL_FIELD,
+            "-0.05",
+            b"\x0a\x07\x0a\x01\xfb\x10\x01\x18\x02",
+            Shape::Decimal { precision: 5, scale: 2 },
+        ),
         (
             "google.protobuf.Any v = 1",
             r#"{"@type":"/Other","n":1}"#,
@@ -89,7 +94,8 @@ fn each_type_round_trips_and_has_the_expected_shape() {
         ),
     ];
     for (declaration, value, bytes, shape) in cases {
-        let (schema, json, body) = (message_with(declaration), format!(r#"{{"v":{value}}}"#), [&[0], *bytes].concat());
+        let (schema, json, body) =
+            (message_with(declaration), format!(r#"{{"v":{value}}}"#), [&[0], *bytes].concat());
         assert_eq!(schema.encode(&json, None).unwrap(), body, "{declaration}");
         assert_eq!(schema.decode(&body, None).unwrap(), json, "{declaration}");
         assert_eq!(shape_of_first_field(&schema), *shape, "{declaration}");
@@ -248,7 +254,8 @@ fn records_nest_up_to_the_limit() {
     let packed = format!(r#"{{"any":{}}}"#, nested(r#"{"@type":"/M","any":"#, 1000));
     assert_refused(schema.encode(&packed, None), "deeper than 100");
 
-    let schema = message_with("repeated M v = 1; google.protobuf.Any any = 2; google.protobuf.Value value = 3");
+    let schema =
+        message_with("repeated M v = 1; google.protobuf.Any any = 2; google.protobuf.Value value = 3");
     for json in [
         r#"{"v":["#.repeat(99) + r#"{"v":[]}"# + &"]}".repeat(99),
         r#"{"v":[],"any":"#.to_owned()

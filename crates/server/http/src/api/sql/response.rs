@@ -22,7 +22,7 @@ use futures_util::{
 };
 use hyper::body::Frame;
 use klamm_broker::Identity;
-use klamm_sql::{Answer, Error, ErrorKind, ResultFormat, Renderer, arrow::array::RecordBatch};
+use klamm_sql::{Answer, Error, ErrorKind, Renderer, ResultFormat, arrow::array::RecordBatch};
 use serde_json::json;
 
 const WARNINGS: HeaderName = HeaderName::from_static("klamm-warnings");
@@ -54,7 +54,11 @@ enum Rest {
     Failure(Error),
 }
 
-pub(super) async fn respond(answer: Answer, form: ResultFormat, identity: Identity) -> Result<Response, Error> {
+pub(super) async fn respond(
+    answer: Answer,
+    form: ResultFormat,
+    identity: Identity,
+) -> Result<Response, Error> {
     let renderer = Renderer::new(form, answer.schema())?;
     let mut source = Box::new(Source { answer, identity });
     let first = source.next().await;

@@ -71,7 +71,10 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
     ),
     (&["controlled.shutdown."], "a broker that shuts down always hands its shards over"),
     (&["inter.broker."], "brokers have a port of their own: peer.listen"),
-    (&["replica.", "follower.fetch."], "replicas are kept by Raft or by a shared store: docs/operate/clusters.md"),
+    (
+        &["replica.", "follower.fetch."],
+        "replicas are kept by Raft or by a shared store: docs/operate/clusters.md",
+    ),
     (&["unclean.leader.election"], "only a broker that has all records can lead"),
     (&["leader.imbalance."], "klamm.balance.interval.ms sets the pace of balancing"),
     (

@@ -9,8 +9,11 @@ use crate::number::Number;
 pub(super) const FIELDS: &[&str] = &["FM", "9", "0", ".", "D", ",", "G", "MI", "S"];
 
 pub(super) fn format(number: &str, parts: &[PatternToken<'_>]) -> Result<String> {
-    let fields =
-        || parts.iter().filter_map(|part| if let PatternToken::Field(field, _) = part { Some(*field) } else { None });
+    let fields = || {
+        parts
+            .iter()
+            .filter_map(|part| if let PatternToken::Field(field, _) = part { Some(*field) } else { None })
+    };
     let has = |name| fields().any(|field| field == name);
     let places: Vec<_> = fields().filter(|field| matches!(*field, "9" | "0" | "." | "D")).collect();
     let sides: Vec<_> = places.split(|place| matches!(*place, "." | "D")).collect();
@@ -28,7 +31,8 @@ pub(super) fn format(number: &str, parts: &[PatternToken<'_>]) -> Result<String>
         return exec_err!("to_char: {number} has no digits, or more than 76; cast it to text");
     };
     let scaled_text = scaled.to_string();
-    let (is_negative, significant) = (scaled_text.starts_with('-'), scaled_text.trim_start_matches(['-', '0']));
+    let (is_negative, significant) =
+        (scaled_text.starts_with('-'), scaled_text.trim_start_matches(['-', '0']));
     let (width, is_padded) = (before.len() + after.len(), !has("FM"));
     let digits = match significant.len() > width {
         true => "#".repeat(width),

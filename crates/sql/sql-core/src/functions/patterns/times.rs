@@ -49,8 +49,11 @@ pub(super) fn format(time: DateTime<FixedOffset>, parts: &[PatternToken<'_>]) ->
     let (year, week, weekday) = (time.year().unsigned_abs(), time.iso_week(), time.weekday());
     let (month, day) = (MONTHS[time.month0() as usize], DAYS[weekday.num_days_from_monday() as usize]);
     let offset_minutes = time.offset().local_minus_utc() / 60;
-    let (sign, hours, minutes) =
-        (if offset_minutes < 0 { '-' } else { '+' }, offset_minutes.abs() / 60, offset_minutes.unsigned_abs() % 60);
+    let (sign, hours, minutes) = (
+        if offset_minutes < 0 { '-' } else { '+' },
+        offset_minutes.abs() / 60,
+        offset_minutes.unsigned_abs() % 60,
+    );
     let (mut text, mut is_padded) = (String::new(), true);
     for part in parts {
         let (field, written) = match *part {
@@ -115,8 +118,9 @@ pub(super) fn format(time: DateTime<FixedOffset>, parts: &[PatternToken<'_>]) ->
 /// Parses `text` with a pattern, and returns the timestamp in RFC 3339, or only its date. As in PostgreSQL, any separator matches any
 /// other, and trailing fields may be missing.
 pub(super) fn parse(text: &str, parts: &[PatternToken<'_>], is_date: bool) -> Result<String> {
-    let mismatch =
-        |reason: &str| exec_datafusion_err!("{} does not fit its pattern: {reason}", excerpt(text.as_bytes()));
+    let mismatch = |reason: &str| {
+        exec_datafusion_err!("{} does not fit its pattern: {reason}", excerpt(text.as_bytes()))
+    };
     let (mut year, mut month, mut day, mut ordinal) = (1, 1, 1, None);
     let (mut hour, mut minute, mut second, mut nanos) = (0, 0, 0, 0);
     let (mut is_12_hour_clock, mut is_afternoon, mut zone, mut zone_minutes) = (false, false, None, 0);

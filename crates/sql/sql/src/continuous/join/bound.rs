@@ -35,15 +35,17 @@ pub(super) fn time_bound(join: &Join, condition: &Expr) -> Option<TimeBound> {
     let mut limits = Vec::new();
     for (less, more) in split_conjunction(condition).into_iter().flat_map(inequalities) {
         // less + a <= more + b, so `less` is at most b - a later than `more`.
-        if let (Some((less, a)), Some((more, b))) = (split_time_offset(less, &join.schema), split_time_offset(more, &join.schema))
+        if let (Some((less, a)), Some((more, b))) =
+            (split_time_offset(less, &join.schema), split_time_offset(more, &join.schema))
             && let Some((side, times)) = order_by_side(join, more, less)
         {
             limits.push((times, side, b - a));
         }
     }
     limits.iter().find_map(|(times, ..)| {
-        let tightest =
-            |side| limits.iter().filter(|limit| limit.0 == *times && limit.1 == side).map(|limit| limit.2).min();
+        let tightest = |side| {
+            limits.iter().filter(|limit| limit.0 == *times && limit.1 == side).map(|limit| limit.2).min()
+        };
         Some(TimeBound { times: times.clone(), match_delay_ms_max: [tightest(0)?, tightest(1)?] })
     })
 }
@@ -68,7 +70,9 @@ fn inequalities(condition: &Expr) -> Vec<(&Expr, &Expr)> {
 fn split_time_offset<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(&'a Expr, i64)> {
     let expr = strip_time_casts(expr, schema);
     let (time, interval, sign) = match expr {
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Plus, right }) if interval_millis(left).is_some() => {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Plus, right })
+            if interval_millis(left).is_some() =>
+        {
             (right, left, 1)
         }
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Plus, right }) => (left, right, 1),

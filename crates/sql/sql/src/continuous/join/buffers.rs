@@ -64,7 +64,9 @@ impl JoinBuffers {
     }
 
     /// Takes the changes that the state topic does not have yet. Rows that were both added and removed since the last commit are omitted.
-    pub(in crate::continuous) fn take_changes(&mut self) -> impl Iterator<Item = (RowId, Option<&BufferedRow>)> {
+    pub(in crate::continuous) fn take_changes(
+        &mut self,
+    ) -> impl Iterator<Item = (RowId, Option<&BufferedRow>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.filter_map(|(id, is_stored)| {
             Some((id, self.rows.get(&id))).filter(|(_, row)| is_stored || row.is_some())

@@ -42,8 +42,13 @@ pub(super) struct StepInput {
 }
 
 impl Runner {
-    pub(super) async fn decode_step_input(&mut self, mut records: Records, output: &mut StepOutput) -> Result<StepInput> {
-        let mut intake = StepInput { rows: vec![Vec::new(); self.pipeline.inputs.len()], ..StepInput::default() };
+    pub(super) async fn decode_step_input(
+        &mut self,
+        mut records: Records,
+        output: &mut StepOutput,
+    ) -> Result<StepInput> {
+        let mut intake =
+            StepInput { rows: vec![Vec::new(); self.pipeline.inputs.len()], ..StepInput::default() };
         // The records that have already caused a widening. If one of them still does not fit, no type can hold it.
         let mut widened_for = Vec::new();
         let decoded = loop {
@@ -69,9 +74,11 @@ impl Runner {
                     fault.contradiction(&record_location(topic_partition, record)),
                     quoted(&topic_partition.topic),
                 );
-                let (partition, position) = (self.view.partition_number(topic_partition), &mut self.checkpoint.position);
+                let (partition, position) =
+                    (self.view.partition_number(topic_partition), &mut self.checkpoint.position);
                 position.offsets.insert(partition, record.offset);
-                position.stop = Some(BlockingRecord { partition, offset: record.offset, message: message.clone() });
+                position.stop =
+                    Some(BlockingRecord { partition, offset: record.offset, message: message.clone() });
                 intake.stop_reason = Some(message);
                 records.truncate(fault.row);
             }
@@ -85,7 +92,12 @@ impl Runner {
     }
 
     /// Switches to a pipeline with columns that are wide enough for the record. Returns the reason if that is not possible.
-    async fn widen(&mut self, input: usize, record: &Record, output: &mut StepOutput) -> Result<Option<String>> {
+    async fn widen(
+        &mut self,
+        input: usize,
+        record: &Record,
+        output: &mut StepOutput,
+    ) -> Result<Option<String>> {
         let source = &self.pipeline.inputs[input].source;
         let (table, mut layouts) = (source.table.clone(), self.checkpoint.layouts.clone());
         layouts.insert(table.clone(), widening::widen_layout(&source.layout, record.value.as_deref()));
@@ -111,7 +123,8 @@ impl Runner {
             }
         }
         for (old, new) in self.pipeline.grouped.iter().zip(&wider.grouped) {
-            let Some(groups) = new.aggregator.convert_groups(&old.aggregator, &self.checkpoint.groups)? else {
+            let Some(groups) = new.aggregator.convert_groups(&old.aggregator, &self.checkpoint.groups)?
+            else {
                 return Ok(Some("its state has whole numbers that doubles don't hold".to_owned()));
             };
             for (group_id, group) in groups {
@@ -144,8 +157,8 @@ impl Runner {
         let mut earliest_ms = vec![None; records.len()];
         for (input, DecodedRecords { mut rows, errors, new_fields, .. }) in decoded {
             let missing_fields = new_fields.into_iter().filter(|_| pipeline.takes_all_fields);
-            let missing_fields =
-                missing_fields.map(|fault| (fault.row, format!("the view lacks the new field {}", fault.column)));
+            let missing_fields = missing_fields
+                .map(|fault| (fault.row, format!("the view lacks the new field {}", fault.column)));
             for (row, message) in errors.into_iter().chain(missing_fields) {
                 losses.entry(row).or_default().1.get_or_insert(message);
             }
@@ -183,17 +196,27 @@ impl Runner {
             let record = &records[row];
             position.late += usize::from(reason.is_some());
             if let Some(error) = &error {
-                position.record_undecoded(1, format!("{}: {error}", record_location(topic_partition, record)));
+                position
+                    .record_undecoded(1, format!("{}: {error}", record_location(topic_partition, record)));
             }
             if view.dead_letter_topic.is_some() {
-                output.dead_letters.push(dead_letter(topic_partition, record, reason.unwrap_or("undecoded"), error));
+                output.dead_letters.push(dead_letter(
+                    topic_partition,
+                    record,
+                    reason.unwrap_or("undecoded"),
+                    error,
+                ));
             }
         }
         Ok(())
     }
 }
 
-async fn decode(pipeline: &Pipeline, topic_partition: &TopicPartition, records: &[Record]) -> Result<DecodedInputs> {
+async fn decode(
+    pipeline: &Pipeline,
+    topic_partition: &TopicPartition,
+    records: &[Record],
+) -> Result<DecodedInputs> {
     let mut decoded = Vec::new();
     for (number, input) in pipeline.inputs.iter().enumerate() {
         if input.source.topic == topic_partition.topic {
@@ -203,7 +226,12 @@ async fn decode(pipeline: &Pipeline, topic_partition: &TopicPartition, records: 
     Ok(decoded)
 }
 
-fn dead_letter(topic_partition: &TopicPartition, record: &Record, reason: &'static str, error: Option<String>) -> Record {
+fn dead_letter(
+    topic_partition: &TopicPartition,
+    record: &Record,
+    reason: &'static str,
+    error: Option<String>,
+) -> Record {
     // Reset the timestamp, because retention might immediately delete a record with the old one.
     let letter = Record { timestamp_ms: -1, ..record.clone() }
         .header("klamm.reason", reason)

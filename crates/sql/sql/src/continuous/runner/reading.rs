@@ -29,12 +29,17 @@ impl Runner {
     pub(super) async fn new_fetcher(&mut self) -> Result<Fetcher> {
         let (client, position) = (self.scope.client()?, &mut self.checkpoint.position);
         let partitions = self.view.partitions(client).await?;
-        for (partition, log_start) in client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)? {
+        for (partition, log_start) in
+            client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)?
+        {
             let next = position.offsets.entry(self.view.partition_number(&partition)).or_insert(log_start);
             if *next < log_start {
                 let first = std::mem::replace(next, log_start);
                 tracing::warn!(view = self.view.id, partition = %partition, offsets = log_start - first, "records were deleted before a materialized view read them");
-                let reason = format!("{partition} offsets {first} to {}: deleted before the view read them", log_start - 1);
+                let reason = format!(
+                    "{partition} offsets {first} to {}: deleted before the view read them",
+                    log_start - 1
+                );
                 position.record_undecoded((log_start - first) as usize, reason);
             }
         }
@@ -51,7 +56,9 @@ impl Runner {
         }
         let partitions = Vec::from_iter(self.offsets().into_keys());
         let ends = self.scope.client()?.offsets(&partitions, At::Latest, true).await.map_err(broker_error)?;
-        Ok(Backlog::until(ends.iter().map(|(partition, end)| (self.view.partition_number(partition), *end)).collect()))
+        Ok(Backlog::until(
+            ends.iter().map(|(partition, end)| (self.view.partition_number(partition), *end)).collect(),
+        ))
     }
 
     /// Fails if a source topic was deleted and created again, because the stored offsets are meaningless in the new topic.
@@ -78,7 +85,9 @@ impl Runner {
             self.look_ahead()?;
             self.backlog.wait().await?;
             let position = &self.checkpoint.position;
-            for number in position.watermark.partitions_ahead(position.offsets.keys().copied(), self.view.idle_timeout())
+            for number in position
+                .watermark
+                .partitions_ahead(position.offsets.keys().copied(), self.view.idle_timeout())
             {
                 fetcher.pause([&self.view.topic_partition(number)]);
             }

@@ -39,7 +39,8 @@ pub(super) async fn scan(
         async move {
             let file = &table.files[index];
             // If the file has other types than the table, its statistics would not be valid bounds for the table's columns.
-            let statistics = match schemas[index] == table.file_fields && state.config().collect_statistics() {
+            let statistics = match schemas[index] == table.file_fields && state.config().collect_statistics()
+            {
                 true => format.infer_stats(state, &file.store, Arc::clone(schema), &file.meta).await?,
                 false => Statistics::new_unknown(schema),
             };

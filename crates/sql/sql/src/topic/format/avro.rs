@@ -65,8 +65,9 @@ pub(super) fn decode(schema: &str, wanted: &Fields, values: &[Option<&[u8]>]) ->
     }
     let (rows, decoded_indexes) =
         (concat_batches(&decoder(schema, 1)?.schema(), &batches)?, UInt32Array::from(decoded_indexes));
-    let columns =
-        wanted.iter().map(|field| cast(&take(&rows[field.name()], &decoded_indexes, None)?, field.data_type()));
+    let columns = wanted
+        .iter()
+        .map(|field| cast(&take(&rows[field.name()], &decoded_indexes, None)?, field.data_type()));
     Ok(Decoded { columns: columns.collect::<Result<_, _>>()?, errors, faults: Vec::new() })
 }
 

@@ -25,7 +25,9 @@ pub(in crate::topic) fn infer(dialect: &LineDialect, inference: &mut Inference, 
     let count = |value: &&[u8]| Some(dialect.cells(&dialect.text(value)?)?.len());
     let mut counts: Vec<_> = values.iter().filter_map(count).collect();
     counts.sort_unstable();
-    let Some(most_common) = counts.chunk_by(|a, b| a == b).max_by_key(|same| same.len()) else { return false };
+    let Some(most_common) = counts.chunk_by(|a, b| a == b).max_by_key(|same| same.len()) else {
+        return false;
+    };
     if inference.field_count() != most_common[0] {
         *inference = Inference::default();
         (0..most_common[0]).for_each(|index| _ = inference.field_mut(&name(index)));

@@ -33,7 +33,8 @@ pub(super) fn field_named<'a>(shape: &'a Shape, column: &str) -> Option<&'a klam
 /// Returns the union of the fields of all `shapes`, as columns. If a name has several types, integers merge to `Int64` and other types to
 /// text.
 pub(super) fn of_shapes(shapes: &[Shape]) -> Fields {
-    let (mut columns, mut indexes, mut field_budget) = (Vec::<Field>::new(), HashMap::new(), NESTED_FIELDS_MAX);
+    let (mut columns, mut indexes, mut field_budget) =
+        (Vec::<Field>::new(), HashMap::new(), NESTED_FIELDS_MAX);
     for shape in shapes {
         let fields = match fields_of(shape) {
             Some(fields) => fields.iter().map(|field| (&*field.name, &field.shape)).collect(),
@@ -79,7 +80,9 @@ fn data_type(shape: &Shape, depth: usize, field_budget: &mut usize) -> DataType 
         Shape::Time(_) => DataType::Time64(TimeUnit::Microsecond),
         Shape::Timestamp(precision) => DataType::Timestamp(unit(precision), Some("+00:00".into())),
         Shape::LocalTimestamp(precision) => DataType::Timestamp(unit(precision), None),
-        Shape::List(item) if depth < DEPTH_MAX => DataType::new_list(data_type(item, depth + 1, field_budget), true),
+        Shape::List(item) if depth < DEPTH_MAX => {
+            DataType::new_list(data_type(item, depth + 1, field_budget), true)
+        }
         Shape::Map(value) if depth < DEPTH_MAX => {
             let entry = [
                 Field::new("keys", DataType::Utf8, false),

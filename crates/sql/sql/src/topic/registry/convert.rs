@@ -114,23 +114,26 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
 pub(super) fn first_unknown_field(json: &str, fields: &Fields, aliases: &BTreeSet<String>) -> Option<String> {
     members(json)?.into_iter().filter(|(_, member)| member.get() != "null").find_map(|(name, member)| {
         match fields.find(&name) {
-            Some((_, field)) => {
-                first_unknown_nested_field(member.get(), field.data_type(), aliases).map(|path| format!("{name}.{path}"))
-            }
+            Some((_, field)) => first_unknown_nested_field(member.get(), field.data_type(), aliases)
+                .map(|path| format!("{name}.{path}")),
             None => (!aliases.contains(&name)).then_some(name),
         }
     })
 }
 
-fn first_unknown_nested_field(json: &str, data_type: &DataType, aliases: &BTreeSet<String>) -> Option<String> {
+fn first_unknown_nested_field(
+    json: &str,
+    data_type: &DataType,
+    aliases: &BTreeSet<String>,
+) -> Option<String> {
     match data_type {
         DataType::Struct(fields) => first_unknown_field(json, fields, aliases),
-        DataType::List(item) if item.data_type().is_nested() => {
-            items(json)?.iter().find_map(|one| first_unknown_nested_field(one.get(), item.data_type(), aliases))
-        }
-        DataType::Map(entries, _) if value_type(entries).is_nested() => {
-            members(json)?.values().find_map(|one| first_unknown_nested_field(one.get(), value_type(entries), aliases))
-        }
+        DataType::List(item) if item.data_type().is_nested() => items(json)?
+            .iter()
+            .find_map(|one| first_unknown_nested_field(one.get(), item.data_type(), aliases)),
+        DataType::Map(entries, _) if value_type(entries).is_nested() => members(json)?
+            .values()
+            .find_map(|one| first_unknown_nested_field(one.get(), value_type(entries), aliases)),
         _ => None,
     }
 }

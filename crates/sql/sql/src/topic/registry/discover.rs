@@ -77,7 +77,11 @@ pub(in crate::topic) async fn discover(
             if messages.is_empty() {
                 messages.push(schema.record_name(&FIRST_MESSAGE));
             }
-            readers.extend(messages.into_iter().map(|name| DiscoveredSchema { id, schema: Arc::clone(&schema), name }));
+            readers.extend(messages.into_iter().map(|name| DiscoveredSchema {
+                id,
+                schema: Arc::clone(&schema),
+                name,
+            }));
         }
         None if decodable * 2 <= sample.len() => return Ok(None),
         None => {}
@@ -90,8 +94,9 @@ pub(in crate::topic) async fn discover(
     }
     let shapes = distinct.iter().map(|reader| reader.schema.shape(reader.record_type().message()));
     let shapes = shapes.collect::<Result<Vec<_>, _>>().map_err(|error| ErrorKind::Invalid.because(error))?;
-    let readers =
-        distinct.into_iter().map(|DiscoveredSchema { id, name, .. }| ReaderSchema { id: id.to_string(), name });
+    let readers = distinct
+        .into_iter()
+        .map(|DiscoveredSchema { id, name, .. }| ReaderSchema { id: id.to_string(), name });
     Ok(Some((readers.collect(), columns::of_shapes(&shapes))))
 }
 

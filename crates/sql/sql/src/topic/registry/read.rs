@@ -117,7 +117,8 @@ impl Resolver {
         }
         let readers = self.readers.get_or_try_init(|| self.find_readers()).await?;
         let writers = self.writers(records).await?;
-        let needs_conversion = self.projected_columns.iter().any(|field| convert::needs_conversion(field.data_type()));
+        let needs_conversion =
+            self.projected_columns.iter().any(|field| convert::needs_conversion(field.data_type()));
         let (mut resolved, mut bytes) = (ResolvedBatch::default(), 0);
         for (row, record) in records.iter().enumerate() {
             let outcome = match (framed(record), &self.format) {
@@ -133,8 +134,9 @@ impl Resolver {
                 (Some(Ok(framed)), Format::AvroConfluent(_)) => self.as_avro(&framed, &writers, readers),
                 (Some(Ok(framed)), _) => self.as_json(&framed, &writers, readers, needs_conversion),
             };
-            let ResolvedValue { value, error, unmapped_field } =
-                outcome.unwrap_or_else(|reason| ResolvedValue { error: Some(reason.to_string()), ..ResolvedValue::default() });
+            let ResolvedValue { value, error, unmapped_field } = outcome.unwrap_or_else(|reason| {
+                ResolvedValue { error: Some(reason.to_string()), ..ResolvedValue::default() }
+            });
             bytes += value.as_ref().map_or(0, Bytes::len);
             if bytes > BATCH_BYTES_MAX {
                 return Err(ErrorKind::OutOfMemory.because(format!(
@@ -176,7 +178,8 @@ impl Resolver {
     }
 
     async fn writers(&self, records: &[Record]) -> Result<WriterSchemas> {
-        let (mut writers, needs_registry) = (WriterSchemas::new(), matches!(self.format, Format::Registry(_)));
+        let (mut writers, needs_registry) =
+            (WriterSchemas::new(), matches!(self.format, Format::Registry(_)));
         for record in records {
             let Some(Ok(Framed { id, .. })) = framed(record) else { continue };
             if writers.contains_key(&id) {
@@ -202,19 +205,22 @@ impl Resolver {
         if let Some(cached) = self.read_plans.lock().get(&key) {
             return Ok(Arc::clone(cached));
         }
-        let shape = |record_type: RecordType<'_>| record_type.schema.shape(record_type.message()).map_err(|error| Mismatch::new(error.0));
+        let shape = |record_type: RecordType<'_>| {
+            record_type.schema.shape(record_type.message()).map_err(|error| Mismatch::new(error.0))
+        };
         let name = writer.record_name(body);
         let writer_type = RecordType { schema: writer, name: name.as_deref() };
         let (writer_shape, aliases) = (shape(writer_type)?, BTreeSet::new());
-        let mut plan = ReadPlan { writer_shape, reader: None, is_identical: false, fallback_error: None, aliases };
+        let mut plan =
+            ReadPlan { writer_shape, reader: None, is_identical: false, fallback_error: None, aliases };
         let mut types =
             readers.iter().map(|(schema, name)| (schema, RecordType { schema, name: name.as_deref() }));
         if let Some((schema, reader)) = types.find(|(_, reader)| reader.can_read(writer_type)) {
             let shape = shape(reader)?;
-            plan.is_identical =
-                std::ptr::eq(&**schema, writer) || schema.canonical() == writer.canonical();
-            plan.fallback_error = columns::describe_mismatch(&shape, &plan.writer_shape, &self.projected_columns)
-                .map(|difference| format!("{difference} in the schema {id}"));
+            plan.is_identical = std::ptr::eq(&**schema, writer) || schema.canonical() == writer.canonical();
+            plan.fallback_error =
+                columns::describe_mismatch(&shape, &plan.writer_shape, &self.projected_columns)
+                    .map(|difference| format!("{difference} in the schema {id}"));
             plan.aliases = convert::aliases(schema.text());
             plan.reader = Some((Arc::clone(schema), shape));
         }
@@ -262,7 +268,8 @@ impl Resolver {
             let single = is_single.then(|| {
                 Shape::Record(vec![klamm_schema::Field { name: VALUE.to_owned(), shape: shape.clone() }])
             });
-            json = convert::object(&json, single.as_ref().unwrap_or(shape), &self.projected_columns).unwrap_or(json);
+            json = convert::object(&json, single.as_ref().unwrap_or(shape), &self.projected_columns)
+                .unwrap_or(json);
         }
         Ok(ResolvedValue { value: Some(json.into()), error, unmapped_field })
     }
@@ -283,7 +290,12 @@ impl Resolver {
             Some((writer, ReadPlan { reader: Some((reader, _)), .. })) => {
                 reader.encode(&writer.decode(&body, Some(reader))?, None)?
             }
-            _ if self.declared_schema_id.is_some_and(|declared_id| SchemaId::Id(declared_id.cast_signed()) == id) => body.into_owned(),
+            _ if self
+                .declared_schema_id
+                .is_some_and(|declared_id| SchemaId::Id(declared_id.cast_signed()) == id) =>
+            {
+                body.into_owned()
+            }
             _ => {
                 let declared_id = self.declared_schema_id.map_or("none yet".to_owned(), |id| id.to_string());
                 return Err(Mismatch::new(format!(

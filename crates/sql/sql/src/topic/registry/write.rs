@@ -103,7 +103,9 @@ impl Encoder {
             let mut rewriter = JsonRewriter { omitted_fields: &self.omitted_fields, nulls: Vec::new() };
             let json = match self.is_single_column {
                 true => rewriter.single(row, &self.shape, fields)?,
-                false => rewriter.object(row, &self.shape, fields, &FieldLocation::default()).unwrap_or_default(),
+                false => {
+                    rewriter.object(row, &self.shape, fields, &FieldLocation::default()).unwrap_or_default()
+                }
             };
             let nulls = rewriter.nulls;
             let mismatch = match self.version.schema.encode(&json, self.message.as_deref()) {
@@ -141,7 +143,13 @@ impl JsonRewriter<'_> {
         }
     }
 
-    fn object(&mut self, json: &str, shape: &Shape, fields: &Fields, location: &FieldLocation) -> Option<String> {
+    fn object(
+        &mut self,
+        json: &str,
+        shape: &Shape,
+        fields: &Fields,
+        location: &FieldLocation,
+    ) -> Option<String> {
         let (members, mut written) = (members(json)?, Vec::new());
         // Omit the NULL branches of a union. Otherwise the object could be mistaken for the contents of its `map` branch.
         let is_union = !location.path.is_empty()
@@ -186,8 +194,10 @@ impl JsonRewriter<'_> {
             (DataType::List(item), _) => items(json).map(|items| {
                 let list = location();
                 let items = items.iter().enumerate().map(|(index, element)| {
-                    let location =
-                        || FieldLocation { path: format!("{}[{index}]", list.path), schema_path: list.schema_path.clone() };
+                    let location = || FieldLocation {
+                        path: format!("{}[{index}]", list.path),
+                        schema_path: list.schema_path.clone(),
+                    };
                     self.value(element.get(), inner, item.data_type(), &location)
                 });
                 format!("[{}]", items.collect::<Vec<_>>().join(","))
