@@ -39,11 +39,11 @@ use timers::Timer;
 pub use config::GroupConfig;
 pub use describe::{ClassicGroupDescription, DescribedMember, GroupListing, GroupType};
 pub use event::{
-    Commit, DeleteOffsets, Event, Heartbeat, Join, Leave, Leaving, Protocol, Sync, Ticket, Token,
+    Commit, DeleteOffsets, Event, Heartbeat, Join, Leave, LeavingMember, Protocol, Sync, Ticket, Token,
 };
 pub use group::GroupState;
 pub use notice::{Notice, RemovalReason};
-pub use output::{Answer, JoinRefused, Joined, JoinedMember, LeaveResult, Output, Synced};
+pub use output::{GroupResponse, JoinRefused, Joined, JoinedMember, LeaveResult, Output, Synced};
 
 /// The coordinator of a shard's groups, for one epoch of the shard.
 #[derive(Debug)]
@@ -115,13 +115,13 @@ impl Coordinator {
                 self.forward(&leave.group, token, Operation::Leave(leave.members));
             }
             Event::Sync(token, sync) => match self.group_handle(&sync.group) {
-                Err(error) => self.context.respond(token, Answer::Sync(Err(error))),
+                Err(error) => self.context.respond(token, GroupResponse::Sync(Err(error))),
                 Ok(mut handle) => handle.sync(token, sync),
             },
             Event::Heartbeat(token, heartbeat) => {
                 let result =
                     self.group_handle(&heartbeat.group).and_then(|mut handle| handle.heartbeat(&heartbeat));
-                self.context.respond(token, Answer::Heartbeat(result));
+                self.context.respond(token, GroupResponse::Heartbeat(result));
             }
             Event::Leave(token, leave) => {
                 let result = match self.group_handle(&leave.group) {
@@ -132,7 +132,7 @@ impl Coordinator {
                     }
                     Err(error) => Err(error),
                 };
-                self.context.respond(token, Answer::Leave(result));
+                self.context.respond(token, GroupResponse::Leave(result));
             }
             Event::Commit(token, commit) => self.commit(token, commit),
             Event::DeleteOffsets(token, delete) => self.delete_offsets(token, delete),

@@ -9,7 +9,7 @@ use std::{
 use arc_swap::ArcSwapOption;
 use klamm_cluster::Topic;
 use klamm_env::{Env, LogLimit};
-use klamm_group::{Answer, ClassicGroupDescription, Event, Token};
+use klamm_group::{GroupResponse, ClassicGroupDescription, Event, Token};
 use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass, TopicId};
 use klamm_partition::Phase;
 use klamm_protocol::{ErrorCode, Uuid};
@@ -274,7 +274,7 @@ impl Broker {
         &self,
         group: &str,
         event: impl FnOnce(Token) -> Event + Send + 'static,
-    ) -> Result<Answer, ErrorCode> {
+    ) -> Result<GroupResponse, ErrorCode> {
         self.groups_of(group)?.ask(event).await
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use klamm_env::Env;
 use klamm_group::{
-    Answer, ClassicGroupDescription, ConsumerConfig, Event, GroupConfig, GroupListing, GroupState, GroupType,
+    GroupResponse, ClassicGroupDescription, ConsumerConfig, Event, GroupConfig, GroupListing, GroupState, GroupType,
     Token,
 };
 use klamm_protocol::ErrorCode;
@@ -28,7 +28,7 @@ const QUEUE_MAX: usize = 1024;
 
 /// What the task is asked.
 enum Asked {
-    Event(Box<dyn FnOnce(Token) -> Event + Send>, oneshot::Sender<Answer>),
+    Event(Box<dyn FnOnce(Token) -> Event + Send>, oneshot::Sender<GroupResponse>),
     Describe(Vec<String>, oneshot::Sender<Vec<Option<ClassicGroupDescription>>>),
     List(Option<Vec<GroupState>>, Option<Vec<GroupType>>, oneshot::Sender<Vec<GroupListing>>),
 }
@@ -74,7 +74,7 @@ impl GroupShard {
     pub(crate) async fn ask(
         &self,
         event: impl FnOnce(Token) -> Event + Send + 'static,
-    ) -> Result<Answer, ErrorCode> {
+    ) -> Result<GroupResponse, ErrorCode> {
         self.send(|reply| Asked::Event(Box::new(event), reply)).await
     }
 

@@ -8,7 +8,7 @@ use super::{
     heartbeat::successor,
 };
 use crate::{
-    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, LeaveResult, Leaving, MemberId,
+    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, LeaveResult, LeavingMember, MemberId,
     Protocol, Sync, Synced,
 };
 
@@ -142,8 +142,8 @@ impl Draft<'_> {
     }
 
     /// Removes members of either protocol for a LeaveGroup request. A static member may be identified by its instance id alone.
-    pub(super) fn classic_leave(&mut self, leaving: &[Leaving]) -> Vec<LeaveResult> {
-        let mut leave = |Leaving { member, instance }: &Leaving| {
+    pub(super) fn classic_leave(&mut self, leaving: &[LeavingMember]) -> Vec<LeaveResult> {
+        let mut leave = |LeavingMember { member, instance }: &LeavingMember| {
             let holder = instance.as_ref().and_then(|instance| self.group.statics.get(instance));
             let id = holder.filter(|_| member.is_empty()).unwrap_or(member).clone();
             self.member(&id, instance.as_ref()).map_err(|refusal| refusal.error)?;

@@ -8,7 +8,7 @@ use super::{
     ConsumerGroup, ConsumerReply, ConsumerRequest, MemberState, Operation, Outcome, Upgrade, draft::Draft,
     migration::empty_generation,
 };
-use crate::{Answer, Generation, Group, GroupError, GroupRecord, Groups, MemberId, RemovalReason, Reply};
+use crate::{GroupResponse, Generation, Group, GroupError, GroupRecord, Groups, MemberId, RemovalReason, Reply};
 
 impl Groups {
     pub(crate) fn decide_consumer(
@@ -43,7 +43,7 @@ impl Groups {
         }
         let answer = draft.perform(&operation);
         // A rejected heartbeat must not create a new group.
-        let is_refused = matches!(answer, Answer::ConsumerHeartbeat(Err(_)));
+        let is_refused = matches!(answer, GroupResponse::ConsumerHeartbeat(Err(_)));
         let outcome = Outcome::Responded(answer);
         let Some(change) = draft.change_since(&old).filter(|_| !is_refused) else {
             return Decision::reply(reply(outcome, before.clone()));
@@ -69,15 +69,15 @@ impl Draft<'_> {
         upgrade.members.into_iter().for_each(|(id, member)| self.put(&id, Some(member)));
     }
 
-    fn perform(&mut self, operation: &Operation) -> Answer {
+    fn perform(&mut self, operation: &Operation) -> GroupResponse {
         match operation {
-            Operation::Heartbeat(heartbeat) => Answer::ConsumerHeartbeat(self.heartbeat(heartbeat)),
-            Operation::ClassicJoin(join) => Answer::Join(self.classic_join(join)),
-            Operation::ClassicSync(sync) => Answer::Sync(self.classic_sync(sync)),
-            Operation::ClassicHeartbeat(heartbeat) => Answer::Heartbeat(self.classic_heartbeat(heartbeat)),
-            Operation::Leave(leaving) => Answer::Leave(Ok(self.classic_leave(leaving))),
+            Operation::Heartbeat(heartbeat) => GroupResponse::ConsumerHeartbeat(self.heartbeat(heartbeat)),
+            Operation::ClassicJoin(join) => GroupResponse::Join(self.classic_join(join)),
+            Operation::ClassicSync(sync) => GroupResponse::Sync(self.classic_sync(sync)),
+            Operation::ClassicHeartbeat(heartbeat) => GroupResponse::Heartbeat(self.classic_heartbeat(heartbeat)),
+            Operation::Leave(leaving) => GroupResponse::Leave(Ok(self.classic_leave(leaving))),
             Operation::Evict(member, reason) => {
-                Answer::Leave(self.evict(member, *reason).map(|()| Vec::new()))
+                GroupResponse::Leave(self.evict(member, *reason).map(|()| Vec::new()))
             }
         }
     }

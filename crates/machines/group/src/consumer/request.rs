@@ -6,7 +6,7 @@ use klamm_model::{TopicId, TopicName};
 
 use super::{Assignor, ConsumerMember, Partitions, Pattern, TopicNames};
 use crate::{
-    Answer, Group, GroupConfig, GroupError, GroupId, Heartbeat, InstanceId, Join, JoinRefused, Leaving,
+    GroupResponse, Group, GroupConfig, GroupError, GroupId, Heartbeat, InstanceId, Join, JoinRefused, LeavingMember,
     MemberId, RemovalReason, Sync,
 };
 
@@ -132,20 +132,20 @@ pub(crate) enum Operation {
     ClassicSync(Sync),
     ClassicHeartbeat(Heartbeat),
     /// A LeaveGroup request, from classic members or from an administrator.
-    Leave(Vec<Leaving>),
+    Leave(Vec<LeavingMember>),
     /// Removes a member whose session timeout or rebalance timeout has expired.
     Evict(MemberId, RemovalReason),
 }
 
 impl Operation {
     /// Returns the error response that matches this operation's request type.
-    pub(crate) fn error_response(&self, error: GroupError) -> Answer {
+    pub(crate) fn error_response(&self, error: GroupError) -> GroupResponse {
         match self {
-            Self::Heartbeat(_) => Answer::ConsumerHeartbeat(Err(Refusal { error, message: None })),
-            Self::ClassicJoin(join) => Answer::Join(Err(JoinRefused { error, member: join.member.clone() })),
-            Self::ClassicSync(_) => Answer::Sync(Err(error)),
-            Self::ClassicHeartbeat(_) => Answer::Heartbeat(Err(error)),
-            Self::Leave(_) | Self::Evict(..) => Answer::Leave(Err(error)),
+            Self::Heartbeat(_) => GroupResponse::ConsumerHeartbeat(Err(Refusal { error, message: None })),
+            Self::ClassicJoin(join) => GroupResponse::Join(Err(JoinRefused { error, member: join.member.clone() })),
+            Self::ClassicSync(_) => GroupResponse::Sync(Err(error)),
+            Self::ClassicHeartbeat(_) => GroupResponse::Heartbeat(Err(error)),
+            Self::Leave(_) | Self::Evict(..) => GroupResponse::Leave(Err(error)),
         }
     }
 
@@ -179,7 +179,7 @@ pub struct ConsumerRequest {
 /// The outcome of a `ConsumerRequest`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    Responded(Answer),
+    Responded(GroupResponse),
     /// The group is a classic group, or does not exist.
     NotConsumerGroup,
     /// The shard refused to write the record: the disk is full, or the record is too large.

@@ -10,7 +10,7 @@ use super::{
     context::{ConsumerPending, Pending},
     event::{Ticket, Token},
     group::{ClassicGroup, GroupState},
-    output::{Answer, Output},
+    output::{GroupResponse, Output},
     rebalance::WRITE_RETRY_MS,
     timers::{Deadline, Timer},
 };
@@ -39,7 +39,7 @@ impl Coordinator {
             return self.forward(&id, token, Operation::Heartbeat(heartbeat));
         }
         match self.plan_upgrade(&heartbeat) {
-            Err(refusal) => self.context.respond(token, Answer::ConsumerHeartbeat(Err(refusal))),
+            Err(refusal) => self.context.respond(token, GroupResponse::ConsumerHeartbeat(Err(refusal))),
             Ok(upgrade) => {
                 self.drop_classic_group(&id);
                 let upgrade_ticket =
@@ -233,14 +233,14 @@ impl Coordinator {
         &mut self,
         id: &GroupId,
         operation: &Operation,
-        response: &Answer,
+        response: &GroupResponse,
         before: Option<&ConsumerGroup>,
     ) {
         let member = match (operation, response) {
-            (Operation::Evict(member, reason), Answer::Leave(result)) => {
+            (Operation::Evict(member, reason), GroupResponse::Leave(result)) => {
                 return self.on_eviction_reply(id, member, *reason, result.as_ref().err().copied(), before);
             }
-            (_, Answer::Join(Ok(joined))) => &joined.member,
+            (_, GroupResponse::Join(Ok(joined))) => &joined.member,
             _ => match sender(operation) {
                 Some((member, _)) => member,
                 None => return,
@@ -257,13 +257,13 @@ impl Coordinator {
         let old = before.and_then(|group| group.member(member.as_str()));
         // `Some(true)` restarts the rebalance timer, `Some(false)` cancels it, and None leaves it unchanged.
         let restart = match response {
-            Answer::ConsumerHeartbeat(Ok(_)) if old.is_some_and(|old| old.progress == state.progress) => None,
-            Answer::ConsumerHeartbeat(Ok(_)) => Some(state.progress.state == MemberState::Unrevoked),
-            Answer::Join(Ok(_)) => Some(true),
-            Answer::Sync(Ok(_)) => Some(false),
-            Answer::Sync(Err(GroupError::RebalanceInProgress))
-            | Answer::Heartbeat(Err(GroupError::RebalanceInProgress)) => (!is_running).then_some(true),
-            Answer::Heartbeat(Ok(())) => None,
+            GroupResponse::ConsumerHeartbeat(Ok(_)) if old.is_some_and(|old| old.progress == state.progress) => None,
+            GroupResponse::ConsumerHeartbeat(Ok(_)) => Some(state.progress.state == MemberState::Unrevoked),
+            GroupResponse::Join(Ok(_)) => Some(true),
+            GroupResponse::Sync(Ok(_)) => Some(false),
+            GroupResponse::Sync(Err(GroupError::RebalanceInProgress))
+            | GroupResponse::Heartbeat(Err(GroupError::RebalanceInProgress)) => (!is_running).then_some(true),
+            GroupResponse::Heartbeat(Ok(())) => None,
             _ => return,
         };
         self.renew_session(id, member, &state, Some(operation));

@@ -10,7 +10,7 @@ use super::{
     config::GroupConfig,
     event::{Ticket, Token},
     group::{ClassicGroup, Member},
-    output::{Answer, JoinRefused, Output},
+    output::{GroupResponse, JoinRefused, Output},
     timers::{Timer, Timers},
 };
 use crate::{GroupError, GroupId, MemberId, Refusal, Request, ShareOperation, consumer::Operation};
@@ -87,12 +87,12 @@ impl Context {
         self.outputs.push(output);
     }
 
-    pub(crate) fn respond(&mut self, token: Token, response: Answer) {
+    pub(crate) fn respond(&mut self, token: Token, response: GroupResponse) {
         self.emit(Output::Respond(token, response));
     }
 
     pub(crate) fn refuse_join(&mut self, token: Token, error: GroupError, member: &MemberId) {
-        self.respond(token, Answer::Join(Err(JoinRefused { error, member: member.clone() })));
+        self.respond(token, GroupResponse::Join(Err(JoinRefused { error, member: member.clone() })));
     }
 
     pub(crate) fn refuse(&mut self, forwarded: &ConsumerPending, error: GroupError) {
@@ -105,7 +105,7 @@ impl Context {
         if let Some(token) = pending.token {
             self.respond(
                 token,
-                Answer::Share(Err(Refusal { error: GroupError::NotCoordinator, message: None })),
+                GroupResponse::Share(Err(Refusal { error: GroupError::NotCoordinator, message: None })),
             );
         }
     }
@@ -143,10 +143,10 @@ impl Context {
         for pending in std::mem::take(&mut self.in_flight).into_values() {
             match pending {
                 Pending::Offsets(token, _) => {
-                    self.respond(token, Answer::Offsets(Err(GroupError::NotCoordinator)))
+                    self.respond(token, GroupResponse::Offsets(Err(GroupError::NotCoordinator)))
                 }
                 Pending::DeleteGroup(token, _) => {
-                    self.respond(token, Answer::DeleteGroup(Err(GroupError::NotCoordinator)))
+                    self.respond(token, GroupResponse::DeleteGroup(Err(GroupError::NotCoordinator)))
                 }
                 Pending::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
                 Pending::Share(pending) => self.abandon_share(&pending),
@@ -199,7 +199,7 @@ impl GroupHandle<'_> {
             self.context.refuse_join(token, error, response_member);
         }
         if let Some(token) = self.group.members.get_mut(member).and_then(|member| member.sync.take()) {
-            self.context.respond(token, Answer::Sync(Err(error)));
+            self.context.respond(token, GroupResponse::Sync(Err(error)));
         }
     }
 

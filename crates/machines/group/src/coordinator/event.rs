@@ -98,7 +98,7 @@ pub struct Heartbeat {
 
 /// One member in a LeaveGroup request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leaving {
+pub struct LeavingMember {
     /// The member id; empty to remove a static member by its instance id.
     pub member: MemberId,
     /// The `group.instance.id` of a static member.
@@ -111,7 +111,7 @@ pub struct Leave {
     /// The group id.
     pub group: GroupId,
     /// The members to remove.
-    pub members: Vec<Leaving>,
+    pub members: Vec<LeavingMember>,
 }
 
 /// An OffsetCommit or TxnOffsetCommit request. The handler has already rejected the offsets of unknown topics.

@@ -2,7 +2,7 @@
 
 use super::{
     context::GroupHandle,
-    event::{Heartbeat, Leaving},
+    event::{Heartbeat, LeavingMember},
     group::GroupState,
     output::LeaveResult,
 };
@@ -22,7 +22,7 @@ impl GroupHandle<'_> {
     }
 
     /// Handles LeaveGroup, which may remove several members (KIP-345). A static member may be identified by its instance id alone.
-    pub(crate) fn leave(&mut self, leaving: &[Leaving]) -> Vec<LeaveResult> {
+    pub(crate) fn leave(&mut self, leaving: &[LeavingMember]) -> Vec<LeaveResult> {
         let results: Vec<LeaveResult> = leaving.iter().map(|leaving| self.leave_one(leaving)).collect();
         if results.iter().any(Result::is_ok) {
             match self.group.state {
@@ -34,7 +34,7 @@ impl GroupHandle<'_> {
         results
     }
 
-    fn leave_one(&mut self, leaving: &Leaving) -> LeaveResult {
+    fn leave_one(&mut self, leaving: &LeavingMember) -> LeaveResult {
         let member = if leaving.member.is_empty() {
             let holder =
                 leaving.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());

@@ -8,7 +8,7 @@ use super::{
     context::{GroupHandle, Pending},
     event::{Commit, DeleteOffsets, Token},
     group::{ClassicGroup, GroupState},
-    output::Answer,
+    output::GroupResponse,
 };
 use klamm_model::{Bug, planted};
 
@@ -82,7 +82,7 @@ impl Coordinator {
         };
         let committer = match committer {
             Ok(committer) => committer,
-            Err(error) => return self.context.respond(token, Answer::Offsets(Err(error))),
+            Err(error) => return self.context.respond(token, GroupResponse::Offsets(Err(error))),
         };
         let metadata_max = self.context.config.offset_metadata_max;
         let (mut offsets, mut results) = (Vec::new(), Vec::new());
@@ -100,7 +100,7 @@ impl Coordinator {
             return;
         }
         if is_empty && classic.is_none() {
-            return self.context.respond(token, Answer::Offsets(Ok(results)));
+            return self.context.respond(token, GroupResponse::Offsets(Ok(results)));
         }
         let group = self.groups.entry(id.clone()).or_default();
         let mut handle = GroupHandle { id: &id, group, context: &mut self.context };
@@ -109,7 +109,7 @@ impl Coordinator {
             handle.renew_session(&member);
         }
         if is_empty {
-            return handle.context.respond(token, Answer::Offsets(Ok(results)));
+            return handle.context.respond(token, GroupResponse::Offsets(Ok(results)));
         }
         handle.write(request, Pending::Offsets(token, results));
     }
@@ -128,7 +128,7 @@ impl Coordinator {
             Some(_) => None,
         };
         if let Some(error) = refused {
-            return self.context.respond(token, Answer::Offsets(Err(error)));
+            return self.context.respond(token, GroupResponse::Offsets(Err(error)));
         }
         let used = |topic: &klamm_model::TopicName| match consumers {
             // The subscriptions are unknown while an upgrade is in flight, so every topic counts as used.
@@ -160,7 +160,7 @@ impl Coordinator {
             }
         };
         if let Some(error) = refused {
-            return self.context.respond(token, Answer::DeleteGroup(Err(error)));
+            return self.context.respond(token, GroupResponse::DeleteGroup(Err(error)));
         }
         self.context.submit(Request::DeleteGroup { group: id.clone() }, Pending::DeleteGroup(token, id));
     }

@@ -61,7 +61,7 @@ pub type LeaveResult = Result<(), GroupError>;
 
 /// The coordinator's response to a client request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum GroupResponse {
     /// The response to [`crate::Event::Join`].
     Join(Result<Joined, JoinRefused>),
     /// The response to [`crate::Event::Sync`].
@@ -84,7 +84,7 @@ pub enum Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send the response to the request with this token.
-    Respond(Token, Answer),
+    Respond(Token, GroupResponse),
     /// Submit a command to the shard; its reply comes back as [`crate::Event::Written`].
     Submit(Ticket, Command),
     /// Write the notice to the log.

@@ -3,7 +3,7 @@
 use super::{
     context::{GroupHandle, Pending},
     group::{GroupState, JoinTimer},
-    output::{Answer, Synced},
+    output::{GroupResponse, Synced},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, RemovalReason, Request};
@@ -91,7 +91,7 @@ impl GroupHandle<'_> {
         let members: Vec<MemberId> = self.group.members.keys().cloned().collect();
         for member in members {
             if let Some(token) = self.group.take_join(&member) {
-                self.context.respond(token, Answer::Join(Ok(self.group.join_response(&member))));
+                self.context.respond(token, GroupResponse::Join(Ok(self.group.join_response(&member))));
             }
             self.group.members.get_mut(&member).expect("listed").is_new = false;
             self.renew_session(&member);
@@ -137,7 +137,7 @@ impl GroupHandle<'_> {
             let member = self.group.members.get_mut(&id).expect("listed");
             let Some(token) = member.sync.take() else { continue };
             let response = result.map(|()| self.group.sync_response(&id));
-            self.context.respond(token, Answer::Sync(response));
+            self.context.respond(token, GroupResponse::Sync(response));
             self.renew_session(&id);
         }
     }

@@ -10,7 +10,7 @@ use super::{
     Coordinator,
     context::{Pending, SharePending},
     event::{Ticket, Token},
-    output::{Answer, Output},
+    output::{GroupResponse, Output},
     rebalance::WRITE_RETRY_MS,
     timers::Timer,
 };
@@ -40,7 +40,7 @@ impl Coordinator {
         if let Some(token) = token
             && (self.groups.contains_key(&id) || self.consumers.contains_key(&id))
         {
-            return self.context.respond(token, Answer::Share(Err(not_a_share_group(&id))));
+            return self.context.respond(token, GroupResponse::Share(Err(not_a_share_group(&id))));
         }
         // Renew the session when the request arrives, so that a slow journal write does not expire the member.
         if let ShareOperation::Heartbeat(heartbeat) = &operation
@@ -92,7 +92,7 @@ impl Coordinator {
             ShareOperation::SetOffsets(_) | ShareOperation::DeleteOffsets(_) => {}
         }
         if let Some(token) = token {
-            self.context.respond(token, Answer::Share(result));
+            self.context.respond(token, GroupResponse::Share(result));
         }
     }
 

@@ -4,7 +4,7 @@ use super::{
     context::{GroupHandle, Pending, StaticReplacement},
     event::{Join, Token},
     group::{ClassicGroup, GroupState},
-    output::{Answer, Joined},
+    output::{GroupResponse, Joined},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, RemovalReason, Request};
@@ -72,7 +72,7 @@ impl GroupHandle<'_> {
         // The session timer may have fired during the write, so restart it.
         self.renew_session(&replacement.member);
         self.context
-            .respond(replacement.token, Answer::Join(Ok(self.group.replacement_response(&replacement))));
+            .respond(replacement.token, GroupResponse::Join(Ok(self.group.replacement_response(&replacement))));
     }
 }
 

@@ -8,7 +8,7 @@ use super::{
     context::{GroupHandle, Pending},
     event::{Sync, Token},
     group::GroupState,
-    output::{Answer, Output},
+    output::{GroupResponse, Output},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, Notice, Request};
@@ -36,18 +36,18 @@ impl GroupHandle<'_> {
 
     pub(crate) fn sync(&mut self, token: Token, sync: Sync) {
         if let Err(error) = self.check_sync(&sync) {
-            return self.context.respond(token, Answer::Sync(Err(error)));
+            return self.context.respond(token, GroupResponse::Sync(Err(error)));
         }
         self.group.pending_sync.remove(&sync.member);
         if self.group.pending_sync.is_empty() {
             self.context.timers.cancel(&Timer::Sync(self.id.clone()));
         }
         if self.group.is(GroupState::Stable) {
-            return self.context.respond(token, Answer::Sync(Ok(self.group.sync_response(&sync.member))));
+            return self.context.respond(token, GroupResponse::Sync(Ok(self.group.sync_response(&sync.member))));
         }
         let member = self.group.members.get_mut(&sync.member).expect("checked");
         if let Some(superseded) = member.sync.replace(token) {
-            self.context.respond(superseded, Answer::Sync(Err(GroupError::RebalanceInProgress)));
+            self.context.respond(superseded, GroupResponse::Sync(Err(GroupError::RebalanceInProgress)));
         }
         // Each generation has one assignment. If the leader retries while its first one is being written, the new one is ignored.
         if self.group.is_leader(&sync.member) && self.group.assigning.is_none() {

@@ -1,7 +1,7 @@
 //! Handles the state machine's replies, and resumes the work that was waiting for the journal.
 
 use super::{
-    Coordinator, context::Pending, event::Ticket, output::Answer, rebalance::WRITE_RETRY_MS, timers::Timer,
+    Coordinator, context::Pending, event::Ticket, output::GroupResponse, rebalance::WRITE_RETRY_MS, timers::Timer,
 };
 use crate::{GroupError, GroupId, Notice, Output, Reply};
 
@@ -44,7 +44,7 @@ impl Coordinator {
                 }
             }
             Pending::Offsets(token, results) => {
-                self.context.respond(token, Answer::Offsets(result.map(|()| results)));
+                self.context.respond(token, GroupResponse::Offsets(result.map(|()| results)));
             }
             Pending::DeleteGroup(token, group) => {
                 // Another client may have deleted the group first.
@@ -56,7 +56,7 @@ impl Coordinator {
                     self.drop_if_deleted(&group, ticket);
                     self.drop_share_if_deleted(&group, ticket);
                 }
-                self.context.respond(token, Answer::DeleteGroup(result));
+                self.context.respond(token, GroupResponse::DeleteGroup(result));
             }
             Pending::Consumer(forwarded) => match reply {
                 Some(Reply::Consumer(reply)) => self.on_consumer_reply(ticket, forwarded, *reply),

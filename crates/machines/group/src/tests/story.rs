@@ -31,8 +31,8 @@ use klamm_machine::{
 use klamm_model::{Epoch, Slot, TopicId, TopicName};
 
 use crate::{
-    Answer, Command, Commit, Coordinator, DeleteOffsets, Event, GroupConfig, GroupRecord, Groups, Heartbeat,
-    InstanceId, Join, Leave, Leaving, NewOffset, Notice, Output, Protocol, Reply, Request, Sync, Ticket,
+    GroupResponse, Command, Commit, Coordinator, DeleteOffsets, Event, GroupConfig, GroupRecord, Groups, Heartbeat,
+    InstanceId, Join, Leave, LeavingMember, NewOffset, Notice, Output, Protocol, Reply, Request, Sync, Ticket,
     Token, Topics, Transaction,
 };
 
@@ -230,11 +230,11 @@ impl Story {
         Token(self.next_token)
     }
 
-    fn record_response(&mut self, token: Token, response: Answer) {
+    fn record_response(&mut self, token: Token, response: GroupResponse) {
         let actor_name = self.open.remove(&token).expect("an answer to a request that waits");
         let actor = self.actors.entry(actor_name.clone()).or_default();
         let text = match response {
-            Answer::Join(Ok(joined)) => {
+            GroupResponse::Join(Ok(joined)) => {
                 (actor.id, actor.generation) = (joined.member.to_string(), joined.generation);
                 let members: Vec<&str> = joined.members.iter().map(|member| member.id.as_str()).collect();
                 let skip = if joined.skip_assignment { " skip" } else { "" };
@@ -246,7 +246,7 @@ impl Story {
                     members.join(" ")
                 )
             }
-            Answer::Join(Err(refused)) => {
+            GroupResponse::Join(Err(refused)) => {
                 if refused.error == crate::GroupError::MemberIdRequired {
                     actor.id = refused.member.to_string();
                 } else if actor.id.is_empty() && !self.has_unique_ids {
@@ -257,25 +257,25 @@ impl Story {
                 }
                 format!("join {:?}", refused.error)
             }
-            Answer::Sync(Ok(synced)) => {
+            GroupResponse::Sync(Ok(synced)) => {
                 format!("got {}", consumers::show_assignment(&synced.assignment, &self.topics))
                     .trim_end()
                     .to_owned()
             }
-            Answer::Sync(Err(error)) => format!("sync {error:?}"),
-            Answer::Heartbeat(Ok(())) => "lives".to_owned(),
-            Answer::Heartbeat(Err(error)) => format!("beat {error:?}"),
-            Answer::ConsumerHeartbeat(Ok(progress)) | Answer::Share(Ok(progress)) => {
+            GroupResponse::Sync(Err(error)) => format!("sync {error:?}"),
+            GroupResponse::Heartbeat(Ok(())) => "lives".to_owned(),
+            GroupResponse::Heartbeat(Err(error)) => format!("beat {error:?}"),
+            GroupResponse::ConsumerHeartbeat(Ok(progress)) | GroupResponse::Share(Ok(progress)) => {
                 (actor.id, actor.generation) = (actor_name.clone(), progress.epoch);
                 consumers::show_progress(&progress)
             }
-            Answer::ConsumerHeartbeat(Err(refusal)) | Answer::Share(Err(refusal)) => {
+            GroupResponse::ConsumerHeartbeat(Err(refusal)) | GroupResponse::Share(Err(refusal)) => {
                 format!("{:?}", refusal.error)
             }
-            Answer::Leave(result) => format!("left {}", show_results(result)),
-            Answer::Offsets(result) => format!("offsets {}", show_results(result)),
-            Answer::DeleteGroup(Ok(())) => "deleted".to_owned(),
-            Answer::DeleteGroup(Err(error)) => format!("delete {error:?}"),
+            GroupResponse::Leave(result) => format!("left {}", show_results(result)),
+            GroupResponse::Offsets(result) => format!("offsets {}", show_results(result)),
+            GroupResponse::DeleteGroup(Ok(())) => "deleted".to_owned(),
+            GroupResponse::DeleteGroup(Err(error)) => format!("delete {error:?}"),
         };
         self.log.push(format!("{actor_name} {text}"));
     }
@@ -328,7 +328,7 @@ impl Story {
             }
             ["removes", instances] => {
                 let token = self.token("-");
-                let leaving = |i: &str| Leaving { member: "".into(), instance: Some(i.into()) };
+                let leaving = |i: &str| LeavingMember { member: "".into(), instance: Some(i.into()) };
                 let members = instances.split(',').map(leaving).collect();
                 self.step(Event::Leave(token, Leave { group: "g".into(), members }));
             }
@@ -383,7 +383,7 @@ impl Story {
             "beats" => Event::Heartbeat(token, Heartbeat { group, member, instance, generation }),
             "polls" => Event::ConsumerHeartbeat(token, action.consumer_heartbeat()),
             "shares" => Event::Share(token, group, action.share_heartbeat()),
-            "leaves" => Event::Leave(token, Leave { group, members: vec![Leaving { member, instance }] }),
+            "leaves" => Event::Leave(token, Leave { group, members: vec![LeavingMember { member, instance }] }),
             "commits" => Event::Commit(token, action.commit()),
             _ => panic!("{verb:?}?"),
         };

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_backup_api::{self as api, Failure};
-use klamm_group::{Answer, Commit, ConsumerHeartbeat, Event, GroupError, NewOffset};
+use klamm_group::{GroupResponse, Commit, ConsumerHeartbeat, Event, GroupError, NewOffset};
 use klamm_model::{FormatLevel, PartitionId, TopicId};
 use klamm_partition::{Command, Move, Phase, Reply, Standing, Step};
 use klamm_protocol::ErrorCode;
@@ -150,7 +150,7 @@ async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failur
             assignment_interval_ms: 0,
         };
         let response = groups.ask(move |token| Event::ConsumerHeartbeat(token, heartbeat)).await;
-        if let Answer::ConsumerHeartbeat(Err(refusal)) = response.map_err(failed)? {
+        if let GroupResponse::ConsumerHeartbeat(Err(refusal)) = response.map_err(failed)? {
             return Err(failed(crate::groups::code(refusal.error)));
         }
     }
@@ -197,8 +197,8 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
         offsets,
     };
     let error = match caller.broker.ask_group(&name, move |token| Event::Commit(token, commit)).await {
-        Ok(Answer::Offsets(Ok(results))) => results.into_iter().find_map(Result::err),
-        Ok(Answer::Offsets(Err(error))) => Some(error),
+        Ok(GroupResponse::Offsets(Ok(results))) => results.into_iter().find_map(Result::err),
+        Ok(GroupResponse::Offsets(Err(error))) => Some(error),
         Ok(_) | Err(_) => Some(GroupError::NotCoordinator),
     };
     let Some(error) = error else { return Ok(name) };

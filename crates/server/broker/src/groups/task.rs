@@ -11,7 +11,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
 use klamm_group::{
-    Answer, Coordinator, Event, GroupConfig, Output, Reply, Request, Ticket, Token, TopicLookup, Topics,
+    GroupResponse, Coordinator, Event, GroupConfig, Output, Reply, Request, Ticket, Token, TopicLookup, Topics,
 };
 use klamm_model::{TopicId, TopicName};
 use klamm_shard::{Image, Shard};
@@ -45,7 +45,7 @@ impl TopicLookup for ClusterTopics {
 struct Desk {
     env: Env,
     shard: Shard<Coordinators>,
-    waiting: HashMap<Token, oneshot::Sender<Answer>>,
+    waiting: HashMap<Token, oneshot::Sender<GroupResponse>>,
     tokens: u64,
     writes: FuturesOrdered<Write>,
     notices: Notices,

@@ -2,7 +2,7 @@
 //! partition more than once, the last offset counts, and all responses for the partition report its result.
 
 use indexmap::IndexMap;
-use klamm_group::{Answer, Commit, Event, NewOffset};
+use klamm_group::{GroupResponse, Commit, Event, NewOffset};
 use klamm_protocol::{
     ErrorCode, OffsetCommitRequest, OffsetCommitResponse,
     offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic},
@@ -87,10 +87,10 @@ pub(crate) async fn store(incoming: &Incoming, commit: Commit) -> Vec<ErrorCode>
     let count = commit.offsets.len();
     let group = commit.group.as_str().to_owned();
     match incoming.broker.ask_group(&group, move |token| Event::Commit(token, commit)).await {
-        Ok(Answer::Offsets(Ok(results))) => {
+        Ok(GroupResponse::Offsets(Ok(results))) => {
             results.into_iter().map(|result| result.err().map_or(ErrorCode::NONE, groups::code)).collect()
         }
-        Ok(Answer::Offsets(Err(error))) => vec![groups::code(error); count],
+        Ok(GroupResponse::Offsets(Err(error))) => vec![groups::code(error); count],
         Ok(_) => vec![ErrorCode::UNKNOWN_SERVER_ERROR; count],
         Err(error_code) => vec![error_code; count],
     }

@@ -2,7 +2,7 @@
 //! v9: the leader may skip the assignment (KIP-814).
 
 use bytes::Bytes;
-use klamm_group::{Answer, Event, Join, Joined, Protocol};
+use klamm_group::{GroupResponse, Event, Join, Joined, Protocol};
 use klamm_protocol::{
     Blob, ErrorCode, JoinGroupRequest, JoinGroupResponse, join_group::JoinGroupResponseMember,
 };
@@ -55,8 +55,8 @@ pub(crate) async fn handle<'a>(
     };
     let asked = incoming.broker.ask_group(&request.group_id, move |token| Event::Join(token, join));
     match incoming.wait_for(asked).await {
-        Ok(Answer::Join(Ok(joined))) => Ok(accept(version, joined)),
-        Ok(Answer::Join(Err(refused))) => {
+        Ok(GroupResponse::Join(Ok(joined))) => Ok(accept(version, joined)),
+        Ok(GroupResponse::Join(Err(refused))) => {
             refuse(groups::code(refused.error), refused.member.as_str().to_owned())
         }
         Ok(_) => refuse(ErrorCode::UNKNOWN_SERVER_ERROR, String::new()),

@@ -1,6 +1,6 @@
 //! LeaveGroup v0-5. v3: several members at once, static ones by their instance id (KIP-345).
 
-use klamm_group::{Answer, Event, Leave, Leaving};
+use klamm_group::{GroupResponse, Event, Leave, LeavingMember};
 use klamm_protocol::{
     ErrorCode, LeaveGroupRequest, LeaveGroupResponse,
     leave_group::{MemberIdentity, MemberResponse},
@@ -29,15 +29,15 @@ pub(crate) async fn handle<'a>(
     } else {
         vec![MemberIdentity { member_id: request.member_id, ..Default::default() }]
     };
-    let who = |identity: &MemberIdentity<'_>| Leaving {
+    let who = |identity: &MemberIdentity<'_>| LeavingMember {
         member: (&*identity.member_id).into(),
         instance: identity.group_instance_id.as_deref().map(Into::into),
     };
     let leave = Leave { group: (&*request.group_id).into(), members: leaving.iter().map(who).collect() };
     let left =
         match incoming.broker.ask_group(&request.group_id, move |token| Event::Leave(token, leave)).await {
-            Ok(Answer::Leave(Ok(left))) => left,
-            Ok(Answer::Leave(Err(error))) => return refuse(groups::code(error)),
+            Ok(GroupResponse::Leave(Ok(left))) => left,
+            Ok(GroupResponse::Leave(Err(error))) => return refuse(groups::code(error)),
             Ok(_) => return refuse(ErrorCode::UNKNOWN_SERVER_ERROR),
             Err(error_code) => return refuse(error_code),
         };

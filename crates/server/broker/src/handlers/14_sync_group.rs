@@ -1,7 +1,7 @@
 //! SyncGroup v0-5. Waits for the leader's assignment.
 
 use bytes::Bytes;
-use klamm_group::{Answer, Event, Sync};
+use klamm_group::{GroupResponse, Event, Sync};
 use klamm_protocol::{Blob, ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 use crate::{
@@ -40,13 +40,13 @@ pub(crate) async fn handle<'a>(
     let text = |text: std::sync::Arc<str>| text.to_string().into();
     let asked = incoming.broker.ask_group(&request.group_id, move |token| Event::Sync(token, sync));
     match incoming.wait_for(asked).await {
-        Ok(Answer::Sync(Ok(synced))) => Ok(SyncGroupResponse {
+        Ok(GroupResponse::Sync(Ok(synced))) => Ok(SyncGroupResponse {
             protocol_type: synced.protocol_type.map(text),
             protocol_name: synced.protocol.map(text),
             assignment: Blob::Owned(synced.assignment.to_vec()),
             ..Default::default()
         }),
-        Ok(Answer::Sync(Err(error))) => refuse(groups::code(error)),
+        Ok(GroupResponse::Sync(Err(error))) => refuse(groups::code(error)),
         Ok(_) => refuse(ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error_code) => refuse(error_code),
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use klamm_group::{Answer, Event, GroupId};
+use klamm_group::{GroupResponse, Event, GroupId};
 use klamm_protocol::{
     DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode, delete_groups::DeletableGroupResult,
 };
@@ -37,7 +37,7 @@ async fn delete(incoming: &Incoming, group: &str) -> Result<(), ErrorCode> {
     }
     let id = GroupId::from(group);
     match incoming.broker.ask_group(group, move |token| Event::DeleteGroup(token, id)).await? {
-        Answer::DeleteGroup(result) => {
+        GroupResponse::DeleteGroup(result) => {
             result.map_err(groups::code).map(|()| audit::group_deleted(incoming, group))
         }
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),

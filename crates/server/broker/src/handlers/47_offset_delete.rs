@@ -1,6 +1,6 @@
 //! OffsetDelete v0 (KIP-496).
 
-use klamm_group::{Answer, DeleteOffsets, Event};
+use klamm_group::{GroupResponse, DeleteOffsets, Event};
 use klamm_protocol::{
     ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, Uuid,
     offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic},
@@ -53,8 +53,8 @@ pub(crate) async fn handle<'a>(
         .ask_group(&request.group_id, move |token| Event::DeleteOffsets(token, delete))
         .await
     {
-        Ok(Answer::Offsets(Ok(results))) => results,
-        Ok(Answer::Offsets(Err(error))) => return refuse(groups::code(error)),
+        Ok(GroupResponse::Offsets(Ok(results))) => results,
+        Ok(GroupResponse::Offsets(Err(error))) => return refuse(groups::code(error)),
         Ok(_) => return refuse(ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error_code) => return refuse(error_code),
     };

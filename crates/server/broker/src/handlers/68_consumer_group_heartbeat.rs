@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use klamm_group::{
-    Answer, Assignor, ConsumerConfig, ConsumerHeartbeat, Event, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH,
+    GroupResponse, Assignor, ConsumerConfig, ConsumerHeartbeat, Event, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH,
     TOPICS_MAX,
 };
 use klamm_model::{FormatLevel, PartitionId, TopicId};
@@ -85,14 +85,14 @@ async fn heartbeat<'a>(
         .await
         .map_err(|code| (code, None))?
     {
-        Answer::ConsumerHeartbeat(Ok(progress)) => Ok(ConsumerGroupHeartbeatResponse {
+        GroupResponse::ConsumerHeartbeat(Ok(progress)) => Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member.into()),
             member_epoch: progress.epoch,
             heartbeat_interval_ms: if is_leaving { 0 } else { interval_ms },
             assignment: progress.assigned.as_ref().map(assignment),
             ..Default::default()
         }),
-        Answer::ConsumerHeartbeat(Err(refusal)) => Err((groups::code(refusal.error), refusal.message)),
+        GroupResponse::ConsumerHeartbeat(Err(refusal)) => Err((groups::code(refusal.error), refusal.message)),
         _ => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
     }
 }

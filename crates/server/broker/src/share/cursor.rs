@@ -163,7 +163,7 @@ mod tests {
         Availability::Known(WindowSummary {
             version,
             available: available.to_vec(),
-            room: 100,
+            locks_free: 100,
             ..WindowSummary::default()
         })
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use klamm_group::{Answer, ConsumerProgress, Event, GroupId, MemberId, ShareOperation};
+use klamm_group::{GroupResponse, ConsumerProgress, Event, GroupId, MemberId, ShareOperation};
 use klamm_model::{FormatLevel, Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Str};
 
@@ -75,7 +75,7 @@ impl Broker {
             .await
             .map_err(|code| (code, None))?
         {
-            Answer::Share(result) => result.map_err(|refusal| (groups::code(refusal.error), refusal.message)),
+            GroupResponse::Share(result) => result.map_err(|refusal| (groups::code(refusal.error), refusal.message)),
             _ => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
         }
     }
