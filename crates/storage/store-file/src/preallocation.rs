@@ -76,7 +76,9 @@ async fn wait_for_work(shared: &Shared, mut backoff: Pin<&mut Sleep>) {
     tokio::select! {
         biased;
         () = shared.preallocation_needed.notified() => {}
-        () = retry_requested, if shared.allocation_paused.load(Ordering::Relaxed) => shared.allocation_paused.store(false, Ordering::Relaxed),
+        () = retry_requested, if shared.allocation_paused.load(Ordering::Relaxed) => {
+            shared.allocation_paused.store(false, Ordering::Relaxed);
+        }
         () = sleep(SHRINK_INTERVAL), if has_surplus => {
             if let Err(error) = length::release_surplus(shared, put_bytes_before).await {
                 shared.handle_allocation_error("cannot give back space", &error);

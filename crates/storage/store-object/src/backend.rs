@@ -163,7 +163,7 @@ impl Backend for ObjectBackend {
     }
 
     fn blobs(&self) -> Arc<dyn Blobs> {
-        Arc::new(ObjectBlobs::over(self.client.clone(), self.folder("blob")))
+        Arc::new(ObjectBlobs::from_client(self.client.clone(), self.folder("blob")))
     }
 
     fn usage(&self) -> Option<Arc<Usage>> {

@@ -20,10 +20,10 @@ pub struct ObjectBlobs {
 impl ObjectBlobs {
     /// Creates a blob store under `prefix`, with the default deadline for each call.
     pub fn new(store: Arc<dyn ObjectStore>, prefix: Path) -> Self {
-        Self::over(Client::new(store), prefix)
+        Self::from_client(Client::new(store), prefix)
     }
 
-    pub(crate) fn over(client: Client, prefix: Path) -> Self {
+    pub(crate) fn from_client(client: Client, prefix: Path) -> Self {
         Self { client, prefix }
     }
 
