@@ -50,7 +50,7 @@ impl Group {
 
     /// Returns the partitions whose offsets have expired. For an empty group, the retention time counts from when it became empty
     /// (KIP-211).
-    fn due(&self, expiry: &ExpiryScope, wall_ms: i64, retention_ms: i64) -> Vec<(TopicName, i32)> {
+    fn expired_offsets(&self, expiry: &ExpiryScope, wall_ms: i64, retention_ms: i64) -> Vec<(TopicName, i32)> {
         let since_ms = match expiry {
             ExpiryScope::Empty if self.has_members() => return Vec::new(),
             ExpiryScope::Empty => {
@@ -131,7 +131,7 @@ impl Groups {
                 gone.extend((expiry == ExpiryScope::Empty && !is_open).then_some(id));
                 continue;
             };
-            let mut expired = group.due(&expiry, wall_ms, retention_ms);
+            let mut expired = group.expired_offsets(&expiry, wall_ms, retention_ms);
             // Keep offsets with a pending transactional commit: if the transaction aborts, its consumer resumes from the committed offset.
             expired.retain(|(topic, partition)| !self.transactional.is_unstable(&id, topic, *partition));
             let all_expired =
@@ -341,7 +341,7 @@ impl Machine for Groups {
             }
             GroupRecord::Committed { group: id, offsets } => {
                 for (topic, partition, _) in offsets {
-                    self.transactional.forget(id, topic, *partition);
+                    self.transactional.discard_partition(id, topic, *partition);
                 }
                 let group = self.group_mut(id);
                 let kept = if planted(Bug::LoseCommit) { 1 } else { offsets.len() };
@@ -364,11 +364,11 @@ impl Machine for Groups {
             }
             GroupRecord::OffsetsDeleted { group, partitions } => self.remove_offsets(group, partitions),
             GroupRecord::GroupDeleted { group } => {
-                self.transactional.forget_group(group);
+                self.transactional.discard_group(group);
                 self.groups.remove(group);
                 self.shares.remove(group);
             }
-            GroupRecord::PendingOffsetsForgotten { topic, id } => self.transactional.forget_topic(topic, *id),
+            GroupRecord::PendingOffsetsForgotten { topic, id } => self.transactional.discard_topic(topic, *id),
             GroupRecord::TopicForgotten { topic, id } => {
                 let found = self.groups_with_offsets_for(topic, *id);
                 found.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));

@@ -35,7 +35,7 @@ type Offsets = BTreeMap<(TopicName, i32), CommittedOffset>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct ProducerOffsets {
     /// The number of the last transaction that ended.
-    ended: u64,
+    last_ended: u64,
     changed_ms: i64,
     /// The pending offsets of the producer's open transaction.
     offsets: Offsets,
@@ -44,52 +44,52 @@ struct ProducerOffsets {
 /// The pending offsets of open transactions, for all groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TransactionalOffsets {
-    writers: OrdMap<(GroupId, ProducerId), Arc<ProducerOffsets>>,
+    by_producer: OrdMap<(GroupId, ProducerId), Arc<ProducerOffsets>>,
 }
 
 impl TransactionalOffsets {
     fn producers_of(&self, group: &GroupId) -> impl Iterator<Item = (ProducerId, &Arc<ProducerOffsets>)> {
         let all = (group.clone(), ProducerId::MIN)..=(group.clone(), ProducerId::MAX);
-        self.writers.range(all).map(|((_, producer), writer)| (*producer, writer))
+        self.by_producer.range(all).map(|((_, producer), entry)| (*producer, entry))
     }
 
-    fn writer(&mut self, group: &GroupId, producer: ProducerId) -> &mut ProducerOffsets {
-        Arc::make_mut(self.writers.entry((group.clone(), producer)).or_default())
+    fn producer_mut(&mut self, group: &GroupId, producer: ProducerId) -> &mut ProducerOffsets {
+        Arc::make_mut(self.by_producer.entry((group.clone(), producer)).or_default())
     }
 
     /// Returns whether the transaction has already ended for this group.
     pub(crate) fn has_ended(&self, group: &GroupId, transaction: Transaction) -> bool {
-        let writer = self.writers.get(&(group.clone(), transaction.producer));
-        writer.is_some_and(|writer| transaction.number <= writer.ended)
+        let entry = self.by_producer.get(&(group.clone(), transaction.producer));
+        entry.is_some_and(|entry| transaction.number <= entry.last_ended)
     }
 
     /// Returns whether an open transaction has pending offsets for the group.
     pub(crate) fn has_pending_offsets(&self, group: &GroupId) -> bool {
-        self.producers_of(group).any(|(_, writer)| !writer.offsets.is_empty())
+        self.producers_of(group).any(|(_, entry)| !entry.offsets.is_empty())
     }
 
     /// Returns the groups that have pending offsets. A group appears once for each open transaction.
     pub(crate) fn groups_with_pending_offsets(&self) -> impl Iterator<Item = &GroupId> {
-        self.writers.iter().filter(|(_, writer)| !writer.offsets.is_empty()).map(|((group, _), _)| group)
+        self.by_producer.iter().filter(|(_, entry)| !entry.offsets.is_empty()).map(|((group, _), _)| group)
     }
 
     /// Returns the group and the producer of each transaction with pending offsets for a topic.
     pub(crate) fn with_topic(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, ProducerId)> {
-        let has_topic = |writer: &ProducerOffsets| {
-            writer.offsets.iter().any(|((name, _), offset)| name == topic && offset.is_of(id))
+        let has_topic = |entry: &ProducerOffsets| {
+            entry.offsets.iter().any(|((name, _), offset)| name == topic && offset.is_of(id))
         };
-        self.writers.iter().filter(|(_, writer)| has_topic(writer)).map(|(key, _)| key.clone()).collect()
+        self.by_producer.iter().filter(|(_, entry)| has_topic(entry)).map(|(key, _)| key.clone()).collect()
     }
 
     /// Returns the group and the producer of each transaction with pending offsets.
     pub(crate) fn pending(&self) -> impl Iterator<Item = &(GroupId, ProducerId)> {
-        self.writers.iter().filter(|(_, writer)| !writer.offsets.is_empty()).map(|(key, _)| key)
+        self.by_producer.iter().filter(|(_, entry)| !entry.offsets.is_empty()).map(|(key, _)| key)
     }
 
     /// Returns whether an open transaction has a pending offset for the partition.
     pub(crate) fn is_unstable(&self, group: &GroupId, topic: &TopicName, partition: i32) -> bool {
         let key = (topic.clone(), partition);
-        self.producers_of(group).any(|(_, writer)| writer.offsets.contains_key(&key))
+        self.producers_of(group).any(|(_, entry)| entry.offsets.contains_key(&key))
     }
 
     pub(crate) fn add(
@@ -99,72 +99,72 @@ impl TransactionalOffsets {
         offsets: &[(TopicName, i32, CommittedOffset)],
         time_ms: i64,
     ) {
-        let writer = self.writer(group, producer);
-        writer.changed_ms = time_ms;
+        let entry = self.producer_mut(group, producer);
+        entry.changed_ms = time_ms;
         let offsets =
             offsets.iter().map(|(topic, partition, offset)| ((topic.clone(), *partition), offset.clone()));
-        writer.offsets.extend(offsets);
+        entry.offsets.extend(offsets);
     }
 
     /// Marks a transaction as ended, and returns its pending offsets. Also drops the group's expired producers.
     pub(crate) fn end(&mut self, group: &GroupId, transaction: Transaction, time_ms: i64) -> Offsets {
-        let writer = self.writer(group, transaction.producer);
-        (writer.ended, writer.changed_ms) = (transaction.number, time_ms);
-        let offsets = std::mem::take(&mut writer.offsets);
-        let old = self.producers_of(group).filter(|(_, writer)| writer.is_expired(time_ms));
+        let entry = self.producer_mut(group, transaction.producer);
+        (entry.last_ended, entry.changed_ms) = (transaction.number, time_ms);
+        let offsets = std::mem::take(&mut entry.offsets);
+        let old = self.producers_of(group).filter(|(_, entry)| entry.is_expired(time_ms));
         for producer in old.map(|(producer, _)| producer).collect::<Vec<_>>() {
-            self.writers.remove(&(group.clone(), producer));
+            self.by_producer.remove(&(group.clone(), producer));
         }
         offsets
     }
 
     /// Returns whether [`TransactionalOffsets::expire`] would drop any producer.
     pub(crate) fn has_expired_producers(&self, time_ms: i64) -> bool {
-        self.writers.values().any(|writer| writer.is_expired(time_ms))
+        self.by_producer.values().any(|entry| entry.is_expired(time_ms))
     }
 
     /// Drops the producers whose last transaction ended more than the retention time ago, including those of deleted groups.
     pub(crate) fn expire(&mut self, time_ms: i64) {
-        let old = self.writers.iter().filter(|(_, writer)| writer.is_expired(time_ms));
+        let old = self.by_producer.iter().filter(|(_, entry)| entry.is_expired(time_ms));
         for key in old.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.writers.remove(&key);
+            self.by_producer.remove(&key);
         }
     }
 
     /// Discards a partition's pending offsets, because a later commit outside of a transaction has superseded them.
-    pub(crate) fn forget(&mut self, group: &GroupId, topic: &TopicName, partition: i32) {
+    pub(crate) fn discard_partition(&mut self, group: &GroupId, topic: &TopicName, partition: i32) {
         let key = (topic.clone(), partition);
-        let producers = self.producers_of(group).filter(|(_, writer)| writer.offsets.contains_key(&key));
+        let producers = self.producers_of(group).filter(|(_, entry)| entry.offsets.contains_key(&key));
         for producer in producers.map(|(producer, _)| producer).collect::<Vec<_>>() {
-            self.writer(group, producer).offsets.remove(&key);
+            self.producer_mut(group, producer).offsets.remove(&key);
         }
     }
 
     /// Discards the pending offsets of a deleted topic. The offsets of a newer topic with the same name are kept.
-    pub(crate) fn forget_topic(&mut self, topic: &TopicName, id: TopicId) {
+    pub(crate) fn discard_topic(&mut self, topic: &TopicName, id: TopicId) {
         for (group, producer) in self.with_topic(topic, id) {
-            self.writer(&group, producer)
+            self.producer_mut(&group, producer)
                 .offsets
                 .retain(|(name, _), offset| name != topic || !offset.is_of(id));
         }
     }
 
     /// Discards all pending offsets of a group.
-    pub(crate) fn forget_group(&mut self, group: &GroupId) {
-        let open = self.producers_of(group).filter(|(_, writer)| !writer.offsets.is_empty());
+    pub(crate) fn discard_group(&mut self, group: &GroupId) {
+        let open = self.producers_of(group).filter(|(_, entry)| !entry.offsets.is_empty());
         for producer in open.map(|(producer, _)| producer).collect::<Vec<_>>() {
-            self.writer(group, producer).offsets.clear();
+            self.producer_mut(group, producer).offsets.clear();
         }
     }
 
     /// Encodes the state for a snapshot: calls `put` for each group and producer, with a function that writes the value.
     pub(crate) fn encode(&self, mut put: impl FnMut(&GroupId, ProducerId, &dyn Fn(&mut PayloadWriter))) {
-        for ((group, producer), writer) in &self.writers {
+        for ((group, producer), entry) in &self.by_producer {
             put(group, *producer, &|out| {
-                out.u64(writer.ended);
-                out.i64(writer.changed_ms);
-                codec::put_count(out, writer.offsets.len());
-                for ((topic, partition), offset) in &writer.offsets {
+                out.u64(entry.last_ended);
+                out.i64(entry.changed_ms);
+                codec::put_count(out, entry.offsets.len());
+                for ((topic, partition), offset) in &entry.offsets {
                     codec::put_text(out, topic.as_str());
                     out.i32(*partition);
                     codec::put_offset(out, offset);
@@ -179,13 +179,13 @@ impl TransactionalOffsets {
         producer: ProducerId,
         input: &mut PayloadReader,
     ) -> Result<(), Corrupt> {
-        let mut writer =
-            ProducerOffsets { ended: input.u64()?, changed_ms: input.i64()?, ..ProducerOffsets::default() };
+        let mut entry =
+            ProducerOffsets { last_ended: input.u64()?, changed_ms: input.i64()?, ..ProducerOffsets::default() };
         for _ in 0..input.count(45)? {
             let key = (codec::topic(input)?, input.i32()?);
-            writer.offsets.insert(key, codec::offset(input)?);
+            entry.offsets.insert(key, codec::offset(input)?);
         }
-        self.writers.insert((group, producer), Arc::new(writer));
+        self.by_producer.insert((group, producer), Arc::new(entry));
         Ok(())
     }
 }

@@ -36,7 +36,7 @@ impl Coordinator {
         let id = join.group.clone();
         match self.group_handle(&id) {
             Err(error) => self.context.refuse_join(token, error, &join.member),
-            Ok(mut turn) => turn.join(token, join),
+            Ok(mut handle) => handle.join(token, join),
         }
         self.drop_if_unused(&id);
     }

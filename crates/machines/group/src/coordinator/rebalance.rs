@@ -72,7 +72,7 @@ impl GroupHandle<'_> {
 
     /// Completes the join phase. Dynamic members that did not rejoin are removed, and the other members form the next generation.
     pub(crate) fn complete_join(&mut self) {
-        assert!(self.group.is(GroupState::PreparingRebalance), "joining ends once");
+        assert!(self.group.is(GroupState::PreparingRebalance), "the join phase completes once");
         self.context.timers.cancel(&Timer::Join(self.id.clone()));
         let missing = self.group.members.values().filter(|m| m.join.is_none() && m.instance.is_none());
         let missing: Vec<MemberId> = missing.map(|member| member.id.clone()).collect();

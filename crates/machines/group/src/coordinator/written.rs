@@ -38,9 +38,9 @@ impl Coordinator {
                     }
                 }
             }
-            Pending::StaticReplacement(renamed) => {
-                if let Ok(mut handle) = self.group_handle(&renamed.group.clone()) {
-                    handle.on_replacement_written(*renamed, result);
+            Pending::StaticReplacement(replacement) => {
+                if let Ok(mut handle) = self.group_handle(&replacement.group.clone()) {
+                    handle.on_replacement_written(*replacement, result);
                 }
             }
             Pending::Offsets(token, results) => {

@@ -91,7 +91,7 @@ pub(super) struct Story {
     held: VecDeque<(Ticket, Reply)>,
     hold: bool,
     /// If set, records that need space are refused with this error.
-    no_room: Option<SpaceError>,
+    space_error: Option<SpaceError>,
     /// Whether the disk's reserve is used up too, so that all records are refused.
     is_reserve_used: bool,
     log: Vec<String>,
@@ -124,7 +124,7 @@ impl Story {
         let (coordinator, outputs) = Coordinator::load(epoch, config.clone(), &machine, 0);
         assert_eq!(outputs, []);
         let (actors, joins, open, held, log, notices) = <_>::default();
-        let (hold, no_room, is_reserve_used, has_unique_ids) = (false, None, false, false);
+        let (hold, space_error, is_reserve_used, has_unique_ids) = (false, None, false, false);
         Self {
             coordinator,
             machine,
@@ -138,7 +138,7 @@ impl Story {
             next_token: 0,
             held,
             hold,
-            no_room,
+            space_error,
             is_reserve_used,
             log,
             notices,
@@ -184,7 +184,7 @@ impl Story {
     /// Decides a command and replays its record, after a round trip through the record's codec.
     pub(super) fn decide(&mut self, command: Command) -> Reply {
         let no_room =
-            self.no_room.filter(|_| self.is_reserve_used || Groups::space_bytes(&command).is_some());
+            self.space_error.filter(|_| self.is_reserve_used || Groups::space_bytes(&command).is_some());
         let wall_ms = 1_000_000 + self.now_ms as i64;
         let decision = self.machine.decide(command, DecideContext { epoch: self.epoch, wall_ms });
         if let Some(record) = decision.record {
@@ -294,10 +294,10 @@ impl Story {
                 self.hold = false;
                 self.handle_outputs(Vec::new());
             }
-            ["full"] => self.no_room = Some(SpaceError::Full),
-            ["large"] => self.no_room = Some(SpaceError::TooLarge),
-            ["spent"] => (self.no_room, self.is_reserve_used) = (Some(SpaceError::Full), true),
-            ["free"] => (self.no_room, self.is_reserve_used) = (None, false),
+            ["full"] => self.space_error = Some(SpaceError::Full),
+            ["large"] => self.space_error = Some(SpaceError::TooLarge),
+            ["spent"] => (self.space_error, self.is_reserve_used) = (Some(SpaceError::Full), true),
+            ["free"] => (self.space_error, self.is_reserve_used) = (None, false),
             ["look"] => {
                 let seen = self.coordinator.state_summary("g");
                 self.log.push(match seen {
