@@ -225,8 +225,8 @@ async fn replicas(
     let settings = klamm_store_raft::Settings {
         address: cluster.address.clone(),
         seeds: cluster.seeds.clone(),
-        expects: cluster.expects,
-        number: cluster.number,
+        expected_brokers: cluster.expects,
+        broker_id: cluster.number,
         rack: config.broker_rack.clone(),
         secret: config.cluster_secret.clone(),
         file_bytes: config.klamm_journal_file_bytes,
@@ -241,7 +241,7 @@ async fn replicas(
         scrub_rate: config.klamm_scrub_bytes_per_second,
         entries_memory: Arc::clone(&memory.replica_entries),
         copies_max: memory.copies_max,
-        ended: Box::new({
+        on_fatal: Box::new({
             let ended = fatal(failure);
             move |why| ended(why)
         }),
@@ -376,7 +376,7 @@ impl Stores {
     /// This broker's id, if the configuration or its cluster says it.
     pub(crate) fn id(&self, config: &Config) -> Option<BrokerId> {
         let given = config.node_id.and_then(|id| BrokerId::try_from(id).ok());
-        self.replicas.as_ref().and_then(|replicas| replicas.number()).or(given)
+        self.replicas.as_ref().and_then(|replicas| replicas.broker_id()).or(given)
     }
 
     /// How many brokers on their own disks have a lower id than this one.
@@ -400,7 +400,7 @@ impl Stores {
 
     /// Whether the cluster does not want this broker any more.
     pub(crate) fn is_removed(&self) -> bool {
-        self.replicas.as_ref().is_some_and(|replicas| replicas.number().is_none())
+        self.replicas.as_ref().is_some_and(|replicas| replicas.broker_id().is_none())
     }
 
     /// Ends when this broker's replica of a shard has caught up; None if this storage class has no replicas.
@@ -594,7 +594,7 @@ impl klamm_member::Stores for Stores {
     }
 
     fn was_removed(&self, broker: BrokerId) -> bool {
-        self.replicas.as_ref().is_some_and(|replicas| replicas.lacks(broker))
+        self.replicas.as_ref().is_some_and(|replicas| replicas.lacks_broker(broker))
     }
 
     fn is_leaving(&self, broker: BrokerId) -> bool {

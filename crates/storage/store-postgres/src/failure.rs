@@ -12,7 +12,7 @@ const SQL_STATES: &[(&str, bool, &str)] = &[
     (
         "42501",
         true,
-        "give the user its rights: GRANT CREATE ON DATABASE, or ALL on the schema and its tables",
+        "grant the user its privileges: GRANT CREATE ON DATABASE, or ALL on the schema and its tables",
     ),
     ("42P01", true, "start Klamm again, which creates missing tables, or restore a backup"),
     ("42", true, ""),

@@ -14,16 +14,16 @@ use crate::{
     change_requests::ChangeRequest,
     cluster::{Introduction, JoinState},
     node::Node,
-    rpc::{Kind, Retire, Who},
+    rpc::{Kind, Retire, Introduce},
 };
 
 /// Logs and publishes a call if it is an operator's request to change the cluster.
 pub(crate) fn operator_call(node: &Weak<Node>, address: &str, kind: u16, body: &Bytes) {
     let input = || PayloadReader::new(body.clone());
-    let is_join = |caller: Introduction| caller.disk == 0 && !caller.known.is_empty();
+    let is_join = |caller: Introduction| caller.disk == 0 && !caller.known_addresses.is_empty();
     let (change, broker) = match Kind::from_number(kind) {
-        Some(Kind::Expect) => ("init", None),
-        Some(Kind::Who) if Who::decode_request(input()).is_ok_and(is_join) => ("join", None),
+        Some(Kind::SetExpectedBrokers) => ("init", None),
+        Some(Kind::Introduce) if Introduce::decode_request(input()).is_ok_and(is_join) => ("join", None),
         Some(Kind::Retire) => {
             let Ok((disk, is_lost)) = Retire::decode_request(input()) else { return };
             (if is_lost { "replace-disk" } else { "remove" }, broker_of(node, disk))

@@ -33,7 +33,7 @@ fn shard_of(name: &str) -> u32 {
 #[derive(Debug, PartialEq)]
 enum Source {
     /// The group already stores these bytes, as part of another value.
-    Known(Part),
+    Existing(Part),
     New(Value),
 }
 
@@ -43,10 +43,10 @@ fn split(value: &Value, find: impl Fn(&Bytes) -> Option<Part>) -> Vec<Source> {
     for bytes in value {
         if let Some(part) = find(bytes) {
             match sources.last_mut() {
-                Some(Source::Known(last)) if last.of == part.of && last.at + last.bytes == part.at => {
+                Some(Source::Existing(last)) if last.value_name == part.value_name && last.offset + last.bytes == part.offset => {
                     last.bytes += part.bytes;
                 }
-                _ => sources.push(Source::Known(part)),
+                _ => sources.push(Source::Existing(part)),
             }
             continue;
         }
@@ -56,8 +56,8 @@ fn split(value: &Value, find: impl Fn(&Bytes) -> Option<Part>) -> Vec<Source> {
                 sources.push(Source::New(Value::new()));
             }
             let Some(Source::New(last)) = sources.last_mut() else { unreachable!("it was pushed") };
-            let room = PIECE_BYTES - value_bytes(last);
-            last.push(rest.split_to(rest.len().min(room)));
+            let free_bytes = PIECE_BYTES - value_bytes(last);
+            last.push(rest.split_to(rest.len().min(free_bytes)));
         }
     }
     sources
@@ -83,16 +83,16 @@ impl RaftBlobs {
         value: &Value,
         known: Option<&Shard>,
     ) -> Result<bool, Failure> {
-        let whole = ValueName::Blob(name.into());
+        let blob_name = ValueName::Blob(name.into());
         let mut sources = split(value, |bytes| known.and_then(|shard| shard.origins.lock().find(bytes)));
         let new_bytes = sources.iter().map(|source| match source {
             Source::New(value) => value_bytes(value) as u64,
-            Source::Known(_) => 0,
+            Source::Existing(_) => 0,
         });
-        let _turn = self.reserve_space(shard_of(name), new_bytes.sum()).await?;
+        let _guard = self.reserve_space(shard_of(name), new_bytes.sum()).await?;
         if let [Source::New(value)] = &mut sources[..] {
             let value = std::mem::take(value);
-            group.propose(Command::Put { name: whole, value }).await?;
+            group.propose(Command::Put { name: blob_name, value }).await?;
             return Ok(true);
         }
         // Delete the pieces of an earlier attempt, which may have split the value differently. '$' is the character after '#'.
@@ -101,20 +101,20 @@ impl RaftBlobs {
         if !names.is_empty() {
             group.propose(Command::Delete { names }).await?;
         }
-        let (mut parts, mut pieces, this_try) = (Vec::new(), Vec::new(), self.0.env.entropy.u64());
+        let (mut parts, mut pieces, attempt_id) = (Vec::new(), Vec::new(), self.0.env.entropy.u64());
         for source in sources {
             parts.push(match source {
-                Source::Known(part) => part,
+                Source::Existing(part) => part,
                 Source::New(value) => {
-                    let of = ValueName::Blob(format!("{name}#{this_try:x}-{}", pieces.len()).into());
+                    let value_name = ValueName::Blob(format!("{name}#{attempt_id:x}-{}", pieces.len()).into());
                     let bytes = value_bytes(&value) as u64;
-                    group.propose(Command::Put { name: of.clone(), value }).await?;
-                    pieces.push(of.clone());
-                    Part { of, at: 0, bytes }
+                    group.propose(Command::Put { name: value_name.clone(), value }).await?;
+                    pieces.push(value_name.clone());
+                    Part { value_name, offset: 0, bytes }
                 }
             });
         }
-        let composed = group.propose(Command::Compose { name: whole, parts }).await?;
+        let composed = group.propose(Command::Compose { name: blob_name, parts }).await?;
         if !pieces.is_empty() {
             group.propose(Command::Delete { names: pieces }).await?;
         }
@@ -127,13 +127,13 @@ impl RaftBlobs {
         if bytes < LARGE_PUT_BYTES || self.0.pressure_of(shard).is_none() {
             return Ok(None);
         }
-        let turn = self.0.large_put.lock().await;
+        let guard = self.0.large_put_lock.lock().await;
         match self.0.pressure_of(shard) {
             Some(pressure) if bytes > pressure.available_bytes / 2 => {
                 let text = format!("the replicas' disks have no space for {bytes} bytes");
                 Err(Failure { text, refused: true })
             }
-            _ => Ok(Some(turn)),
+            _ => Ok(Some(guard)),
         }
     }
 
@@ -187,7 +187,7 @@ impl Blobs for RaftBlobs {
     async fn read_local(&self, name: &str, ranges: &[Range<u64>]) -> Option<Vec<Value>> {
         let group = self.0.local_group(shard_of(name)).await.ok()??;
         let stored = group.find(&ValueName::Blob(name.into()))?;
-        group.machine.disk.read_ranges(&stored, ranges).await.ok()
+        group.machine.storage.read_ranges(&stored, ranges).await.ok()
     }
 
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
@@ -204,9 +204,9 @@ impl Blobs for RaftBlobs {
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
-        for alike in names.chunk_by(|one, other| shard_of(one) == shard_of(other)) {
-            let names = alike.iter().map(|name| ValueName::Blob(name.as_str().into())).collect();
-            let group = self.0.route(shard_of(&alike[0])).await?;
+        for same_shard in names.chunk_by(|one, other| shard_of(one) == shard_of(other)) {
+            let names = same_shard.iter().map(|name| ValueName::Blob(name.as_str().into())).collect();
+            let group = self.0.route(shard_of(&same_shard[0])).await?;
             group.propose(Command::Delete { names }).await?;
         }
         Ok(())
@@ -214,18 +214,18 @@ impl Blobs for RaftBlobs {
 }
 
 #[test]
-fn values_are_split_into_what_is_known_and_what_is_new() {
+fn splits_values_into_existing_parts_and_new_pieces() {
     let known = Bytes::from(vec![1; 100]);
-    let part = |at, bytes| Part { of: ValueName::Blob("a".into()), at, bytes };
+    let part = |offset, bytes| Part { value_name: ValueName::Blob("a".into()), offset, bytes };
     let find = |bytes: &Bytes| {
-        let at = (bytes.as_ptr() as usize).checked_sub(known.as_ptr() as usize).filter(|at| *at < 100)?;
-        Some(part(at as u64, bytes.len() as u64))
+        let offset = (bytes.as_ptr() as usize).checked_sub(known.as_ptr() as usize).filter(|offset| *offset < 100)?;
+        Some(part(offset as u64, bytes.len() as u64))
     };
     let new = |bytes| Bytes::from(vec![2; bytes]);
     let value =
         vec![known.slice(..10), known.slice(10..30), new(5), new(PIECE_BYTES), new(7), known.slice(50..60)];
     let sizes = split(&value, find).into_iter().map(|source| match source {
-        Source::Known(part) => (part.at, part.bytes),
+        Source::Existing(part) => (part.offset, part.bytes),
         Source::New(value) => (u64::MAX, value_bytes(&value) as u64),
     });
     let piece = PIECE_BYTES as u64;

@@ -14,11 +14,11 @@ use klamm_model::BrokerId;
 
 use crate::{
     placement::{NO_BROKER_ID, NodeInfo, Nodes, decode_nodes, encode_nodes},
-    wire::bytes,
+    wire::to_bytes,
 };
 
-pub(crate) const FILE: &str = "identity";
-const VERSION: u8 = 2;
+pub(crate) const IDENTITY_FILE: &str = "identity";
+const IDENTITY_VERSION: u8 = 2;
 
 /// A cluster's id and its disks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,9 +37,9 @@ pub(crate) struct Cluster {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum JoinState {
     /// The broker has no cluster yet, and is searching for other brokers.
-    Looking,
+    Discovering,
     /// The broker was a member before it restarted, and waits for its peers to confirm that its disk is not a stale copy.
-    Returning(Arc<Cluster>),
+    Rejoining(Arc<Cluster>),
     Member(Arc<Cluster>),
     /// The broker can't be a member of the cluster. The message says what to do.
     Refused(String),
@@ -49,8 +49,8 @@ impl JoinState {
     /// Returns the cluster, if this broker knows it.
     pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {
         match self {
-            Self::Returning(cluster) | Self::Member(cluster) => Some(Arc::clone(cluster)),
-            Self::Looking | Self::Refused(_) => None,
+            Self::Rejoining(cluster) | Self::Member(cluster) => Some(Arc::clone(cluster)),
+            Self::Discovering | Self::Refused(_) => None,
         }
     }
 }
@@ -61,7 +61,7 @@ pub(crate) struct Identity {
     pub(crate) disk: u64,
     pub(crate) cluster: Option<Cluster>,
     /// For each other disk, the durable end of its shared log that it last reported. A stale copy of that disk would report a lower slot.
-    pub(crate) seen: BTreeMap<u64, u64>,
+    pub(crate) peer_durable_slots: BTreeMap<u64, u64>,
 }
 
 /// The description of itself that a broker sends to its peers.
@@ -73,13 +73,13 @@ pub(crate) struct Introduction {
     /// The durable end of the sender's shared log: all slots below it are durable.
     pub(crate) durable: u64,
     /// The broker addresses that the sender knows.
-    pub(crate) known: Vec<String>,
+    pub(crate) known_addresses: Vec<String>,
 }
 
 /// The response to an [`Introduction`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerStatus {
-    pub(crate) by: Introduction,
+    pub(crate) introduction: Introduction,
     pub(crate) cluster: Option<Cluster>,
     /// The reason why the calling broker can't join the cluster, or empty if it can.
     pub(crate) refusal: String,
@@ -90,13 +90,13 @@ pub(crate) const NO_DISK: u64 = 0;
 
 /// The next action of a broker that has no cluster.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum JoinStep {
     /// Retry later, because a broker is missing or another broker will found the cluster.
     Wait,
     /// Join this cluster, which already lists this broker's disk.
     Join(Cluster),
     /// Request admission to this cluster, which does not list this broker's disk.
-    Apply(Cluster),
+    RequestAdmission(Cluster),
     /// Found a cluster with these disks, if their brokers promise to join no other.
     Found(Nodes),
     /// Stop trying, for the given reason.
@@ -135,14 +135,14 @@ impl Identity {
     /// Reads a disk's identity file. If there is none, creates one with a new random disk number.
     pub(crate) async fn open(env: &Env, folder: &Path) -> io::Result<Self> {
         env.disk.create_folder(folder).await?;
-        let path = folder.join(FILE);
+        let path = folder.join(IDENTITY_FILE);
         match env.disk.read(&path).await {
             Ok(written) => {
                 let failed = |corrupt: Corrupt| io::Error::other(format!("{}: {corrupt}", path.display()));
                 Self::decode(written.into()).map_err(failed)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let identity = Self { disk: env.entropy.u64().max(1), cluster: None, seen: BTreeMap::new() };
+                let identity = Self { disk: env.entropy.u64().max(1), cluster: None, peer_durable_slots: BTreeMap::new() };
                 identity.save(env, folder).await.map(|()| identity)
             }
             Err(error) => Err(error),
@@ -150,21 +150,21 @@ impl Identity {
     }
 
     pub(crate) async fn save(&self, env: &Env, folder: &Path) -> io::Result<()> {
-        env.disk.replace(&folder.join(FILE), &self.encode()).await
+        env.disk.replace(&folder.join(IDENTITY_FILE), &self.encode()).await
     }
 
     /// Reads a disk's identity file, and fails if there is none.
     pub(crate) async fn read(env: &Env, folder: &Path) -> io::Result<Self> {
-        Self::decode(env.disk.read(&folder.join(FILE)).await?.into()).map_err(io::Error::other)
+        Self::decode(env.disk.read(&folder.join(IDENTITY_FILE)).await?.into()).map_err(io::Error::other)
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        bytes(|out| {
-            out.u8(VERSION);
+        to_bytes(|out| {
+            out.u8(IDENTITY_VERSION);
             out.u64(self.disk);
             encode_option(out, self.cluster.as_ref());
-            out.u32(self.seen.len() as u32);
-            for (disk, durable) in &self.seen {
+            out.u32(self.peer_durable_slots.len() as u32);
+            for (disk, durable) in &self.peer_durable_slots {
                 out.u64(*disk);
                 out.u64(*durable);
             }
@@ -174,14 +174,14 @@ impl Identity {
     fn decode(written: Bytes) -> Result<Self, Corrupt> {
         let input = &mut PayloadReader::new(written);
         match input.u8()? {
-            VERSION => {}
-            0..VERSION => return Err(Corrupt::Malformed("an identity of an earlier release")),
+            IDENTITY_VERSION => {}
+            0..IDENTITY_VERSION => return Err(Corrupt::Malformed("an identity of an earlier release")),
             _ => return Err(Corrupt::Unknown("an identity of an unknown version")),
         }
         let (disk, cluster) = (input.u64()?, decode_option(input)?);
-        let seen = (0..input.count(16)?).map(|_| Ok((input.u64()?, input.u64()?)));
-        let seen = seen.collect::<Result<_, _>>()?;
-        input.finish().map(|()| Self { disk, cluster, seen })
+        let peer_durable_slots = (0..input.count(16)?).map(|_| Ok((input.u64()?, input.u64()?)));
+        let peer_durable_slots = peer_durable_slots.collect::<Result<_, _>>()?;
+        input.finish().map(|()| Self { disk, cluster, peer_durable_slots })
     }
 }
 
@@ -190,14 +190,14 @@ impl Introduction {
         out.u64(self.disk);
         self.info.encode(out);
         out.u64(self.durable);
-        out.u32(self.known.len() as u32);
-        self.known.iter().for_each(|address| out.bytes(address.as_bytes()));
+        out.u32(self.known_addresses.len() as u32);
+        self.known_addresses.iter().for_each(|address| out.bytes(address.as_bytes()));
     }
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (disk, info, durable) = (input.u64()?, NodeInfo::decode(input)?, input.u64()?);
-        let known = (0..input.count(4)?).map(|_| input.text()).collect::<Result<_, _>>()?;
-        Ok(Self { disk, info, durable, known })
+        let known_addresses = (0..input.count(4)?).map(|_| input.text()).collect::<Result<_, _>>()?;
+        Ok(Self { disk, info, durable, known_addresses })
     }
 
     /// Returns the key that orders the candidates for founding. The broker with the lowest key founds the cluster.
@@ -208,59 +208,59 @@ impl Introduction {
 
 impl PeerStatus {
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        self.by.encode(out);
+        self.introduction.encode(out);
         encode_option(out, self.cluster.as_ref());
         out.bytes(self.refusal.as_bytes());
     }
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self { by: Introduction::decode(input)?, cluster: decode_option(input)?, refusal: input.text()? })
+        Ok(Self { introduction: Introduction::decode(input)?, cluster: decode_option(input)?, refusal: input.text()? })
     }
 }
 
 /// Drops the statuses of brokers that belong to another cluster. A known address may have moved to another cluster with its machine.
-pub(crate) fn of_cluster(cluster: &Cluster, reported: Vec<PeerStatus>) -> Vec<PeerStatus> {
-    let is_of = |reported: &PeerStatus| reported.cluster.as_ref().is_none_or(|other| other.id == cluster.id);
-    reported.into_iter().filter(is_of).collect()
+pub(crate) fn filter_by_cluster(cluster: &Cluster, reported: Vec<PeerStatus>) -> Vec<PeerStatus> {
+    let is_same_cluster = |reported: &PeerStatus| reported.cluster.as_ref().is_none_or(|other| other.id == cluster.id);
+    reported.into_iter().filter(is_same_cluster).collect()
 }
 
 /// Returns the cluster with the highest version that any peer reported.
-pub(crate) fn newest(reported: &[PeerStatus]) -> Option<&Cluster> {
+pub(crate) fn newest_cluster(reported: &[PeerStatus]) -> Option<&Cluster> {
     reported.iter().filter_map(|reported| reported.cluster.as_ref()).max_by_key(|cluster| cluster.version)
 }
 
 /// Decides the next action of a broker without a cluster, from the statuses of its peers. A cluster starts with at least `expected_brokers`
 /// brokers; 0 means that this broker must not found one.
-pub(crate) fn next(own: &Introduction, expects: usize, others: &[PeerStatus]) -> Step {
-    if let Some(cluster) = newest(others) {
+pub(crate) fn next_join_step(own: &Introduction, expected_brokers: usize, others: &[PeerStatus]) -> JoinStep {
+    if let Some(cluster) = newest_cluster(others) {
         let is_known = cluster.nodes.contains_key(&own.disk);
-        return if is_known { Step::Join(cluster.clone()) } else { Step::Apply(cluster.clone()) };
+        return if is_known { JoinStep::Join(cluster.clone()) } else { JoinStep::RequestAdmission(cluster.clone()) };
     }
-    let others = || others.iter().map(|reported| &reported.by).filter(|other| other.disk != own.disk);
-    let number = own.info.broker;
-    if let Some(other) = others().find(|other| number != NO_BROKER_ID && other.info.broker == number) {
-        let at = &other.info.address;
-        return Step::Refused(format!(
-            "the broker at {at} has the id {number}, too; give them different ones"
+    let other_brokers = || peers.iter().map(|status| &status.introduction).filter(|other| other.disk != own.disk);
+    let own_id = own.info.broker;
+    if let Some(other) = other_brokers().find(|other| own_id != NO_BROKER_ID && other.info.broker == own_id) {
+        let address = &other.info.address;
+        return JoinStep::Refused(format!(
+            "the broker at {address} has the id {own_id}, too; give them different ones"
         ));
     }
-    let mut all: Vec<_> = others().chain([own]).collect();
+    let mut all: Vec<_> = other_brokers().chain([own]).collect();
     all.sort_by_key(|one| one.rank());
-    if expects == 0 || all.len() < expects || all[0].disk != own.disk {
-        return Step::Wait;
+    if expected_brokers == 0 || all.len() < expected_brokers || all[0].disk != own.disk {
+        return JoinStep::Wait;
     }
     let mut nodes = Nodes::new();
     for one in all {
         let broker = free_broker_id(&nodes, one.info.broker);
         nodes.insert(one.disk, NodeInfo { broker, ..one.info.clone() });
     }
-    Step::Found(nodes)
+    JoinStep::Found(nodes)
 }
 
 /// Returns the id for a joining broker: `wanted` if it requests one, and otherwise the lowest unused id.
 pub(crate) fn free_broker_id(nodes: &Nodes, wanted: BrokerId) -> BrokerId {
-    let is_taken = |number| nodes.values().any(|info| info.broker == number);
-    let lowest = (1..).find(|number| !is_taken(*number)).expect("clusters are small");
+    let is_taken = |id| nodes.values().any(|info| info.broker == id);
+    let lowest = (1..).find(|id| !is_taken(*id)).expect("clusters are small");
     if wanted == NO_BROKER_ID { lowest } else { wanted }
 }
 
@@ -274,23 +274,23 @@ mod tests {
     }
 
     fn new(disk: u64, broker: BrokerId) -> PeerStatus {
-        PeerStatus { by: own(disk, broker), cluster: None, refusal: String::new() }
+        PeerStatus { introduction: own(disk, broker), cluster: None, refusal: String::new() }
     }
 
     #[test]
-    fn a_cluster_begins_once() {
+    fn only_one_broker_founds_the_cluster() {
         let id = [7; 16];
-        let step = |disk, broker, expects, others: &[PeerStatus]| next(&own(disk, broker), expects, others);
-        assert_eq!(step(10, 1, 3, &[new(20, 2)]), Step::Wait, "one is missing");
-        let Step::Found(nodes) = step(10, 1, 3, &[new(20, 2), new(30, 3)]) else { panic!("it founds it") };
+        let step = |disk, broker, expected_brokers, peers: &[PeerStatus]| next_join_step(&own(disk, broker), expected_brokers, peers);
+        assert_eq!(step(10, 1, 3, &[new(20, 2)]), JoinStep::Wait, "one is missing");
+        let JoinStep::Found(nodes) = step(10, 1, 3, &[new(20, 2), new(30, 3)]) else { panic!("it founds it") };
         assert_eq!(nodes.keys().copied().collect::<Vec<_>>(), [10, 20, 30]);
-        assert_eq!(step(20, 2, 3, &[new(10, 1), new(30, 3)]), Step::Wait, "another one founds it");
-        assert_eq!(step(10, 1, 0, &[new(20, 2), new(30, 3)]), Step::Wait, "nobody said how many");
-        assert!(matches!(step(10, 1, 2, &[new(20, 1)]), Step::Refused(_)), "one id for two");
+        assert_eq!(step(20, 2, 3, &[new(10, 1), new(30, 3)]), JoinStep::Wait, "another one founds it");
+        assert_eq!(step(10, 1, 0, &[new(20, 2), new(30, 3)]), JoinStep::Wait, "nobody said how many");
+        assert!(matches!(step(10, 1, 2, &[new(20, 1)]), JoinStep::Refused(_)), "one id for two");
 
-        let Step::Found(nodes) = step(20, -1, 2, &[new(30, -1)]) else { panic!("it founds it") };
+        let JoinStep::Found(nodes) = step(20, -1, 2, &[new(30, -1)]) else { panic!("it founds it") };
         assert_eq!(nodes.values().map(|info| info.broker).collect::<Vec<_>>(), [1, 2], "they get ids");
-        assert_eq!(step(30, -1, 2, &[new(20, -1)]), Step::Wait);
+        assert_eq!(step(30, -1, 2, &[new(20, -1)]), JoinStep::Wait);
 
         let cluster = Cluster { id, founders: nodes.clone(), nodes, version: 3 };
         let knows = PeerStatus { cluster: Some(cluster.clone()), ..new(20, 1) };
@@ -299,17 +299,17 @@ mod tests {
             ..new(40, 1)
         };
         let all = vec![new(5, 7), knows.clone(), other];
-        assert_eq!(of_cluster(&cluster, all), [new(5, 7), knows.clone()], "another cluster does not count");
-        assert_eq!(step(30, -1, 2, &[new(5, 7), knows.clone()]), Step::Join(cluster.clone()));
-        assert_eq!(step(31, -1, 2, &[new(5, 7), knows.clone()]), Step::Apply(cluster.clone()));
-        let mut encoded = PayloadReader::new(bytes(|out| knows.encode(out)));
+        assert_eq!(filter_by_cluster(&cluster, all), [new(5, 7), knows.clone()], "another cluster does not count");
+        assert_eq!(step(30, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::Join(cluster.clone()));
+        assert_eq!(step(31, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::RequestAdmission(cluster.clone()));
+        let mut encoded = PayloadReader::new(to_bytes(|out| knows.encode(out)));
         assert_eq!(PeerStatus::decode(&mut encoded), Ok(knows));
-        let identity = Identity { disk: 4, cluster: Some(cluster), seen: [(5, 6)].into() };
+        let identity = Identity { disk: 4, cluster: Some(cluster), peer_durable_slots: [(5, 6)].into() };
         assert_eq!(Identity::decode(identity.encode()), Ok(identity));
     }
 
     #[test]
-    fn ids_are_given_out() {
+    fn assigns_the_requested_or_lowest_free_id() {
         let info = |broker| NodeInfo { broker, ..NodeInfo::default() };
         let nodes = Nodes::from([(10, info(1)), (30, info(3))]);
         assert_eq!(free_broker_id(&nodes, NO_BROKER_ID), 2);

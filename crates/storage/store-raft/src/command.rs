@@ -19,8 +19,8 @@ pub(crate) enum ValueName {
 /// A byte range of an existing value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Part {
-    pub(crate) of: ValueName,
-    pub(crate) at: u64,
+    pub(crate) value_name: ValueName,
+    pub(crate) offset: u64,
     pub(crate) bytes: u64,
 }
 
@@ -87,7 +87,7 @@ impl ValueName {
 
 impl Command {
     /// Encodes the command, except for the value of a put, whose bytes must follow.
-    pub(crate) fn head(&self) -> Bytes {
+    pub(crate) fn encode_header(&self) -> Bytes {
         let mut out = PayloadWriter::default();
         match self {
             Self::Put { name, .. } => {
@@ -99,8 +99,8 @@ impl Command {
                 name.encode(&mut out);
                 out.u32(parts.len() as u32);
                 for part in parts {
-                    part.of.encode(&mut out);
-                    out.u64(part.at);
+                    part.value_name.encode(&mut out);
+                    out.u64(part.offset);
                     out.u64(part.bytes);
                 }
             }
@@ -131,8 +131,8 @@ impl Command {
             1 => {
                 let name = ValueName::decode(input)?;
                 let part = |input: &mut PayloadReader| {
-                    let of = ValueName::decode(input)?;
-                    Ok(Part { of, at: input.u64()?, bytes: input.u64()? })
+                    let value_name = ValueName::decode(input)?;
+                    Ok(Part { value_name, offset: input.u64()?, bytes: input.u64()? })
                 };
                 let parts = (0..input.count(25)?).map(|_| part(input)).collect::<Result<_, _>>()?;
                 Self::Compose { name, parts }
@@ -156,7 +156,7 @@ impl Outcome {
         }
     }
 
-    pub(crate) fn of_code(code: u8) -> Result<Self, Corrupt> {
+    pub(crate) fn from_code(code: u8) -> Result<Self, Corrupt> {
         [Self::Done, Self::Exists, Self::Missing]
             .into_iter()
             .find(|outcome| outcome.code() == code)
@@ -169,17 +169,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_read_as_they_were_written() {
+    fn commands_survive_a_round_trip() {
         let entry = ValueName::Journal(Name::Entry(Key { epoch: Epoch(3), slot: Slot(9) }));
         let (head, blob) = (ValueName::Journal(Name::Head(Slot(7))), ValueName::Blob("shard-0001/a".into()));
-        let part = Part { of: entry.clone(), at: 5, bytes: 1 << 40 };
+        let part = Part { value_name: entry.clone(), offset: 5, bytes: 1 << 40 };
         for command in [
             Command::Put { name: entry.clone(), value: vec!["value".into()] },
             Command::Compose { name: blob.clone(), parts: vec![part; 3] },
             Command::Compose { name: blob.clone(), parts: vec![] },
             Command::Delete { names: vec![entry, head, blob] },
         ] {
-            let bytes = [&command.head()[..], &command.value().concat()].concat();
+            let bytes = [&command.encode_header()[..], &command.value().concat()].concat();
             assert_eq!(Command::decode(bytes.clone().into()), Ok(command.clone()));
             if command.value().is_empty() {
                 assert!(Command::decode(bytes[..bytes.len() - 1].to_vec().into()).is_err());

@@ -12,7 +12,7 @@ use crate::{
     cluster::JoinState,
     placement::NodeInfo,
     pressure_reports::PressureReports,
-    rpc::{GroupHeader, Kind, at, member},
+    rpc::{GroupHeader, Kind, peer_at, peer_identity},
 };
 
 /// The connections to the other brokers, with the addresses and the free disk space that those brokers have reported.
@@ -32,7 +32,7 @@ pub(crate) struct Connections {
 
 impl Connections {
     pub(crate) fn new(env: &Env, secret: &str, join_state: watch::Sender<JoinState>) -> Self {
-        let [control, bulk] = [(); 2].map(|()| Peers::new(env.clone(), member(secret)));
+        let [control, bulk] = [(); 2].map(|()| Peers::new(env.clone(), peer_identity(secret)));
         Self {
             clock: Arc::clone(&env.clock),
             control,
@@ -49,9 +49,9 @@ impl Connections {
         call: C,
         address: &str,
         request: &C::Request,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<C::Response, PeerError> {
-        self.control.request(call, &at(address), request, within).await
+        self.control.request(call, &peer_at(address), request, time_limit).await
     }
 
     /// Sends a cluster-level call to the broker that owns `disk`.
@@ -61,10 +61,10 @@ impl Connections {
         disk: u64,
         info: &NodeInfo,
         request: &C::Request,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<C::Response, PeerError> {
         let body = C::encode_request(request);
-        C::decode_response(self.exchange(disk, Some(info), C::KIND, body, within).await?)
+        C::decode_response(self.exchange(disk, Some(info), C::KIND, body, time_limit).await?)
     }
 
     /// Sends a call about a group to one of its replicas.
@@ -74,10 +74,10 @@ impl Connections {
         to: GroupHeader,
         info: Option<&NodeInfo>,
         request: &C::Request,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<C::Response, PeerError> {
         let body = flatten(to.encode_with(call, request));
-        C::decode_response(self.exchange(to.disk, info, C::KIND, body, within).await?)
+        C::decode_response(self.exchange(to.disk, info, C::KIND, body, time_limit).await?)
     }
 
     async fn exchange(
@@ -86,12 +86,12 @@ impl Connections {
         info: Option<&NodeInfo>,
         kind: u16,
         body: Bytes,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<Bytes, PeerError> {
         let address = self.address(disk, info)?;
         let peers =
             if Kind::from_number(kind).is_some_and(Kind::is_bulk) { &self.bulk } else { &self.control };
-        let response = peers.call(&at(&address), kind, body, within).await;
+        let response = peers.call(&peer_at(&address), kind, body, time_limit).await;
         response.inspect_err(|error| self.call_failed(disk, &address, error))
     }
 

@@ -27,7 +27,7 @@ impl<'a> EarlyAck<'a> {
         let header =
             header_of(value).filter(|header| name == Name::Entry(header.key) && group.is_leader())?;
         let (token, logged) = Written::channel();
-        group.machine.log.index.lock().awaited.insert(header.key, token);
+        group.machine.log.index.lock().early_acks.insert(header.key, token);
         Some(Self { group, header, logged })
     }
 
@@ -90,7 +90,7 @@ impl<'a> EarlyAck<'a> {
 
 impl Drop for EarlyAck<'_> {
     fn drop(&mut self) {
-        self.group.machine.log.index.lock().awaited.remove(&self.header.key);
+        self.group.machine.log.index.lock().early_acks.remove(&self.header.key);
     }
 }
 

@@ -23,9 +23,9 @@ pub(crate) struct ElectionPace {
 impl ElectionPace {
     /// Computes the delays after a vote has become durable, from the time when its write `started`. `random` staggers the candidates after
     /// a split vote.
-    pub(crate) fn after_vote(began: InstantOf<Types>, random: u8) -> Self {
+    pub(crate) fn after_vote(started: InstantOf<Types>, random: u8) -> Self {
         let now = Types::now();
-        let sync = (now - began).min(SYNC_MAX);
+        let sync = (now - started).min(SYNC_MAX);
         let grants_from = now + 3 * sync;
         Self {
             grants_from: Some(grants_from),

@@ -12,14 +12,14 @@ use bytes::Bytes;
 use klamm_env::{Env, File, OpenMode, busy};
 
 /// The directory of value files. Each file is identified by a random number.
-pub(crate) struct Files {
+pub(crate) struct ValueFiles {
     env: Env,
     folder: PathBuf,
 }
 
 /// A value file that is being written.
 pub(crate) struct ValueWriter<'a> {
-    files: &'a Files,
+    files: &'a ValueFiles,
     file: Arc<dyn File>,
     number: u64,
     position: u64,
@@ -50,7 +50,7 @@ fn number(name: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_suffix(".value")?, 16).ok()
 }
 
-impl Files {
+impl ValueFiles {
     pub(crate) async fn open(env: &Env, folder: &Path) -> io::Result<Arc<Self>> {
         env.disk.create_folder(folder).await?;
         // Earlier releases leave `.tmp` files after a crash. Files with other unknown names are kept, because they may belong to a later
@@ -62,7 +62,7 @@ impl Files {
     }
 
     /// Opens the directory for reading, without creating it or cleaning it up.
-    pub(crate) fn unchanged(env: &Env, folder: &Path) -> Self {
+    pub(crate) fn open_read_only(env: &Env, folder: &Path) -> Self {
         Self { env: env.clone(), folder: folder.to_owned() }
     }
 

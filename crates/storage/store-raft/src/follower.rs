@@ -81,7 +81,7 @@ impl Drop for FinishOnDrop {
 }
 
 #[tokio::test]
-async fn a_dropped_call_is_finished() {
+async fn dropped_call_still_completes() {
     let (sender, finished) = tokio::sync::oneshot::channel();
     let response: Response =
         Box::pin(

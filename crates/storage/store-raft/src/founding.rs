@@ -17,18 +17,18 @@ use crate::{
     command::{Command, ValueName},
     group::{Group, indeterminate},
     node::Node,
-    placement::{Nodes, decode_nodes, encode_nodes, place},
+    placement::{Nodes, decode_nodes, encode_nodes, place_replicas},
     types::{Entry, LogId},
-    wire::bytes,
+    wire::to_bytes,
 };
 
 /// How long a broker waits for another broker to bootstrap a group.
-const TURN: Duration = Duration::from_secs(1);
+const BOOTSTRAP_WAIT: Duration = Duration::from_secs(1);
 /// The name prefix under which the metadata group stores the founders of each other group.
-pub(crate) const FOUNDERS: &str = "founders/";
+pub(crate) const FOUNDERS_PREFIX: &str = "founders/";
 
 /// Returns whether a value decodes as a list of founders. Such a value has no checksum to verify.
-pub(crate) fn are_founders(value: &Bytes) -> bool {
+pub(crate) fn is_founders_list(value: &Bytes) -> bool {
     let mut input = PayloadReader::new(value.clone());
     decode_nodes(&mut input).is_ok_and(|nodes| !nodes.is_empty()) && input.finish().is_ok()
 }
@@ -52,7 +52,7 @@ impl Group {
             let founders = if self.id == ShardId::CLUSTER.0 {
                 // All brokers need the metadata group at the same moment. They bootstrap it in turn, so that there is only one candidate.
                 let turn = cluster.founders.keys().take_while(|disk| **disk != own).count() as u32;
-                self.await_log(TURN * turn).await;
+                self.await_log(BOOTSTRAP_WAIT * turn).await;
                 cluster.founders.clone()
             } else {
                 node.founders(cluster, self.id).await?
@@ -60,27 +60,27 @@ impl Group {
             // `initialize` fails once this replica has voted or heard from a leader.
             if !founders.contains_key(&own)
                 || self.raft.initialize(founders.clone()).await.is_ok()
-                || self.await_log(TURN).await
+                || self.await_log(BOOTSTRAP_WAIT).await
             {
                 return Ok(());
             }
             // Spawn the restart, so that a cancelled caller can't leave the replica stopped.
-            let restarted = tokio::spawn(Arc::clone(self).restart_with(Arc::clone(node), founders)).await;
+            let restarted = tokio::spawn(Arc::clone(self).restart_with_founders(Arc::clone(node), founders)).await;
             restarted.map_err(|panic| indeterminate(panic.to_string()))?
         };
         self.bootstrapped.get_or_try_init(|| bootstrap).await.copied()
     }
 
     /// Waits up to `time_limit` for the log to get an entry, and returns whether it did.
-    async fn await_log(&self, within: Duration) -> bool {
-        self.raft.wait(Some(within)).log_index_at_least(Some(0), "another broker begins it").await.is_ok()
+    async fn await_log(&self, time_limit: Duration) -> bool {
+        self.raft.wait(Some(time_limit)).log_index_at_least(Some(0), "another broker begins it").await.is_ok()
     }
 
     /// Stops Raft and writes entry 0 directly to the log. The replica keeps its vote, and restarts at its next use.
     ///
     /// This is needed if the candidate that this replica voted for has sent no entry and may be lost, because a replica without a
     /// membership never stands for election.
-    async fn restart_with(self: Arc<Self>, node: Arc<Node>, founders: Nodes) -> Result<(), Failure> {
+    async fn restart_with_founders(self: Arc<Self>, node: Arc<Node>, founders: Nodes) -> Result<(), Failure> {
         self.stop().await;
         let mut log = self.machine.log.clone();
         let mut written = Ok(());
@@ -98,12 +98,12 @@ impl Group {
 
 impl Node {
     /// Returns the shards whose groups have founders, according to this broker's replica of the metadata.
-    pub(crate) fn founded(&self) -> Vec<ShardId> {
-        let Some(zero) = self.running(ShardId::CLUSTER.0) else { return Vec::new() };
+    pub(crate) fn founded_shards(&self) -> Vec<ShardId> {
+        let Some(metadata) = self.running_group(ShardId::CLUSTER.0) else { return Vec::new() };
         // ':' is the character after '9'.
-        let range = ValueName::Blob(FOUNDERS.into())..ValueName::Blob(format!("{FOUNDERS}:").into());
-        let shards = zero.list(range).into_iter().filter_map(|(name, _)| match name {
-            ValueName::Blob(name) => name.strip_prefix(FOUNDERS)?.parse::<u32>().ok().map(ShardId),
+        let range = ValueName::Blob(FOUNDERS_PREFIX.into())..ValueName::Blob(format!("{FOUNDERS_PREFIX}:").into());
+        let shards = metadata.list(range).into_iter().filter_map(|(name, _)| match name {
+            ValueName::Blob(name) => name.strip_prefix(FOUNDERS_PREFIX)?.parse::<u32>().ok().map(ShardId),
             ValueName::Journal(_) => None,
         });
         shards.collect()
@@ -111,24 +111,24 @@ impl Node {
 
     /// Returns the founders of a group. It proposes a placement to the metadata group, where the first proposal by any broker wins.
     pub(crate) async fn founders(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<Nodes, Failure> {
-        let zero = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
-        let name = ValueName::Blob(format!("{FOUNDERS}{id}").into());
-        let mut placed = place(&cluster.nodes, id);
+        let metadata = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
+        let name = ValueName::Blob(format!("{FOUNDERS_PREFIX}{id}").into());
+        let mut placed = place_replicas(&cluster.nodes, id);
         if ShardId(id).is_single() {
             // The cached cluster may be stale, and a single replica can't move away from a disk that is leaving.
-            zero.ensure_linearizable().await?;
-            let applied = self.running(ShardId::CLUSTER.0).and_then(|group| group.applied_membership());
-            let now = applied.map(|(_, nodes)| nodes).unwrap_or_default();
-            placed.retain(|disk| now.get(disk).is_some_and(|info| !info.is_leaving));
+            metadata.ensure_linearizable().await?;
+            let applied = self.running_group(ShardId::CLUSTER.0).and_then(|group| group.applied_membership());
+            let current_nodes = applied.map(|(_, nodes)| nodes).unwrap_or_default();
+            placed.retain(|disk| current_nodes.get(disk).is_some_and(|info| !info.is_leaving));
         }
         let nodes = cluster.nodes.iter().filter(|(disk, _)| placed.contains(disk));
-        let value = vec![bytes(|out| encode_nodes(out, &nodes.map(|(d, s)| (*d, s.clone())).collect()))];
+        let value = vec![to_bytes(|out| encode_nodes(out, &nodes.map(|(d, s)| (*d, s.clone())).collect()))];
         // A single replica can't be placed while its home broker has only disks that are leaving.
         if !placed.is_empty() {
-            zero.propose(Command::Put { name: name.clone(), value }).await?;
+            metadata.propose(Command::Put { name: name.clone(), value }).await?;
         }
-        zero.ensure_linearizable().await?;
-        let written = zero.read(self, &name, 0..u64::MAX).await?.map(flatten);
+        metadata.ensure_linearizable().await?;
+        let written = metadata.read(self, &name, 0..u64::MAX).await?.map(flatten);
         let nodes = written.map(|written| decode_nodes(&mut PayloadReader::new(written)));
         nodes
             .and_then(Result::ok)

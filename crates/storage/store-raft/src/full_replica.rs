@@ -30,7 +30,7 @@ impl Node {
         if id == ShardId::CLUSTER.0 || !is_full(disk) {
             return false;
         }
-        let Some(group) = self.running(id) else { return false };
+        let Some(group) = self.running_group(id) else { return false };
         let members = group.members();
         // Never pause during a joint membership, which has two quorums.
         let [voters] = &members.get_joint_config()[..] else { return false };
@@ -41,7 +41,7 @@ impl Node {
     }
 
     fn paused_replicas(&self) -> impl Iterator<Item = Arc<Group>> {
-        self.started().into_iter().filter(|group| self.is_paused(group.id, self.disk))
+        self.running_groups().into_iter().filter(|group| self.is_paused(group.id, self.disk))
     }
 
     /// Transfers the leadership of groups whose replicas on this disk are paused, because a leader must write every entry.
@@ -55,18 +55,18 @@ impl Node {
     pub(crate) async fn free_paused_replicas(self: &Arc<Self>) {
         let Some(cluster) = self.known_cluster() else { return };
         for group in self.paused_replicas().filter(|group| !group.is_leader()).collect::<Vec<_>>() {
-            let others = RemoteGroup::new(self, group.id, Arc::clone(&cluster)).without(self.disk);
+            let remote = RemoteGroup::new(self, group.id, Arc::clone(&cluster)).without(self.disk);
             // If this fails, the next garbage collection pass retries it.
-            let _ = timeout(STEP_MAX, group.drop_deleted_blobs(&others)).await;
+            let _ = timeout(STEP_MAX, group.drop_deleted_blobs(&remote)).await;
         }
     }
 }
 
 impl Group {
-    async fn drop_deleted_blobs(&self, others: &RemoteGroup) -> Result<(), Failure> {
+    async fn drop_deleted_blobs(&self, remote: &RemoteGroup) -> Result<(), Failure> {
         let (applied_before, staged_before) = (self.last_applied(), self.staged.names());
         let all_blobs = ValueName::Blob("".into())..ValueName::Blob(char::MAX.to_string().into());
-        let live: BTreeSet<_> = others.list(all_blobs).await?.into_iter().map(|(name, _)| name).collect();
+        let live: BTreeSet<_> = remote.list(all_blobs).await?.into_iter().map(|(name, _)| name).collect();
         // A name with '#' is a piece of a blob that is being composed, and must not be dropped.
         let is_deleted = |name: &ValueName| matches!(name, ValueName::Blob(text) if !text.contains('#') && !live.contains(name));
         self.staged.discard(staged_before.iter().filter(|name| is_deleted(name)));

@@ -22,11 +22,11 @@ const GC_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between passes while the disk is full. Freeing a file takes several passes.
 const FULL_DISK_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest time between passes on an idle broker. A follower may apply entries without writing to its log.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// For every this many files that values use, the shared log may grow by one more file between two snapshots.
 const FILES_PER_STRIDE: usize = 16_384;
 /// The number of complete files that the shared log retains. Older ones are retired, after their live values have been relocated.
-const FILES_MAX: usize = 4;
+const COMPLETE_FILES_MAX: usize = 4;
 /// One sweep may empty at least this many kept files together. Their values are copied before any of the files is deleted.
 const EMPTIED_FILES_MIN: usize = 8;
 /// The longest delay before the first erasure. Without it, a broker that restarts within every interval would never erase.
@@ -36,14 +36,14 @@ impl Replicas {
     /// Sets the interval at which the bytes of deleted values are erased from this disk. Zero disables erasure. To allow it, each live
     /// value is moved once to a value file.
     pub fn erase_every(&self, interval: Duration) {
-        self.node.storage.leaving.lock().erase_interval = interval;
+        self.node.storage.relocation.lock().erase_interval = interval;
     }
 }
 
 /// The state of the most recent erasure.
 struct Erasure {
     /// The start time of the erasure, by the monotonic clock.
-    began: Duration,
+    started: Duration,
     /// The erasure removes all log files and kept files below this slot.
     below: Slot,
     /// The slot from which to search for the next kept file to empty, and the earliest time to do so. Kept files are emptied one at a time.
@@ -54,7 +54,7 @@ struct Erasure {
 
 /// A summary of the state that determines which files are garbage. A sweep is due when it has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Roots {
+struct GcRoots {
     log_start: Slot,
     /// For each group: its id, the slot of its snapshot, and the bytes that it has staged for an incoming snapshot.
     groups: Vec<(u32, Option<Slot>, u64)>,
@@ -62,11 +62,11 @@ struct Roots {
     kept_bytes: u64,
 }
 
-impl Roots {
+impl GcRoots {
     fn of(log_start: Slot, groups: &[Arc<Group>]) -> Self {
         let mut roots = Self { log_start, groups: Vec::new(), kept_bytes: 0 };
         for group in groups {
-            let snapshot = group.machine.log.index.lock().saved.as_ref().map(|saved| saved.slot);
+            let snapshot = group.machine.log.index.lock().saved_snapshot.as_ref().map(|saved| saved.slot);
             roots.groups.push((group.id, snapshot, group.staged.with_usage(|usage| usage.files.total())));
             roots.kept_bytes += group.machine.applied.lock().state.values.usage().kept.total();
         }
@@ -88,8 +88,8 @@ fn stride(used_files: usize) -> usize {
 }
 
 /// Returns how many of the `complete` files to retire from the shared log, or None while they would be fewer than `stride`.
-fn leaving_files(complete: usize, stride: usize) -> Option<usize> {
-    complete.checked_sub(FILES_MAX).filter(|leaving| *leaving >= stride)
+fn files_to_retire(complete: usize, stride: usize) -> Option<usize> {
+    complete.checked_sub(COMPLETE_FILES_MAX).filter(|count| *count >= stride)
 }
 
 fn used_files(group: &Group) -> usize {
@@ -103,7 +103,7 @@ impl Node {
     pub(crate) async fn run_gc(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
         let mut erasure = Erasure {
-            began: self.env.clock.monotonic(),
+            started: self.env.clock.monotonic(),
             below: Slot(0),
             next_file: (Slot(0), Duration::ZERO),
             applied: None,
@@ -123,7 +123,7 @@ impl Node {
             match collected {
                 Ok(true) if is_quiet && !self.is_disk_full() => {
                     // Both a new write and the timeout lead to the next pass.
-                    let _ = timeout(next_erasure.min(IDLE_MAX), self.storage.log.wait_durable(durable)).await;
+                    let _ = timeout(next_erasure.min(IDLE_INTERVAL_MAX), self.storage.log.wait_durable(durable)).await;
                 }
                 Ok(_) => {}
                 Err(error) => tracing::warn!(%error, "can't free space of the replicas' log; trying again"),
@@ -143,7 +143,7 @@ impl Node {
     /// Rolls the active file if much of it is garbage, because on a full disk it would never fill up. `rolled_at` is the total of applied
     /// entries at the last roll, so that the snapshots caused by one roll don't trigger another.
     async fn roll_if_wasteful(&self, rolled_at: &mut u64) {
-        let ((slots, bytes), groups) = (self.storage.log.active_file(), self.started());
+        let ((slots, bytes), groups) = (self.storage.log.active_file(), self.running_groups());
         let garbage = bytes.saturating_sub(groups.iter().map(|group| group.bytes_in(&slots)).sum());
         let applied = groups.iter().map(|group| group.last_applied()).sum();
         if let Some(group) = groups.first()
@@ -158,8 +158,8 @@ impl Node {
 
     /// Purges the Raft entries in the files that are being retired from the shared log. The next pass deletes those files.
     async fn purge_logs(&self) {
-        let horizon = self.storage.leaving.lock().horizon;
-        for group in self.started() {
+        let horizon = self.storage.relocation.lock().horizon;
+        for group in self.running_groups() {
             group.purge_below(horizon).await;
             group.machine.log.index.lock().evict();
         }
@@ -168,22 +168,22 @@ impl Node {
     /// Starts an erasure if one is due, by rolling the active file. An idle broker writes nothing. Returns the time until the next erasure
     /// is due, assuming that nothing is written.
     fn erase_if_due(&self, last: &mut Erasure) -> Duration {
-        let (now, interval) = (self.env.clock.monotonic(), self.storage.leaving.lock().erase_interval);
+        let (now, interval) = (self.env.clock.monotonic(), self.storage.relocation.lock().erase_interval);
         let wait = if last.applied.is_some() { interval } else { interval.min(FIRST_ERASURE_MAX) };
         if interval.is_zero() {
             return Duration::MAX;
         }
-        if now < last.began + wait {
-            return last.began + wait - now;
+        if now < last.started + wait {
+            return last.started + wait - now;
         }
         let applied: Option<Vec<_>> =
-            Some(self.started().iter().map(|group| (group.id, group.last_applied())).collect());
+            Some(self.running_groups().iter().map(|group| (group.id, group.last_applied())).collect());
         // The last erasure may be stuck, because a roll fails on a full disk.
         let log = &self.storage.log;
         let is_stuck =
             log.start() < last.below && log.files().iter().all(|(slots, _)| slots.end < last.below);
         if applied != last.applied || is_stuck {
-            *last = Erasure { began: now, below: log.roll(), next_file: last.next_file, applied };
+            *last = Erasure { started: now, below: log.roll(), next_file: last.next_file, applied };
             return interval;
         }
         Duration::MAX
@@ -196,7 +196,7 @@ impl Node {
         if now < not_before || !self.storage.log.has_kept_below(erasure.below) {
             return None;
         }
-        let files = self.storage.log.kept().into_iter().filter(|file| *file < erasure.below);
+        let files = self.storage.log.kept_files().into_iter().filter(|file| *file < erasure.below);
         let file = files.min_by_key(|file| (*file < from, *file))?;
         let pause = self.settings.file_bytes.checked_div(self.settings.copy_rate).unwrap_or(0);
         erasure.next_file = (file.next(), now + Duration::from_secs(pause));
@@ -208,64 +208,64 @@ impl Node {
     async fn collect_garbage(
         &self,
         erasure: &mut Erasure,
-        swept: &mut Option<Roots>,
+        swept: &mut Option<GcRoots>,
     ) -> Result<bool, LogError> {
-        let (log, groups) = (&self.storage.log, self.started());
+        let (log, groups) = (&self.storage.log, self.running_groups());
         let files = log.files();
         let mut horizon = erasure.below;
         // On a full disk, retain no entries for lagging followers, and don't wait for more files to accumulate.
         let (is_full, mut copy_bytes) = (self.is_disk_full(), self.copy_bytes_max());
         let stride = if is_full { 1 } else { stride(groups.iter().map(|group| used_files(group)).sum()) };
-        let leaving = if is_full { Some(files.len()) } else { leaving_files(files.len(), stride) };
-        if let old @ [.., (last, _)] = &files[..leaving.unwrap_or(0)] {
+        let retired_count = if is_full { Some(files.len()) } else { files_to_retire(files.len(), stride) };
+        if let old @ [.., (last, _)] = &files[..retired_count.unwrap_or(0)] {
             horizon = horizon.max(last.end);
-            let is_placed = |slots: &Range<Slot>| {
-                self.storage.leaving.lock().positions.range(slots.clone()).next().is_some()
+            let is_kept = |slots: &Range<Slot>| {
+                self.storage.relocation.lock().positions.range(slots.clone()).next().is_some()
             };
-            for (slots, bytes) in old.iter().filter(|(slots, _)| !is_placed(slots)) {
+            for (slots, bytes) in old.iter().filter(|(slots, _)| !is_kept(slots)) {
                 let live: u64 = groups.iter().map(|group| group.bytes_in(slots)).sum();
                 if live * 2 <= *bytes && live <= copy_bytes {
                     copy_bytes -= live;
                 } else {
-                    let positions = log.keep(slots.clone()).await?;
+                    let positions = log.keep_file(slots.clone()).await?;
                     let positions = positions.into_iter().map(|(slot, at)| (slot, (slots.start, at)));
-                    self.storage.leaving.lock().positions.extend(positions);
+                    self.storage.relocation.lock().positions.extend(positions);
                 }
             }
         }
         if horizon > log.start() {
-            self.storage.leaving.lock().horizon = horizon;
+            self.storage.relocation.lock().horizon = horizon;
             for group in groups.iter().filter(|group| group.needs_snapshot(horizon)) {
                 group.trigger_snapshot().await;
             }
         }
-        let _turn = self.storage.deleting.write().await;
-        let groups = self.started();
-        let horizon = self.storage.leaving.lock().horizon;
-        let mut needed = groups.iter().filter_map(|group| group.needs()).fold(horizon, Slot::min);
+        let _guard = self.storage.deletion_lock.write().await;
+        let groups = self.running_groups();
+        let horizon = self.storage.relocation.lock().horizon;
+        let mut needed = groups.iter().filter_map(|group| group.first_needed_slot()).fold(horizon, Slot::min);
         let indexes: Vec<_> =
             self.indexes.lock().iter().map(|(id, index)| (*id, Arc::clone(index))).collect();
         for (id, index) in indexes.into_iter().filter(|(id, _)| groups.iter().all(|group| group.id != *id)) {
-            if !index.lock().is_forgotten {
+            if !index.lock().is_deleted {
                 return Ok(false); // this group has not started, so the slots that it needs are unknown
             }
             let log = self.group_log(id, Arc::clone(&index));
-            if index.lock().needs().is_some_and(|slot| slot < horizon) {
-                log.forget_again().await?;
+            if index.lock().first_needed_slot().is_some_and(|slot| slot < horizon) {
+                log.rewrite_tombstone().await?;
             }
-            needed = index.lock().needs().into_iter().fold(needed, Slot::min);
+            needed = index.lock().first_needed_slot().into_iter().fold(needed, Slot::min);
         }
         // Trim only once all purge records are durable. Otherwise, a restart would find a gap before a group's first entry.
         let durable = log.durable();
         if groups.iter().all(|group| group.machine.log.index.lock().purge_slot < Some(durable)) {
             log.trim(needed).await?;
-            let mut leaving = self.storage.leaving.lock();
-            leaving.positions = leaving.positions.split_off(&needed);
+            let mut retired_count = self.storage.relocation.lock();
+            retired_count.positions = retired_count.positions.split_off(&needed);
         }
         for group in &groups {
             group.staged.discard_if_obsolete(group.last_applied());
         }
-        let (roots, erased) = (Roots::of(log.start(), &groups), self.next_to_erase(erasure));
+        let (roots, erased) = (GcRoots::of(log.start(), &groups), self.next_to_erase(erasure));
         let slack_bytes = (stride as u64 - 1) * self.settings.file_bytes;
         if is_full
             || erased.is_some()
@@ -290,10 +290,10 @@ impl Node {
         let log = &self.storage.log;
         let (mut files, mut kept) = (BTreeSet::<u64>::new(), BTreeMap::<Slot, u64>::new());
         for group in groups {
-            group.visit(|usage, is_there| {
+            group.visit_usage(|usage, is_current| {
                 files.extend(usage.files.by_key().keys());
                 for (file, bytes) in usage.kept.by_key() {
-                    *kept.entry(*file).or_default() += if is_there { *bytes } else { 0 };
+                    *kept.entry(*file).or_default() += if is_current { *bytes } else { 0 };
                 }
             });
         }
@@ -301,7 +301,7 @@ impl Node {
         let file_bytes = self.settings.file_bytes;
         let live_max = if self.is_disk_full() { file_bytes - file_bytes / 10 } else { file_bytes / 2 };
         let mut sparse = BTreeSet::new();
-        for file in log.kept() {
+        for file in log.kept_files() {
             match kept.get(&file) {
                 None => log.delete(file).await?,
                 // A sparse file: the next snapshot moves its values out.
@@ -310,22 +310,22 @@ impl Node {
             }
         }
         let mut copy_bytes = self.copy_bytes_max().min(stride.max(EMPTIED_FILES_MIN) as u64 * live_max);
-        let mut leaving = BTreeSet::new();
+        let mut to_empty = BTreeSet::new();
         for (bytes, file) in sparse {
             let Some(rest) = copy_bytes.checked_sub(bytes) else { break };
             copy_bytes = rest;
-            leaving.insert(file);
+            to_empty.insert(file);
         }
-        leaving.extend(erased);
-        self.storage.leaving.lock().files = leaving.clone();
+        to_empty.extend(erased);
+        self.storage.relocation.lock().files = to_empty.clone();
         // Fewer than `stride` files don't justify a snapshot, so they wait for the next one.
-        if erased.is_none() && leaving.len() < stride {
+        if erased.is_none() && to_empty.len() < stride {
             return Ok(true);
         }
         for group in groups {
             let mut is_affected = false;
-            group.visit(|usage, _| {
-                is_affected |= leaving.iter().any(|file| usage.kept.by_key().contains_key(file));
+            group.visit_usage(|usage, _| {
+                is_affected |= to_empty.iter().any(|file| usage.kept.by_key().contains_key(file));
             });
             if is_affected {
                 group.trigger_snapshot().await;
@@ -343,28 +343,28 @@ mod tests {
     #[test]
     fn snapshots_are_rare_in_proportion_to_their_size() {
         for used in [0, 1000, 100_000, 10_000_000] {
-            let (mut complete, mut listed) = (FILES_MAX, 0);
+            let (mut complete, mut listed) = (COMPLETE_FILES_MAX, 0);
             for _ in 0..10_000 {
                 complete += 1;
-                if let Some(leaving) = leaving_files(complete, stride(used)) {
-                    complete -= leaving;
+                if let Some(retired) = files_to_retire(complete, stride(used)) {
+                    complete -= retired;
                     listed += used;
-                    assert_eq!(complete, FILES_MAX);
+                    assert_eq!(complete, COMPLETE_FILES_MAX);
                 }
             }
             assert!(listed / 10_000 <= FILES_PER_STRIDE, "{used}: {listed}");
-            assert!(complete < FILES_MAX + stride(used));
+            assert!(complete < COMPLETE_FILES_MAX + stride(used));
         }
-        assert_eq!([4, 5, 7].map(|complete| leaving_files(complete, stride(1000))), [None, Some(1), Some(3)]);
+        assert_eq!([4, 5, 7].map(|complete| files_to_retire(complete, stride(1000))), [None, Some(1), Some(3)]);
     }
 
     #[test]
     fn a_sweep_is_due_only_after_a_change() {
-        let swept = Roots { log_start: Slot(9), groups: vec![(1, Some(Slot(20)), 0)], kept_bytes: 1000 };
+        let swept = GcRoots { log_start: Slot(9), groups: vec![(1, Some(Slot(20)), 0)], kept_bytes: 1000 };
         assert!(!swept.differs(&swept.clone(), 0));
-        assert!(swept.differs(&Roots { log_start: Slot(15), ..swept.clone() }, 100));
-        assert!(swept.differs(&Roots { groups: vec![(1, Some(Slot(30)), 0)], ..swept.clone() }, 100));
-        let shrunk = Roots { kept_bytes: 900, ..swept.clone() };
+        assert!(swept.differs(&GcRoots { log_start: Slot(15), ..swept.clone() }, 100));
+        assert!(swept.differs(&GcRoots { groups: vec![(1, Some(Slot(30)), 0)], ..swept.clone() }, 100));
+        let shrunk = GcRoots { kept_bytes: 900, ..swept.clone() };
         assert_eq!([99, 100].map(|slack_bytes| swept.differs(&shrunk, slack_bytes)), [true, false]);
     }
 }

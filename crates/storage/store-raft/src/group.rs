@@ -31,9 +31,9 @@ use crate::{
     connections::Connections,
     error::{ReplicaError, closed},
     group_log::GroupLog,
-    machine::{Disk, Machine},
+    machine::{ValueStorage, Machine},
     network::Network,
-    pieces::Stored,
+    pieces::StoredValue,
     placement::{Membership, Nodes},
     rpc::{GroupHeader, ReadIndex, RequestLeadership, Routed},
     staged_snapshot::StagedSnapshot,
@@ -49,7 +49,7 @@ const LEADER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 /// The interval between checks of whether a leadership transfer has finished.
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of one call to a leader.
-const CALL_MAX: Duration = Duration::from_secs(3);
+const LEADER_CALL_MAX: Duration = Duration::from_secs(3);
 /// The shortest time between two requests for leadership.
 const LEADERSHIP_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -60,9 +60,9 @@ pub(crate) struct Group {
     pub(crate) raft: Raft,
     pub(crate) machine: Machine,
     /// Serializes membership changes.
-    pub(crate) changing: tokio::sync::Mutex<()>,
+    pub(crate) membership_lock: tokio::sync::Mutex<()>,
     /// The cluster version at which this replica, as leader, last found the group's replicas correctly placed. None if they were not.
-    pub(crate) settled_for: Mutex<Option<u64>>,
+    pub(crate) settled_version: Mutex<Option<u64>>,
     /// The number of consecutive checks that found this replica removed from its group.
     removed_checks: AtomicU32,
     /// The arrival time of the last AppendEntries whose sender this replica accepted as its leader.
@@ -75,7 +75,7 @@ pub(crate) struct Group {
     /// The values copied so far for a snapshot that is being received from the leader.
     pub(crate) staged: StagedSnapshot,
     /// Serializes the repair of damaged values.
-    pub(crate) healing: tokio::sync::Mutex<()>,
+    pub(crate) repair_lock: tokio::sync::Mutex<()>,
     /// The number of readers that have requested a read barrier. `caught_up` is the number of them that a completed barrier has covered.
     readers: AtomicU64,
     caught_up: tokio::sync::Mutex<u64>,
@@ -87,7 +87,7 @@ pub(crate) fn indeterminate(text: String) -> Failure {
 
 impl Group {
     /// Starts the replica.
-    pub(crate) async fn start(log: GroupLog, storage: Disk, network: Network) -> Result<Arc<Self>, Failure> {
+    pub(crate) async fn start(log: GroupLog, storage: ValueStorage, network: Network) -> Result<Arc<Self>, Failure> {
         let (id, disk, connections) = (log.group, log.disk, network.connections.clone());
         let failed =
             |error: String| Failure { text: format!("replica of shard {id}: {error}"), refused: true };
@@ -114,15 +114,15 @@ impl Group {
             connections,
             raft,
             machine,
-            changing: Default::default(),
-            settled_for: Default::default(),
+            membership_lock: Default::default(),
+            settled_version: Default::default(),
             removed_checks: Default::default(),
             leader_heard: Default::default(),
             purge_requested: Default::default(),
             leadership_requested: Default::default(),
             bootstrapped: Default::default(),
             staged: Default::default(),
-            healing: Default::default(),
+            repair_lock: Default::default(),
             readers: Default::default(),
             caught_up: Default::default(),
         }))
@@ -194,10 +194,10 @@ impl Group {
     }
 
     /// Deletes the replica.
-    pub(crate) async fn forget(&self) -> std::io::Result<()> {
+    pub(crate) async fn delete_replica(&self) -> std::io::Result<()> {
         self.stop().await;
-        tracing::info!(shard = self.id, "a replica is deleted: others have the shard");
-        self.machine.log.forget().await
+        tracing::info!(shard = self.id, "deleting a replica, because other brokers hold the shard");
+        self.machine.log.delete_replica().await
     }
 
     /// Waits until this replica has applied everything that was committed before the call. Concurrent callers share one request to the
@@ -231,7 +231,7 @@ impl Group {
     pub(crate) async fn commit_index(&self) -> Result<u64, Failure> {
         let connections = self.connections()?;
         let forward =
-            |leader| connections.call_group(ReadIndex, self.header_for(leader), None, &(), CALL_MAX);
+            |leader| connections.call_group(ReadIndex, self.header_for(leader), None, &(), LEADER_CALL_MAX);
         self.with_leader(|| self.read_index(), forward).await
     }
 
@@ -252,7 +252,7 @@ impl Group {
         L: Future<Output = Result<Routed<T>, ReplicaError>>,
         F: Future<Output = Result<Routed<T>, PeerError>>,
     {
-        let (own, mut last) = (*self.raft.node_id(), ReplicaError::NoLeader);
+        let (own, mut last_error) = (*self.raft.node_id(), ReplicaError::NoLeader);
         let call = async {
             loop {
                 let mut routed = local().await;
@@ -264,14 +264,14 @@ impl Group {
                 match routed {
                     Ok(Routed::Done(response)) => return response,
                     Ok(Routed::Redirect(_)) => {}
-                    Err(error) => last = error,
+                    Err(error) => last_error = error,
                 }
                 sleep(LEADER_BACKOFF.initial()).await;
             }
         };
         let response = timeout(DEADLINE, call).await;
         response
-            .map_err(|_| indeterminate(format!("the replicas of shard {} do not answer: {last}", self.id)))
+            .map_err(|_| indeterminate(format!("the replicas of shard {} do not answer: {last_error}", self.id)))
     }
 
     pub(crate) async fn read_index(&self) -> Result<Routed<u64>, ReplicaError> {
@@ -304,13 +304,13 @@ impl Group {
             let own = *group.raft.node_id();
             if let Some(leader) = group.raft.current_leader().await.filter(|leader| *leader != own) {
                 let to = group.header_for(leader);
-                let _ = connections.call_group(RequestLeadership, to, None, &own, CALL_MAX).await;
+                let _ = connections.call_group(RequestLeadership, to, None, &own, LEADER_CALL_MAX).await;
             }
         });
     }
 
     /// Returns the location of a value, if this replica has it.
-    pub(crate) fn find(&self, name: &ValueName) -> Option<Stored> {
+    pub(crate) fn find(&self, name: &ValueName) -> Option<StoredValue> {
         self.machine.applied.lock().state.values.get(name).cloned()
     }
 
@@ -322,29 +322,29 @@ impl Group {
 
     /// Reads a byte range of a value. Returns None if this replica does not have the value.
     pub(crate) async fn read(&self, name: &ValueName, range: Range<u64>) -> Result<Option<Value>, Failure> {
-        let mut last = None;
+        let mut failed_layout = None;
         loop {
             let Some(stored) = self.find(name).map(|stored| stored.slice(range.clone())) else {
                 return Ok(None);
             };
-            match self.machine.disk.read(&stored).await {
+            match self.machine.storage.read(&stored).await {
                 Ok(value) => return Ok(Some(value)),
                 // The value may have been relocated during the read, so look it up again.
-                Err(_) if last.as_ref() != Some(&stored) => last = Some(stored),
+                Err(_) if failed_layout.as_ref() != Some(&stored) => failed_layout = Some(stored),
                 Err(error) => return Err(indeterminate(format!("a replica of shard {}: {error}", self.id))),
             }
         }
     }
 
     /// Returns the first slot of the shared log that this replica still needs.
-    pub(crate) fn needs(&self) -> Option<Slot> {
-        let state = self.machine.applied.lock().state.needs();
-        self.machine.log.index.lock().needs().into_iter().chain(state).chain(self.staged.needs()).min()
+    pub(crate) fn first_needed_slot(&self) -> Option<Slot> {
+        let state = self.machine.applied.lock().state.first_needed_slot();
+        self.machine.log.index.lock().first_needed_slot().into_iter().chain(state).chain(self.staged.first_needed_slot()).min()
     }
 
     /// Returns whether this replica must take a new snapshot before the shared log can be trimmed to `horizon`.
     pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
-        let state = self.machine.applied.lock().state.needs();
+        let state = self.machine.applied.lock().state.first_needed_slot();
         state.is_some_and(|slot| slot < horizon) || self.machine.log.index.lock().needs_snapshot(horizon)
     }
 
@@ -370,9 +370,9 @@ impl Group {
 
     /// Calls `visit` with the disk usage of the staged values, the current values, and the values in the saved snapshot. The flag is true
     /// only for the current values.
-    pub(crate) fn visit(&self, mut visit: impl FnMut(&Usage, bool)) {
+    pub(crate) fn visit_usage(&self, mut visit: impl FnMut(&Usage, bool)) {
         self.staged.with_usage(|usage| visit(usage, false));
-        let saved = self.machine.log.index.lock().saved.clone();
+        let saved = self.machine.log.index.lock().saved_snapshot.clone();
         visit(self.machine.applied.lock().state.values.usage(), true);
         if let Some(saved) = saved {
             visit(saved.state.values.usage(), false);
@@ -381,7 +381,7 @@ impl Group {
 
     /// Returns how many bytes of this replica's values are in the given slots of the shared log.
     pub(crate) fn bytes_in(&self, slots: &Range<Slot>) -> u64 {
-        self.machine.applied.lock().state.values.usage().log.within(slots.clone())
+        self.machine.applied.lock().state.values.usage().log.bytes_in(slots.clone())
     }
 
     /// Triggers a snapshot, which also moves values out of the oldest files of the shared log.

@@ -30,40 +30,40 @@ use rand::Rng as _;
 use crate::{
     command::{Command, ValueName},
     election_pace::ElectionPace,
-    log::{Done, SharedLog},
-    pieces::Place,
+    log::{DurableCallback, SharedLog},
+    pieces::Location,
     runtime::Runtime,
     state::State,
     types::{Entry, LogId, SnapshotMeta, Types, Vote},
     wire,
 };
 
-const VOTE: u8 = 1;
-const ENTRIES: u8 = 2;
-const TRUNCATED: u8 = 3;
-const PURGED: u8 = 4;
-const SNAPSHOT: u8 = 5;
+const RECORD_VOTE: u8 = 1;
+const RECORD_ENTRIES: u8 = 2;
+const RECORD_TRUNCATED: u8 = 3;
+const RECORD_PURGED: u8 = 4;
+const RECORD_SNAPSHOT: u8 = 5;
 /// A record with the bytes of values that the state refers to.
-const VALUES: u8 = 6;
+const RECORD_VALUES: u8 = 6;
 /// A record that marks the replica as deleted. It retains the vote, because the replica may be recreated.
-const FORGOTTEN: u8 = 7;
+const RECORD_TOMBSTONE: u8 = 7;
 /// A record with one part of a snapshot that is too large for a single record.
-const SNAPSHOT_PART: u8 = 8;
-/// A record with the last part of such a snapshot, and all other fields of a [`SNAPSHOT`] record.
-const SNAPSHOT_END: u8 = 9;
+const RECORD_SNAPSHOT_PART: u8 = 8;
+/// A record with the last part of such a snapshot, and all other fields of a [`RECORD_SNAPSHOT`] record.
+const RECORD_SNAPSHOT_END: u8 = 9;
 
 /// The most bytes of recent entries that each group caches in memory, so that replicas that keep up need no disk reads.
-const RECENT_BYTES: usize = 16 << 20;
+const RECENT_BYTES_MAX: usize = 16 << 20;
 /// The smallest limit of a group's entry cache, however small its share of the broker's memory is.
 const RECENT_BYTES_MIN: usize = 2 << 20;
 /// The approximate size limit of one message to a replica.
 pub(crate) const MESSAGE_BYTES: usize = 4 << 20;
 /// The approximate size limit of a record with several entries, or with part of a snapshot.
-const RECORD_BYTES: usize = 8 << 20;
+const RECORD_BYTES_MAX: usize = 8 << 20;
 
 /// A Raft entry's id and its position in the shared log.
 #[derive(Debug, Clone)]
-struct Located {
+struct IndexedEntry {
     log_id: LogId,
     slot: Slot,
     /// The start of the entry's bytes in the payload at `slot`.
@@ -75,7 +75,7 @@ struct Located {
 
 /// A snapshot that is stored in the shared log: the group's state after a given entry.
 #[derive(Debug, Clone)]
-pub(crate) struct Saved {
+pub(crate) struct SavedSnapshot {
     pub(crate) meta: SnapshotMeta,
     pub(crate) state: Arc<State>,
     /// The slot of the snapshot's first record in the shared log.
@@ -84,30 +84,30 @@ pub(crate) struct Saved {
 
 /// The in-memory index of one group's vote, entries and snapshot in the shared log.
 #[derive(Debug, Default)]
-pub(crate) struct Index {
+pub(crate) struct GroupIndex {
     vote: Option<Vote>,
     purged: Option<LogId>,
     /// The slot of the last purge record that this process appended.
     pub(crate) purge_slot: Option<Slot>,
-    entries: BTreeMap<u64, Located>,
+    entries: BTreeMap<u64, IndexedEntry>,
     /// The total size of the cached entries. No entry below the index `recent_from` is cached.
     recent_bytes: usize,
     recent_from: u64,
     /// Charges `recent_bytes` to the broker's memory pool.
     pub(crate) memory: Option<MemoryLease>,
-    pub(crate) saved: Option<Saved>,
+    pub(crate) saved_snapshot: Option<SavedSnapshot>,
     /// During the replay of a multipart snapshot: the slot of its first record, and the state read so far.
-    parts: Option<(Slot, State)>,
+    partial_snapshot: Option<(Slot, State)>,
     /// The slot of the group's first record, which is needed until there is a snapshot.
-    first: Option<Slot>,
+    first_slot: Option<Slot>,
     /// Whether the replica has been deleted, so that only its vote remains.
-    pub(crate) is_forgotten: bool,
+    pub(crate) is_deleted: bool,
     /// Whether the replica was deleted and has received no entries or snapshot since. It must not vote, because it could elect a candidate
     /// that lacks entries.
     pub(crate) is_blank: bool,
     /// The id of the replica's last entry when it was deleted. While it catches up again, it votes for no candidate with a shorter log, not
     /// even for itself.
-    pub(crate) forgotten_end: Option<LogId>,
+    pub(crate) last_log_id_before_deletion: Option<LogId>,
     /// Whether a read failed because a newer release wrote the entry. The flag is needed because `openraft` keeps only the text of a
     /// storage error.
     pub(crate) has_newer_entry: bool,
@@ -119,7 +119,7 @@ pub(crate) struct Index {
     pub(crate) appended: Arc<tokio::sync::Notify>,
     /// The tokens of `acks=1` puts in flight, each signaled when the next put under its key is written. A put removes its token when it
     /// completes.
-    pub(crate) awaited: BTreeMap<Key, Written>,
+    pub(crate) early_acks: BTreeMap<Key, Written>,
 }
 
 /// One group's Raft log storage, on top of the shared log.
@@ -129,14 +129,14 @@ pub(crate) struct GroupLog {
     /// The number of this replica's disk, which is its Raft node id.
     pub(crate) disk: u64,
     pub(crate) log: Arc<SharedLog>,
-    pub(crate) index: Arc<Mutex<Index>>,
+    pub(crate) index: Arc<Mutex<GroupIndex>>,
     /// Serializes snapshot saves, so that their parts don't interleave. It becomes true when the replica is deleted, and a snapshot that
     /// was still being built is then dropped.
     pub(crate) saving: Arc<tokio::sync::Mutex<bool>>,
 }
 
 /// Splits a record of the shared log into its group's id and a reader of the remaining bytes.
-pub(crate) fn group_of(record: Bytes) -> Result<(u32, PayloadReader), Corrupt> {
+pub(crate) fn split_group_id(record: Bytes) -> Result<(u32, PayloadReader), Corrupt> {
     let mut input = PayloadReader::new(record);
     Ok((input.u32()?, input))
 }
@@ -151,51 +151,51 @@ pub(crate) fn journal_put(entry: &Entry) -> Option<(Key, &Value)> {
     }
 }
 
-impl Index {
+impl GroupIndex {
     /// Applies a record of the shared log to the index.
     pub(crate) fn replay(&mut self, slot: Slot, mut record: PayloadReader) -> Result<(), Corrupt> {
         let input = &mut record;
-        let whole = input.remaining() + 4;
-        self.first.get_or_insert(slot);
-        self.is_forgotten = false;
+        let record_bytes = input.remaining() + 4;
+        self.first_slot.get_or_insert(slot);
+        self.is_deleted = false;
         match input.u8()? {
-            VOTE => self.vote = Some(wire::read_vote(input)?),
-            ENTRIES => {
+            RECORD_VOTE => self.vote = Some(wire::read_vote(input)?),
+            RECORD_ENTRIES => {
                 for _ in 0..input.u32()? {
-                    let start = whole - input.remaining();
+                    let start = record_bytes - input.remaining();
                     let log_id = wire::read_entry(input)?.log_id;
-                    let end = whole - input.remaining();
-                    self.entries.insert(log_id.index(), Located { log_id, slot, start, end, entry: None });
+                    let end = record_bytes - input.remaining();
+                    self.entries.insert(log_id.index(), IndexedEntry { log_id, slot, start, end, entry: None });
                     self.is_blank = false;
                 }
             }
-            TRUNCATED => drop(self.entries.split_off(&input.u64()?)),
-            PURGED => self.purge(wire::read_log_id(input)?),
-            kind @ (SNAPSHOT | SNAPSHOT_END) => {
+            RECORD_TRUNCATED => drop(self.entries.split_off(&input.u64()?)),
+            RECORD_PURGED => self.purge(wire::read_log_id(input)?),
+            kind @ (RECORD_SNAPSHOT | RECORD_SNAPSHOT_END) => {
                 self.vote = if input.u8()? == 0 { None } else { Some(wire::read_vote(input)?) };
                 let purged = wire::read_log_id(input)?;
                 self.purge(purged);
                 let meta = wire::read_snapshot_meta(input)?;
                 // Ignore parts that are left over from an interrupted snapshot.
-                let parts = self.parts.take().filter(|_| kind == SNAPSHOT_END);
+                let parts = self.partial_snapshot.take().filter(|_| kind == RECORD_SNAPSHOT_END);
                 let (slot, mut state) = parts.unwrap_or((slot, State::default()));
                 state.read_part(input)?;
-                self.take(Saved { meta, state: Arc::new(state), slot });
+                self.record_snapshot(SavedSnapshot { meta, state: Arc::new(state), slot });
             }
-            SNAPSHOT_PART => {
+            RECORD_SNAPSHOT_PART => {
                 if input.u8()? == 0 {
-                    self.parts = Some((slot, State::default()));
+                    self.partial_snapshot = Some((slot, State::default()));
                 }
                 let (_, state) =
-                    self.parts.as_mut().ok_or(Corrupt::Malformed("a snapshot without its beginning"))?;
+                    self.partial_snapshot.as_mut().ok_or(Corrupt::Malformed("a snapshot without its beginning"))?;
                 state.read_part(input)?;
             }
-            VALUES => {}
-            FORGOTTEN => {
-                *self = self.forgotten(wire::read_vote(input)?, slot);
+            RECORD_VALUES => {}
+            RECORD_TOMBSTONE => {
+                *self = self.after_deletion(wire::read_vote(input)?, slot);
                 // Release d0f5763 neither writes nor reads this field.
                 if input.remaining() > 0 {
-                    self.forgotten_end = wire::read_log_id(input)?;
+                    self.last_log_id_before_deletion = wire::read_log_id(input)?;
                 }
             }
             _ => return Err(Corrupt::Unknown("an unknown kind of record in the log of the replicas")),
@@ -205,7 +205,7 @@ impl Index {
 
     /// Returns whether the replica has never had an entry or a snapshot. It may have voted.
     pub(crate) fn lacks_founders(&self) -> bool {
-        self.entries.is_empty() && self.purged.is_none() && self.saved.is_none() && !self.is_blank
+        self.entries.is_empty() && self.purged.is_none() && self.saved_snapshot.is_none() && !self.is_blank
     }
 
     /// Returns the index of the last entry that is not purged.
@@ -215,35 +215,35 @@ impl Index {
 
     /// Returns the total size of the entries after `index`, or None if some of them are purged, so that a follower needs a snapshot.
     pub(crate) fn bytes_after(&self, index: u64) -> Option<usize> {
-        let sizes = self.entries.range(index + 1..).map(|(_, located)| located.end - located.start);
+        let sizes = self.entries.range(index + 1..).map(|(_, indexed)| indexed.end - indexed.start);
         self.purged.is_none_or(|purged| purged.index() <= index).then(|| sizes.sum())
     }
 
     /// Iterates over the entries from the index `from` on, and yields None for each one that is not cached.
     pub(crate) fn recent_entries(&self, from: u64) -> impl Iterator<Item = Option<&Entry>> {
-        self.entries.range(from..).map(|(_, located)| located.entry.as_ref())
+        self.entries.range(from..).map(|(_, indexed)| indexed.entry.as_ref())
     }
 
     /// Returns the id of the last entry that the replica has, or had when it was deleted.
-    fn furthest(&self) -> Option<LogId> {
-        let last = self.entries.last_key_value().map(|(_, located)| located.log_id);
-        let saved = self.saved.as_ref().and_then(|saved| saved.meta.last_log_id);
-        last.max(self.purged).max(saved).max(self.forgotten_end)
+    fn highest_log_id(&self) -> Option<LogId> {
+        let last = self.entries.last_key_value().map(|(_, indexed)| indexed.log_id);
+        let saved = self.saved_snapshot.as_ref().and_then(|saved| saved.meta.last_log_id);
+        last.max(self.purged).max(saved).max(self.last_log_id_before_deletion)
     }
 
-    fn forgotten(&self, vote: Vote, slot: Slot) -> Self {
-        let forgotten_end = self.furthest();
-        let (vote, first) = (Some(vote), Some(slot));
-        Self { vote, first, is_forgotten: true, is_blank: true, forgotten_end, ..Self::default() }
+    fn after_deletion(&self, vote: Vote, slot: Slot) -> Self {
+        let last_log_id_before_deletion = self.highest_log_id();
+        let (vote, first_slot) = (Some(vote), Some(slot));
+        Self { vote, first_slot, is_deleted: true, is_blank: true, last_log_id_before_deletion, ..Self::default() }
     }
 
     /// Records a snapshot that has become durable. The snapshot with the highest log id wins, and among equal ones the last. A local
     /// snapshot may be written after a newer one from the leader, and the entries between the two are gone.
-    fn take(&mut self, new: Saved) {
+    fn record_snapshot(&mut self, new: SavedSnapshot) {
         self.is_blank &= new.meta.last_log_id.is_none();
-        let order = |saved: &Saved| (saved.meta.last_log_id, saved.slot);
-        if self.saved.as_ref().is_none_or(|saved| order(saved) < order(&new)) {
-            self.saved = Some(new);
+        let order = |saved: &SavedSnapshot| (saved.meta.last_log_id, saved.slot);
+        if self.saved_snapshot.as_ref().is_none_or(|saved| order(saved) < order(&new)) {
+            self.saved_snapshot = Some(new);
         }
     }
 
@@ -254,20 +254,20 @@ impl Index {
         }
     }
 
-    fn keep(&mut self, located: Located) {
+    fn cache_entry(&mut self, indexed: IndexedEntry) {
         self.is_blank = false;
         if self.recent_bytes == 0 {
-            self.recent_from = located.log_id.index();
+            self.recent_from = indexed.log_id.index();
         }
-        self.recent_bytes += located.end - located.start;
-        self.entries.insert(located.log_id.index(), located);
+        self.recent_bytes += indexed.end - indexed.start;
+        self.entries.insert(indexed.log_id.index(), indexed);
         self.evict();
     }
 
     /// Evicts the oldest cached entries until the rest fit into this group's share of memory.
     pub(crate) fn evict(&mut self) {
-        let share = self.memory.as_ref().map_or(RECENT_BYTES, MemoryLease::share);
-        while self.recent_bytes > share.clamp(RECENT_BYTES_MIN, RECENT_BYTES) {
+        let share = self.memory.as_ref().map_or(RECENT_BYTES_MAX, MemoryLease::share);
+        while self.recent_bytes > share.clamp(RECENT_BYTES_MIN, RECENT_BYTES_MAX) {
             let Some((index, oldest)) = self.entries.range_mut(self.recent_from..).next() else { break };
             self.recent_from = index + 1;
             if oldest.entry.take().is_some() {
@@ -280,44 +280,44 @@ impl Index {
     }
 
     /// Recomputes `recent_bytes` after entries were removed.
-    fn recount(&mut self) {
-        let recent = self.entries.values().filter(|located| located.entry.is_some());
-        self.recent_bytes = recent.map(|located| located.end - located.start).sum();
+    fn recount_recent_bytes(&mut self) {
+        let recent = self.entries.values().filter(|indexed| indexed.entry.is_some());
+        self.recent_bytes = recent.map(|indexed| indexed.end - indexed.start).sum();
     }
 
     /// Returns the location of a put's value, which is the last `bytes` bytes of the entry at `index`.
-    pub(crate) fn value_of(&self, index: u64, bytes: usize) -> Place {
-        let located = self.entries.get(&index).expect("an entry is applied before it is purged");
-        Place::Log { slot: located.slot, at: (located.end - bytes) as u64 }
+    pub(crate) fn value_location(&self, index: u64, bytes: usize) -> Location {
+        let indexed = self.entries.get(&index).expect("an entry is applied before it is purged");
+        Location::Log { slot: indexed.slot, offset: (indexed.end - bytes) as u64 }
     }
 
     /// Returns the first slot of the shared log that the group's entries and snapshot need. The current state is not considered.
-    pub(crate) fn needs(&self) -> Option<Slot> {
-        self.entries.values().map(|located| located.slot).chain(self.snapshot_needs()).min()
+    pub(crate) fn first_needed_slot(&self) -> Option<Slot> {
+        self.entries.values().map(|indexed| indexed.slot).chain(self.first_slot_of_snapshot()).min()
     }
 
     /// Returns the first slot of the shared log that the snapshot needs, or the group's first slot if there is no snapshot.
-    fn snapshot_needs(&self) -> Option<Slot> {
-        match &self.saved {
-            Some(saved) => Some(saved.state.needs().map_or(saved.slot, |slot| slot.min(saved.slot))),
-            None => self.first,
+    fn first_slot_of_snapshot(&self) -> Option<Slot> {
+        match &self.saved_snapshot {
+            Some(saved) => Some(saved.state.first_needed_slot().map_or(saved.slot, |slot| slot.min(saved.slot))),
+            None => self.first_slot,
         }
     }
 
     /// Returns the index of the last entry that is stored below the slot `horizon`. Later entries have later slots.
     pub(crate) fn last_below(&self, horizon: Slot) -> Option<u64> {
-        self.entries.iter().take_while(|(_, located)| located.slot < horizon).map(|(index, _)| *index).last()
+        self.entries.iter().take_while(|(_, indexed)| indexed.slot < horizon).map(|(index, _)| *index).last()
     }
 
     /// Returns whether the snapshot needs a slot below `horizon`, or does not cover the entries stored there.
     pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
-        self.snapshot_needs().is_some_and(|slot| slot < horizon)
+        self.first_slot_of_snapshot().is_some_and(|slot| slot < horizon)
             || self.last_below(horizon) > self.snapshot_index()
     }
 
     /// Returns the index of the last entry that the snapshot covers.
     pub(crate) fn snapshot_index(&self) -> Option<u64> {
-        self.saved.as_ref().and_then(|saved| saved.meta.last_log_id).map(|last| last.index())
+        self.saved_snapshot.as_ref().and_then(|saved| saved.meta.last_log_id).map(|last| last.index())
     }
 }
 
@@ -328,40 +328,40 @@ fn record(group: u32, kind: u8) -> PayloadWriter {
     out
 }
 
-fn ignore() -> Done {
+fn noop_callback() -> DurableCallback {
     Box::new(|_| {})
 }
 
 impl GroupLog {
     /// Appends values that the state will refer to, and returns the location of each.
-    pub(crate) async fn put_values(&self, values: Vec<Value>) -> io::Result<Vec<Place>> {
-        let mut out = record(self.group, VALUES);
+    pub(crate) async fn put_values(&self, values: Vec<Value>) -> io::Result<Vec<Location>> {
+        let mut out = record(self.group, RECORD_VALUES);
         let mut starts = Vec::with_capacity(values.len());
         for value in values {
             starts.push(out.len() as u64);
             value.iter().for_each(|piece| out.shared(piece));
         }
         let slot = self.log.append(out.finish()).await?;
-        Ok(starts.into_iter().map(|at| Place::Log { slot, at }).collect())
+        Ok(starts.into_iter().map(|offset| Location::Log { slot, offset }).collect())
     }
 
     /// Deletes the replica's log and snapshot. The vote is retained, so that the replica can't vote twice in one term.
-    pub(crate) async fn forget(&self) -> io::Result<()> {
+    pub(crate) async fn delete_replica(&self) -> io::Result<()> {
         *self.saving.lock().await = true;
-        self.forget_if(|_| true, |index, vote, slot| *index = index.forgotten(vote, slot)).await.map(drop)
+        self.write_tombstone_if(|_| true, |index, vote, slot| *index = index.after_deletion(vote, slot)).await.map(drop)
     }
 
     /// Writes the tombstone of a deleted replica again, so that the old record can be trimmed. Does nothing if the replica has been
     /// recreated.
-    pub(crate) async fn forget_again(&self) -> io::Result<()> {
-        self.forget_if(|index| index.is_forgotten, |index, _, slot| index.first = Some(slot)).await.map(drop)
+    pub(crate) async fn rewrite_tombstone(&self) -> io::Result<()> {
+        self.write_tombstone_if(|index| index.is_deleted, |index, _, slot| index.first_slot = Some(slot)).await.map(drop)
     }
 
     /// Writes a tombstone if `is_due` returns true, and returns whether it did. `update` gets the vote and the record's slot.
-    async fn forget_if(
+    async fn write_tombstone_if(
         &self,
-        is_due: impl FnOnce(&Index) -> bool,
-        update: impl FnOnce(&mut Index, Vote, Slot),
+        is_due: impl FnOnce(&GroupIndex) -> bool,
+        update: impl FnOnce(&mut GroupIndex, Vote, Slot),
     ) -> io::Result<bool> {
         let (sender, durable) = tokio::sync::oneshot::channel();
         let permit = self.log.reserve().await?;
@@ -371,9 +371,9 @@ impl GroupLog {
                 return Ok(false);
             }
             let vote = index.vote.unwrap_or_else(|| Vote::new(0, 0));
-            let mut out = record(self.group, FORGOTTEN);
+            let mut out = record(self.group, RECORD_TOMBSTONE);
             wire::write_vote(&mut out, &vote);
-            wire::write_log_id(&mut out, index.furthest().as_ref());
+            wire::write_log_id(&mut out, index.highest_log_id().as_ref());
             let slot = permit.append(out.finish(), Box::new(|result| drop(sender.send(result))));
             update(&mut index, vote, slot);
         }
@@ -389,29 +389,29 @@ impl GroupLog {
         // An empty snapshot would replace the tombstone that keeps a blank replica from voting. Write the tombstone again instead.
         if meta.last_log_id.is_none()
             && self
-                .forget_if(
+                .write_tombstone_if(
                     |index| index.is_blank,
-                    |index, _, slot| (index.first, index.saved) = (Some(slot), None),
+                    |index, _, slot| (index.first_slot, index.saved_snapshot) = (Some(slot), None),
                 )
                 .await?
         {
             return Ok(());
         }
-        let (mut parts, mut begins) = (state.parts(RECORD_BYTES), None);
+        let (mut parts, mut first_slot) = (state.encode_parts(RECORD_BYTES_MAX), None);
         let last = parts.pop().expect("there is at least one");
         for part in parts {
-            let mut out = record(self.group, SNAPSHOT_PART);
-            out.u8(begins.is_some().into());
+            let mut out = record(self.group, RECORD_SNAPSHOT_PART);
+            out.u8(first_slot.is_some().into());
             part.iter().for_each(|piece| out.shared(piece));
             let slot = self.log.append(out.finish()).await?;
-            begins.get_or_insert(slot);
+            first_slot.get_or_insert(slot);
         }
         let (sender, durable) = tokio::sync::oneshot::channel();
         let permit = self.log.reserve().await?;
         let slot = {
             // Hold the lock until the record has its slot, so that no newer vote can be logged before it.
             let index = self.index.lock();
-            let mut out = record(self.group, if begins.is_some() { SNAPSHOT_END } else { SNAPSHOT });
+            let mut out = record(self.group, if first_slot.is_some() { RECORD_SNAPSHOT_END } else { RECORD_SNAPSHOT });
             out.u8(index.vote.is_some().into());
             if let Some(vote) = &index.vote {
                 wire::write_vote(&mut out, vote);
@@ -422,46 +422,46 @@ impl GroupLog {
             permit.append(out.finish(), Box::new(|result| drop(sender.send(result))))
         };
         durable.await.map_err(io::Error::other)??;
-        self.index.lock().take(Saved { meta, state, slot: begins.unwrap_or(slot) });
+        self.index.lock().record_snapshot(SavedSnapshot { meta, state, slot: first_slot.unwrap_or(slot) });
         Ok(())
     }
 
-    async fn located(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let found: Vec<Located> = {
+    async fn read_entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let found: Vec<IndexedEntry> = {
             let (index, mut bytes) = (self.index.lock(), 0);
-            let fits = |located: &&Located| {
-                let fits = bytes == 0 || bytes + located.end - located.start <= bytes_max;
-                bytes += located.end - located.start;
+            let fits = |indexed: &&IndexedEntry| {
+                let fits = bytes == 0 || bytes + indexed.end - indexed.start <= bytes_max;
+                bytes += indexed.end - indexed.start;
                 fits
             };
             let range = (range.start_bound().cloned(), range.end_bound().cloned());
             if is_empty(range) {
                 Vec::new()
             } else {
-                index.entries.range(range).map(|(_, located)| located).take_while(fits).cloned().collect()
+                index.entries.range(range).map(|(_, indexed)| indexed).take_while(fits).cloned().collect()
             }
         };
         let mut entries = Vec::with_capacity(found.len());
         let mut last: Option<(Slot, Bytes)> = None;
-        for located in found {
-            if let Some(entry) = located.entry {
+        for indexed in found {
+            if let Some(entry) = indexed.entry {
                 entries.push(entry);
                 continue;
             }
             let payload = match last.take() {
-                Some((slot, payload)) if slot == located.slot => payload,
+                Some((slot, payload)) if slot == indexed.slot => payload,
                 _ => {
-                    let read = self.log.read(located.slot).await;
+                    let read = self.log.read(indexed.slot).await;
                     read.inspect_err(|_| {
-                        self.index.lock().has_newer_entry |= self.log.is_newer(located.slot)
+                        self.index.lock().has_newer_entry |= self.log.is_newer(indexed.slot)
                     })?
                 }
             };
-            let mut input = PayloadReader::new(payload.slice(located.start..located.end));
+            let mut input = PayloadReader::new(payload.slice(indexed.start..indexed.end));
             let entry = wire::read_entry(&mut input)
                 .inspect_err(|corrupt| self.index.lock().has_newer_entry |= corrupt.is_newer());
             entries.push(entry.map_err(io::Error::other)?);
-            last = Some((located.slot, payload));
+            last = Some((indexed.slot, payload));
         }
         Ok(entries)
     }
@@ -482,7 +482,7 @@ impl RaftLogReader<Types> for GroupLog {
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
-        self.located(range, usize::MAX).await
+        self.read_entries(range, usize::MAX).await
     }
 
     /// Reads a few entries at a time. After a restart, hundreds of megabytes may be waiting to be applied.
@@ -492,7 +492,7 @@ impl RaftLogReader<Types> for GroupLog {
     {
         let (log, end) = (&*self, range.end_bound().cloned());
         let chunks = stream::try_unfold(range.start_bound().cloned(), move |start| async move {
-            let entries = log.located((start, end), MESSAGE_BYTES).await?;
+            let entries = log.read_entries((start, end), MESSAGE_BYTES).await?;
             let next = entries.last().map(|last| Bound::Excluded(last.log_id.index()));
             io::Result::Ok(next.map(|next| (stream::iter(entries.into_iter().map(Ok)), next)))
         });
@@ -501,7 +501,7 @@ impl RaftLogReader<Types> for GroupLog {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let bytes_max = self.index.lock().message_bytes_max.unwrap_or(MESSAGE_BYTES);
-        self.located(start..end, bytes_max).await
+        self.read_entries(start..end, bytes_max).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -514,7 +514,7 @@ impl RaftLogStorage<Types> for GroupLog {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let index = self.index.lock();
-        let last = index.entries.last_key_value().map(|(_, located)| located.log_id);
+        let last = index.entries.last_key_value().map(|(_, indexed)| indexed.log_id);
         Ok(LogState { last_purged_log_id: index.purged, last_log_id: last.or(index.purged) })
     }
 
@@ -526,8 +526,8 @@ impl RaftLogStorage<Types> for GroupLog {
         if vote.committed && vote.leader_id.voted_for == self.disk {
             tracing::info!(shard = self.group, term = vote.leader_id.term, "this replica leads");
         }
-        let began = Types::now();
-        let mut out = record(self.group, VOTE);
+        let started = Types::now();
+        let mut out = record(self.group, RECORD_VOTE);
         wire::write_vote(&mut out, vote);
         let (sender, durable) = tokio::sync::oneshot::channel();
         let permit = self.log.reserve().await?;
@@ -535,10 +535,10 @@ impl RaftLogStorage<Types> for GroupLog {
             let mut index = self.index.lock();
             let slot = permit.append(out.finish(), Box::new(|result| drop(sender.send(result))));
             index.vote = Some(*vote);
-            index.first.get_or_insert(slot);
+            index.first_slot.get_or_insert(slot);
         }
         durable.await.map_err(io::Error::other)??;
-        self.index.lock().pace = ElectionPace::after_vote(began, Runtime::thread_rng().next_u32() as u8);
+        self.index.lock().pace = ElectionPace::after_vote(started, Runtime::thread_rng().next_u32() as u8);
         Ok(())
     }
 
@@ -552,34 +552,34 @@ impl RaftLogStorage<Types> for GroupLog {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let next = last.map_or(0, |last| last.index() + 1);
-        let mut out = record(self.group, TRUNCATED);
+        let mut out = record(self.group, RECORD_TRUNCATED);
         out.u64(next);
         let permit = self.log.reserve().await?;
         let mut index = self.index.lock();
         // There is no need to wait for the sync, because later records are written after this one.
-        permit.append(out.finish(), ignore());
+        permit.append(out.finish(), noop_callback());
         index.entries.split_off(&next);
-        index.recount();
+        index.recount_recent_bytes();
         Ok(())
     }
 
     async fn purge(&mut self, up_to: LogId) -> io::Result<()> {
-        let mut out = record(self.group, PURGED);
+        let mut out = record(self.group, RECORD_PURGED);
         wire::write_log_id(&mut out, Some(&up_to));
         let permit = self.log.reserve().await?;
         let mut index = self.index.lock();
-        index.purge_slot = Some(permit.append(out.finish(), ignore()));
+        index.purge_slot = Some(permit.append(out.finish(), noop_callback()));
         index.purge(Some(up_to));
-        index.recount();
+        index.recount_recent_bytes();
         Ok(())
     }
 }
 
 #[test]
-fn a_follower_lacks_the_bytes_after_its_last_entry_or_a_snapshot() {
-    let mut index = Index::default();
+fn bytes_after_measures_lag_unless_entries_are_purged() {
+    let mut index = GroupIndex::default();
     for number in 1..=4 {
-        index.keep(Located {
+        index.cache_entry(IndexedEntry {
             log_id: LogId::new_term_index(1, number),
             slot: Slot(number),
             start: 10,

@@ -30,7 +30,7 @@ impl Node {
     pub(crate) async fn send_heartbeats(self: Arc<Self>) {
         loop {
             sleep(phase::until_next(&*self.env.clock)).await;
-            for group in self.started() {
+            for group in self.running_groups() {
                 group.raft.runtime_config().tick(!group.is_in_contact());
                 // Send a heartbeat even when out of contact: the lease is about to expire then, and the first tick would come later.
                 if group.is_leader() {

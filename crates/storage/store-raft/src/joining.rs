@@ -16,99 +16,99 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::{
-        Cluster, Identity, Introduction, JoinState, NO_DISK, PeerStatus, Step, newest, next, of_cluster,
+        Cluster, Identity, Introduction, JoinState, NO_DISK, PeerStatus, JoinStep, newest_cluster, next_join_step, filter_by_cluster,
     },
     error::{MembershipError, ReplicaError},
     node::Node,
     placement::{NodeInfo, Nodes},
     router::RemoteGroup,
-    rpc::{Holds, Promise, Who},
+    rpc::{HasMember, Promise, Introduce},
 };
 
 /// The timeout of discovery calls. A broker that responds at all does so within this time.
-const WHO_MAX: Duration = Duration::from_secs(1);
+const DISCOVERY_CALL_MAX: Duration = Duration::from_secs(1);
 /// The delay before a broker retries the discovery of its peers.
 const DISCOVERY_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 /// The delay after the cluster has refused this broker, or its identity could not be saved.
 const REFUSAL_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 /// How long a broker keeps its promise to join one cluster and no other. The founder uses at most half of that time.
-const PROMISED: Duration = Duration::from_secs(10);
+const PROMISE_DURATION: Duration = Duration::from_secs(10);
 /// The longest time between two announcements of a member to its peers.
-const GREET: Duration = Duration::from_secs(5);
+const ANNOUNCE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The peers' durable slots are saved to the identity file once per this many announcements.
-const SAVED_EACH: u32 = 6;
+const ANNOUNCEMENTS_PER_SAVE: u32 = 6;
 /// The most broker addresses that a broker or seed remembers.
-pub(crate) const KNOWN_MAX: usize = 1000;
-const SUPERSEDED: &str = "the cluster was recovered without this disk (`klamm cluster recover`); move the data folder away, because it \
+pub(crate) const KNOWN_ADDRESSES_MAX: usize = 1000;
+const SUPERSEDED_MESSAGE: &str = "the cluster was recovered without this disk (`klamm cluster recover`); move the data folder away, because it \
                           may have records that the cluster lost, and start the broker with an empty one";
 
 impl Node {
     /// Joins or founds the cluster, and from then on periodically announces this broker to its peers.
     pub(crate) async fn join(self: Arc<Self>) {
-        let (mut refused, mut seen, mut greeted) = (String::new(), self.seen.lock().clone(), 0);
+        let (mut last_refusal, mut saved_slots, mut announcements) = (String::new(), self.peer_durable_slots.lock().clone(), 0);
         loop {
             let join_state = self.join_state.borrow().clone();
-            let pause = match join_state {
-                JoinState::Looking => self.discover(&mut refused).await,
-                JoinState::Returning(cluster) => self.rejoin(&cluster).await,
+            let delay = match join_state {
+                JoinState::Discovering => self.discover(&mut last_refusal).await,
+                JoinState::Rejoining(cluster) => self.rejoin(&cluster).await,
                 JoinState::Member(cluster) => {
-                    greeted += 1;
-                    let now = self.seen.lock().clone();
+                    announcements += 1;
+                    let current_slots = self.peer_durable_slots.lock().clone();
                     // Save the peers' durable slots, so that they survive a restart of all brokers.
-                    if greeted % SAVED_EACH == 0 && now != seen && self.save(Some(&cluster)).await.is_ok() {
-                        seen = now;
+                    if announcements % ANNOUNCEMENTS_PER_SAVE == 0 && current_slots != saved_slots && self.save_identity(Some(&cluster)).await.is_ok() {
+                        saved_slots = current_slots;
                     }
-                    self.greet(&cluster).await
+                    self.announce(&cluster).await
                 }
                 JoinState::Refused(_) => return,
             };
-            sleep(pause).await;
+            sleep(delay).await;
         }
     }
 
     /// Returns the status of each broker that responds at a known address.
-    async fn ask_all(&self) -> Vec<PeerStatus> {
-        self.survey().await.0
+    async fn peer_statuses(&self) -> Vec<PeerStatus> {
+        self.poll_peers().await.0
     }
 
     /// Returns the statuses of the brokers that respond. If a seed responded too, also returns the known addresses that did not respond.
-    async fn survey(&self) -> (Vec<PeerStatus>, Option<Vec<String>>) {
+    async fn poll_peers(&self) -> (Vec<PeerStatus>, Option<Vec<String>>) {
         let own = self.introduction();
-        let others = own.known.iter().filter(|address| **address != own.info.address);
-        let asked = others.map(|address| async {
-            let status = self.connections.call_at(Who, address, &own, WHO_MAX).await.ok()?;
+        let peers = own.known_addresses.iter().filter(|address| **address != own.info.address);
+        let requests = peers.map(|address| async {
+            let status = self.connections.call_at(Introduce, address, &own, DISCOVERY_CALL_MAX).await.ok()?;
             Some((address.clone(), status))
         });
-        let (mut answered, mut reported): (BTreeSet<_>, Vec<_>) =
-            join_all(asked).await.into_iter().flatten().unzip();
-        answered.insert(own.info.address.clone());
-        reported.retain(|reported| reported.by.disk != self.disk);
-        reported.iter().for_each(|reported| self.learn_addresses(&reported.by));
-        let has_seed = reported.iter().any(|reported| reported.by.disk == NO_DISK);
-        reported.retain(|reported| reported.by.disk != NO_DISK);
-        (reported, has_seed.then(|| self.known.lock().difference(&answered).cloned().collect()))
+        let (mut responded, mut reported): (BTreeSet<_>, Vec<_>) =
+            join_all(requests).await.into_iter().flatten().unzip();
+        responded.insert(own.info.address.clone());
+        reported.retain(|reported| reported.introduction.disk != self.disk);
+        reported.iter().for_each(|reported| self.learn_addresses(&reported.introduction));
+        let has_seed = reported.iter().any(|reported| reported.introduction.disk == NO_DISK);
+        reported.retain(|reported| reported.introduction.disk != NO_DISK);
+        (reported, has_seed.then(|| self.known_addresses.lock().difference(&responded).cloned().collect()))
     }
 
     /// Returns the status of the broker at `address`, if one responds. This broker does not introduce itself.
     async fn status_at(&self, address: &str) -> Option<PeerStatus> {
-        self.connections.call_at(Who, address, &Introduction::default(), WHO_MAX).await.ok()
+        self.connections.call_at(Introduce, address, &Introduction::default(), DISCOVERY_CALL_MAX).await.ok()
     }
 
     /// Adds the addresses in a peer's introduction to the known addresses.
     fn learn_addresses(&self, other: &Introduction) {
-        let mut known = self.known.lock();
-        for address in other.known.iter().chain([&other.info.address]).filter(|address| !address.is_empty()) {
-            if known.len() < KNOWN_MAX {
+        let mut known = self.known_addresses.lock();
+        for address in other.known_addresses.iter().chain([&other.info.address]).filter(|address| !address.is_empty()) {
+            if known.len() < KNOWN_ADDRESSES_MAX {
                 known.insert(address.clone());
             }
         }
     }
 
     /// Handles a peer's introduction, and returns this broker's status.
-    pub(crate) async fn introduced(&self, other: Introduction) -> PeerStatus {
+    pub(crate) async fn handle_introduction(&self, other: Introduction) -> PeerStatus {
         if self.known_cluster().is_some_and(|cluster| cluster.supersedes(other.disk)) {
             // Omit the cluster: the caller ignores responses from other clusters, and must not learn of this one's disks.
-            return PeerStatus { by: self.introduction(), cluster: None, refusal: SUPERSEDED.to_owned() };
+            return PeerStatus { introduction: self.introduction(), cluster: None, refusal: SUPERSEDED_MESSAGE.to_owned() };
         }
         self.learn_addresses(&other);
         let refusal = if other.disk == 0 { String::new() } else { self.validate_disk(&other).await };
@@ -116,14 +116,14 @@ impl Node {
             self.connections.reported_addresses.lock().insert(other.disk, other.info.address.clone());
         }
         let cluster = self.known_cluster().map(|cluster| (*cluster).clone());
-        PeerStatus { by: self.introduction(), cluster, refusal }
+        PeerStatus { introduction: self.introduction(), cluster, refusal }
     }
 
     /// Checks that a peer's disk is neither a stale copy nor a clone of a running disk. Returns the reason for refusing it, or an empty
     /// string.
     async fn validate_disk(&self, other: &Introduction) -> String {
         {
-            let mut seen = self.seen.lock();
+            let mut seen = self.peer_durable_slots.lock();
             let seen = seen.entry(other.disk).or_default();
             if other.durable < *seen {
                 return format!(
@@ -140,7 +140,7 @@ impl Node {
         // The address differs: either the broker has moved, or this is a copy of a disk that is still in use.
         let reported = self.status_at(&info.address).await;
         match reported {
-            Some(reported) if reported.by.disk == other.disk && reported.by.info.address == info.address => {
+            Some(reported) if reported.introduction.disk == other.disk && reported.introduction.info.address == info.address => {
                 format!(
                     "this data folder is a copy of that of broker {}, which runs at {}; start with an empty folder",
                     info.broker, info.address
@@ -152,48 +152,48 @@ impl Node {
 
     /// Makes one attempt to join or found a cluster, and returns the delay before the next. `last_refusal` prevents logging the same
     /// warning twice.
-    async fn discover(self: &Arc<Self>, refused: &mut String) -> Duration {
-        let ((reported, silent), own) = (self.survey().await, self.introduction());
+    async fn discover(self: &Arc<Self>, last_refusal: &mut String) -> Duration {
+        let ((reported, unresponsive), own) = (self.poll_peers().await, self.introduction());
         // Seeds know every broker that may have founded a cluster, so no minimum number of brokers is needed once all of those have
         // responded.
-        let expects = match &silent {
-            Some(silent) if silent.is_empty() => 1,
-            _ => self.expects.load(Ordering::Relaxed),
+        let expects = match &unresponsive {
+            Some(unresponsive) if unresponsive.is_empty() => 1,
+            _ => self.expected_brokers.load(Ordering::Relaxed),
         };
-        *self.awaited.lock() = silent.unwrap_or_default();
-        match next(&own, expects, &reported) {
-            Step::Wait => DISCOVERY_BACKOFF.initial(),
-            Step::Join(cluster) => self.enter(cluster).await,
-            Step::Found(nodes) => self.found(nodes).await,
-            Step::Apply(cluster) => {
+        *self.awaited_addresses.lock() = unresponsive.unwrap_or_default();
+        match next_join_step(&own, expects, &reported) {
+            JoinStep::Wait => DISCOVERY_BACKOFF.initial(),
+            JoinStep::Join(cluster) => self.become_member(cluster).await,
+            JoinStep::Found(nodes) => self.found_cluster(nodes).await,
+            JoinStep::RequestAdmission(cluster) => {
                 let applied =
                     RemoteGroup::new(self, 0, Arc::new(cluster)).set_node(self.disk, own.info).await;
-                let why = match applied {
+                let reason = match applied {
                     Ok(Ok(())) => return DISCOVERY_BACKOFF.initial(),
                     Ok(Err(refusal)) => refusal.to_string(),
                     Err(failure) => failure.text,
                 };
-                if *refused != why {
-                    tracing::warn!("the cluster does not take this broker in; trying again: {why}");
-                    *refused = why;
+                if *last_refusal != reason {
+                    tracing::warn!("the cluster does not take this broker in; trying again: {reason}");
+                    *last_refusal = reason;
                 }
                 REFUSAL_BACKOFF.initial()
             }
-            Step::Refused(why) => {
-                self.join_state.send_replace(JoinState::Refused(why));
+            JoinStep::Refused(reason) => {
+                self.join_state.send_replace(JoinState::Refused(reason));
                 DISCOVERY_BACKOFF.initial()
             }
         }
     }
 
     /// Founds a cluster if all other founders promise to join no other one. Returns the delay before the next step.
-    async fn found(&self, nodes: Nodes) -> Duration {
+    async fn found_cluster(&self, nodes: Nodes) -> Duration {
         let clock = &self.env.clock;
-        let until = clock.monotonic() + PROMISED / 2;
-        let others = nodes.iter().filter(|(disk, _)| **disk != self.disk);
-        let asked =
-            others.map(|(_, info)| self.connections.call_at(Promise, &info.address, &self.disk, WHO_MAX));
-        let is_agreed = self.promise(self.disk).is_ok() && join_all(asked).await.iter().all(Result::is_ok);
+        let until = clock.monotonic() + PROMISE_DURATION / 2;
+        let peers = nodes.iter().filter(|(disk, _)| **disk != self.disk);
+        let requests =
+            peers.map(|(_, info)| self.connections.call_at(Promise, &info.address, &self.disk, DISCOVERY_CALL_MAX));
+        let is_agreed = self.promise(self.disk).is_ok() && join_all(requests).await.iter().all(Result::is_ok);
         if !is_agreed || clock.monotonic() > until {
             // Withdraw only the promise that this broker made to itself. A promise to another founder still holds.
             self.promised.lock().take_if(|(founder, _)| *founder == self.disk);
@@ -202,9 +202,9 @@ impl Node {
         let id = self.env.entropy.bytes16();
         let cluster = Cluster { id, founders: nodes.clone(), nodes, version: 0 };
         tracing::info!(brokers = cluster.nodes.len(), "the cluster begins");
-        if self.save(Some(&Arc::new(cluster.clone()))).await.is_err() || clock.monotonic() > until {
+        if self.save_identity(Some(&Arc::new(cluster.clone()))).await.is_err() || clock.monotonic() > until {
             // The other brokers may have promised to join another cluster by now.
-            let _ = self.save(None).await;
+            let _ = self.save_identity(None).await;
             return REFUSAL_BACKOFF.initial();
         }
         self.join_state.send_replace(JoinState::Member(Arc::new(cluster)));
@@ -214,20 +214,20 @@ impl Node {
     /// Promises to join the cluster that the disk `founder` is founding, and no other.
     pub(crate) fn promise(&self, founder: u64) -> Result<(), MembershipError> {
         let (now, mut promised) = (self.env.clock.monotonic(), self.promised.lock());
-        if *self.join_state.borrow() != JoinState::Looking {
+        if *self.join_state.borrow() != JoinState::Discovering {
             return Err(MembershipError::AlreadyMember);
         }
         if promised.is_some_and(|(other, until)| other != founder && now < until) {
             return Err(MembershipError::AlreadyPromised);
         }
-        *promised = Some((founder, now + PROMISED));
+        *promised = Some((founder, now + PROMISE_DURATION));
         Ok(())
     }
 
     /// Saves `cluster` in the disk's identity, and makes this broker a member. Returns the delay before the next step.
-    async fn enter(&self, cluster: Cluster) -> Duration {
+    async fn become_member(&self, cluster: Cluster) -> Duration {
         let cluster = Arc::new(cluster);
-        if let Err(error) = self.save(Some(&cluster)).await {
+        if let Err(error) = self.save_identity(Some(&cluster)).await {
             tracing::warn!(%error, "can't write the identity of this disk; trying again");
             return REFUSAL_BACKOFF.initial();
         }
@@ -236,36 +236,36 @@ impl Node {
     }
 
     /// Writes the disk's identity file, which this broker needs after a restart.
-    pub(crate) async fn save(&self, cluster: Option<&Arc<Cluster>>) -> std::io::Result<()> {
+    pub(crate) async fn save_identity(&self, cluster: Option<&Arc<Cluster>>) -> std::io::Result<()> {
         let cluster = cluster.map(|cluster| (**cluster).clone());
-        let identity = Identity { disk: self.disk, cluster, seen: self.seen.lock().clone() };
+        let identity = Identity { disk: self.disk, cluster, peer_durable_slots: self.peer_durable_slots.lock().clone() };
         identity.save(&self.env, &self.folder).await
     }
 
     /// Makes one attempt to rejoin the cluster after a restart. It succeeds once a majority of the brokers, counting this one, has accepted
     /// that this disk is not a stale copy.
     async fn rejoin(&self, cluster: &Arc<Cluster>) -> Duration {
-        self.known.lock().extend(cluster.nodes.values().map(|info| info.address.clone()));
-        let reported = of_cluster(cluster, self.ask_all().await);
-        let cluster = match newest(&reported).filter(|other| other.version > cluster.version) {
+        self.known_addresses.lock().extend(cluster.nodes.values().map(|info| info.address.clone()));
+        let reported = filter_by_cluster(cluster, self.peer_statuses().await);
+        let cluster = match newest_cluster(&reported).filter(|other| other.version > cluster.version) {
             Some(newer) => Arc::new(newer.clone()),
             None => Arc::clone(cluster),
         };
-        if let Some(why) = self.refusal(&cluster, &reported) {
-            self.join_state.send_replace(JoinState::Refused(why));
+        if let Some(reason) = self.refusal_reason(&cluster, &reported) {
+            self.join_state.send_replace(JoinState::Refused(reason));
             return DISCOVERY_BACKOFF.initial();
         }
         let stays = |disk: &u64| cluster.nodes.get(disk).is_some_and(|info| !info.is_leaving);
-        let all = cluster.nodes.keys().filter(|disk| stays(disk)).count();
-        let greeted = reported.iter().filter(|reported| stays(&reported.by.disk)).count() + 1;
-        if greeted * 2 <= all {
+        let member_count = cluster.nodes.keys().filter(|disk| stays(disk)).count();
+        let confirmed = reported.iter().filter(|reported| stays(&reported.introduction.disk)).count() + 1;
+        if confirmed * 2 <= member_count {
             return DISCOVERY_BACKOFF.initial();
         }
         self.join_state.send_replace(JoinState::Member(cluster));
         Duration::ZERO
     }
 
-    fn refusal(&self, cluster: &Cluster, reported: &[PeerStatus]) -> Option<String> {
+    fn refusal_reason(&self, cluster: &Cluster, reported: &[PeerStatus]) -> Option<String> {
         if let Some(reported) = reported.iter().find(|reported| !reported.refusal.is_empty()) {
             return Some(reported.refusal.clone());
         }
@@ -277,17 +277,17 @@ impl Node {
 
     /// Reports this disk's durable slot to the peers, so that they can later detect a stale copy of it. Returns the delay before the next
     /// announcement.
-    async fn greet(&self, cluster: &Arc<Cluster>) -> Duration {
-        let reported = of_cluster(cluster, self.ask_all().await);
-        let newer = newest(&reported).filter(|newer| newer.version > cluster.version);
-        if let Some(why) = self.refusal(newer.unwrap_or(cluster), &reported) {
+    async fn announce(&self, cluster: &Arc<Cluster>) -> Duration {
+        let reported = filter_by_cluster(cluster, self.peer_statuses().await);
+        let newer = newest_cluster(&reported).filter(|newer| newer.version > cluster.version);
+        if let Some(reason) = self.refusal_reason(newer.unwrap_or(cluster), &reported) {
             // Adopt the newer cluster, so that this broker can hand its shards over while it can still reach its peers.
             if let Some(newer) = newer {
                 self.join_state.send_replace(JoinState::Member(Arc::new(newer.clone())));
             }
-            (self.settings.ended)(why);
+            (self.settings.on_fatal)(reason);
         }
-        phase::until_last_within(&*self.env.clock, GREET).unwrap_or(GREET)
+        phase::until_last_within(&*self.env.clock, ANNOUNCE_INTERVAL_MAX).unwrap_or(ANNOUNCE_INTERVAL_MAX)
     }
 
     /// Marks a disk as leaving, so that its replicas move to other disks. A disk that has left can't return. If it `is_lost`, shards that
@@ -295,7 +295,7 @@ impl Node {
     pub(crate) async fn retire(self: &Arc<Self>, disk: u64, is_lost: bool) -> Result<(), ReplicaError> {
         let cluster = self.cluster().await?;
         let Some(info) = cluster.nodes.get(&disk) else { return Ok(()) };
-        let (broker, singles) = (info.broker, Box::pin(self.singles_on(&cluster, disk)).await?);
+        let (broker, singles) = (info.broker, Box::pin(self.single_replica_groups_on(&cluster, disk)).await?);
         // A disk may be declared lost while it is already leaving.
         if info.is_leaving && (!is_lost || singles.is_empty()) {
             return Ok(());
@@ -305,7 +305,7 @@ impl Node {
         }
         if is_lost || !singles.is_empty() {
             let reported = self.status_at(&info.address).await;
-            let is_running = reported.is_some_and(|status| status.by.disk == disk);
+            let is_running = reported.is_some_and(|status| status.introduction.disk == disk);
             match (is_lost, is_running) {
                 (true, true) => return Err(MembershipError::DiskNotLost(broker).into()),
                 (false, false) => return Err(MembershipError::OnlyReplica(broker).into()),
@@ -324,20 +324,20 @@ impl Node {
 
     /// Returns whether `disk` is a member of any of this broker's groups other than the metadata group. Also returns true while a group has
     /// not started.
-    pub(crate) fn holds(&self, disk: u64) -> bool {
-        let groups = self.started();
-        let [known, _] = self.settled(0);
+    pub(crate) fn has_member(&self, disk: u64) -> bool {
+        let groups = self.running_groups();
+        let [known, _] = self.known_and_settled_groups(0);
         known.iter().any(|id| groups.iter().all(|group| group.id != *id))
             || groups.iter().any(|group| group.id != 0 && group.members().get_node(&disk).is_some())
     }
 
     /// Returns whether all remaining brokers confirm that none of their groups uses `disk` any more.
-    pub(crate) async fn is_free(&self, cluster: &Cluster, disk: u64) -> bool {
-        let stay = cluster.nodes.iter().filter(|(other, info)| !info.is_leaving && **other != self.disk);
-        let asked = stay.map(|(other, info)| async move {
-            let holds = self.connections.call(Holds, *other, info, &disk, WHO_MAX).await;
+    pub(crate) async fn is_disk_unused(&self, cluster: &Cluster, disk: u64) -> bool {
+        let remaining = cluster.nodes.iter().filter(|(other, info)| !info.is_leaving && **other != self.disk);
+        let requests = remaining.map(|(other, info)| async move {
+            let holds = self.connections.call(HasMember, *other, info, &disk, DISCOVERY_CALL_MAX).await;
             holds.is_ok_and(|holds| !holds)
         });
-        !self.holds(disk) && join_all(asked).await.into_iter().all(|is_free| is_free)
+        !self.has_member(disk) && join_all(requests).await.into_iter().all(|is_free| is_free)
     }
 }

@@ -113,10 +113,10 @@ use crate::{
     blobs::RaftBlobs,
     cluster::{Identity, JoinState},
     driver::RaftDriver,
-    files::Files,
-    group_log::Index,
+    files::ValueFiles,
+    group_log::GroupIndex,
     log::{SharedLog, claim},
-    machine::Disk,
+    machine::ValueStorage,
     node::Node,
     replicas::RaftReplication,
     server::RpcHandler,
@@ -125,12 +125,12 @@ use crate::{
 
 pub use change_requests::ChangeRequest;
 pub use group_log::forced::LogFiles;
-pub use operator::{Operator, OperatorError, Seated, Settlement, VerifyError};
+pub use operator::{Operator, OperatorError, ClusterDisk, Settlement, VerifyError};
 pub use seed::Seed;
-pub use survivor::{Forced, LocalReplica, RaftLogs, Survivor};
+pub use survivor::{RecoveryWrites, LocalReplica, RaftLogs, Survivor};
 pub use verification_progress::Verification;
 
-const REPLACE: &str =
+const REPLACE_DISK_ADVICE: &str =
     "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/operate/recovery.md";
 
 /// The shard id of the log that all groups share. No shard of a cluster has this id.
@@ -146,9 +146,9 @@ pub struct Settings {
     /// The addresses of some other brokers, through which the rest are discovered.
     pub seeds: Vec<String>,
     /// The number of brokers that a new cluster starts with. With 0, this broker founds no cluster and only joins an existing one.
-    pub expects: usize,
+    pub expected_brokers: usize,
     /// This broker's id. With None, it keeps its previous id or is assigned a new one.
-    pub number: Option<BrokerId>,
+    pub broker_id: Option<BrokerId>,
     /// This broker's rack (`broker.rack`).
     pub rack: String,
     /// The shared secret with which the cluster's brokers authenticate each other. It may be any text.
@@ -172,7 +172,7 @@ pub struct Settings {
     /// The most large values that are held in memory at a time for copying or verification.
     pub copies_max: usize,
     /// Called with the reason when this broker can no longer be a member of the cluster.
-    pub ended: Box<dyn Fn(String) + Send + Sync>,
+    pub on_fatal: Box<dyn Fn(String) + Send + Sync>,
 }
 
 /// The replicas on this broker's disk.
@@ -198,42 +198,42 @@ pub async fn open(
     settings: Settings,
 ) -> Result<Arc<Replicas>, ConnectError> {
     let refused =
-        |what: String| move |error: std::io::Error| ConnectError::Refused(format!("{what}: {error}"));
-    let what = || format!("the replicas in {}", folder.display());
+        |context: String| move |error: std::io::Error| ConnectError::Refused(format!("{context}: {error}"));
+    let context = || format!("the replicas in {}", folder.display());
     runtime::seed(env.entropy.u64());
-    let identity = Identity::open(&env, folder).await.map_err(refused(what()))?;
-    let mut found = BTreeMap::<u32, Index>::new();
+    let identity = Identity::open(&env, folder).await.map_err(refused(context()))?;
+    let mut found = BTreeMap::<u32, GroupIndex>::new();
     let claim = claim(LOG_SHARD, 0, env.entropy.bytes16(), env.clock.wall_ms());
     let store = log;
     let log = SharedLog::open(store.clone(), claim, settings.file_bytes, |slot, record| {
-        let (group, record) = group_log::group_of(record)?;
+        let (group, record) = group_log::split_group_id(record)?;
         found.entry(group).or_default().replay(slot, record)
     });
     let log = log.await.map_err(|error| {
-        let remedy = if error.is_damage(&store) { REPLACE } else { "" };
-        ConnectError::Refused(format!("{}: {error}{remedy}", what()))
+        let remedy = if error.is_damage(&store) { REPLACE_DISK_ADVICE } else { "" };
+        ConnectError::Refused(format!("{}: {error}{remedy}", context()))
     })?;
     // The `values` directory is created before any group's first record, so it must exist if there are records.
     if !found.is_empty()
-        && !env.disk.list(folder).await.map_err(refused(what()))?.iter().any(|name| name == "values")
+        && !env.disk.list(folder).await.map_err(refused(context()))?.iter().any(|name| name == "values")
     {
         return Err(ConnectError::Refused(format!(
             "{} is missing; put it back, or start with an empty data folder and run `klamm cluster replace-disk`",
             folder.join("values").display()
         )));
     }
-    let files = Files::open(&env, &folder.join("values")).await.map_err(refused(what()))?;
-    let storage = Disk {
+    let files = ValueFiles::open(&env, &folder.join("values")).await.map_err(refused(context()))?;
+    let storage = ValueStorage {
         log: Arc::new(log),
         files,
         tables: Arc::default(),
-        leaving: Arc::default(),
-        deleting: Arc::default(),
+        relocation: Arc::default(),
+        deletion_lock: Arc::default(),
     };
-    let me = rpc::member(&settings.secret);
+    let peer_identity = rpc::peer_identity(&settings.secret);
     let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, found);
-    let server = PeerServer::start_shared(&env, listener, me, RpcHandler(Arc::downgrade(&node)));
-    let (server, port) = server.map_err(refused(what()))?;
+    let server = PeerServer::start_shared(&env, listener, peer_identity, RpcHandler(Arc::downgrade(&node)));
+    let (server, port) = server.map_err(refused(context()))?;
     let server = Mutex::new(Some(server));
     let tasks = vec![
         tokio::spawn(Arc::clone(&node).join()),
@@ -248,14 +248,14 @@ pub async fn open(
 
 impl Replicas {
     /// Returns this broker's id, once it is in the cluster.
-    pub fn number(&self) -> Option<BrokerId> {
+    pub fn broker_id(&self) -> Option<BrokerId> {
         let cluster = self.node.known_cluster()?;
         cluster.nodes.get(&self.node.disk).map(|info| info.broker)
     }
 
     /// Returns the number of brokers in the cluster that have a lower id than this one.
     pub fn rank(&self) -> usize {
-        let (Some(cluster), Some(own)) = (self.node.known_cluster(), self.number()) else { return 0 };
+        let (Some(cluster), Some(own)) = (self.node.known_cluster(), self.broker_id()) else { return 0 };
         cluster.nodes.values().filter(|info| info.broker < own).count()
     }
 
@@ -279,14 +279,14 @@ impl Replicas {
     /// Returns the ids of the brokers that should have a shard's replicas, in order. The list is empty while the cluster is unknown.
     pub fn placement(&self, shard: ShardId) -> Vec<BrokerId> {
         let Some(cluster) = self.node.known_cluster() else { return Vec::new() };
-        let disks = placement::place(&cluster.nodes, shard.0);
+        let disks = placement::place_replicas(&cluster.nodes, shard.0);
         let mut brokers: Vec<_> = disks.iter().map(|disk| cluster.nodes[disk].broker).collect();
         brokers.sort_unstable();
         brokers
     }
 
     /// Returns whether the cluster is known and has no disk of `broker`.
-    pub fn lacks(&self, broker: BrokerId) -> bool {
+    pub fn lacks_broker(&self, broker: BrokerId) -> bool {
         self.node
             .known_cluster()
             .is_some_and(|cluster| cluster.nodes.values().all(|info| info.broker != broker))
@@ -301,21 +301,21 @@ impl Backend for Replicas {
         if let Ok(response) = timeout(CHECK_MAX, barrier).await {
             return Ok(response?);
         }
-        let expects = node.expects.load(std::sync::atomic::Ordering::Relaxed);
-        let (seeds, silent) = (node.settings.seeds.join(", "), node.awaited.lock().join(", "));
+        let expects = node.expected_brokers.load(std::sync::atomic::Ordering::Relaxed);
+        let (seeds, silent) = (node.settings.seeds.join(", "), node.awaited_addresses.lock().join(", "));
         Err(ConnectError::Unreachable(match &*node.join_state.borrow() {
-            JoinState::Looking if !silent.is_empty() => format!(
+            JoinState::Discovering if !silent.is_empty() => format!(
                 "the cluster begins when all seeds and the brokers that they know of answer; start those at {silent}. If such a \
                  broker is gone for good, run `klamm cluster init`"
             ),
-            JoinState::Looking if expects == 0 => format!(
+            JoinState::Discovering if expects == 0 => format!(
                 "no cluster is found at {seeds}; begin one with `klamm cluster init`, or start its brokers. A single broker \
                  takes others in only if it began with cluster.bootstrap.expect=1"
             ),
-            JoinState::Looking => {
+            JoinState::Discovering => {
                 format!("the cluster begins with {expects} brokers at {seeds}; start the others")
             }
-            JoinState::Returning(cluster) | JoinState::Member(cluster) => {
+            JoinState::Rejoining(cluster) | JoinState::Member(cluster) => {
                 let all: Vec<_> = cluster.nodes.values().map(|info| info.address.as_str()).collect();
                 let needed = all.len() / 2 + 1;
                 format!(
@@ -325,7 +325,7 @@ impl Backend for Replicas {
                     all.join(", ")
                 )
             }
-            JoinState::Refused(why) => why.clone(),
+            JoinState::Refused(reason) => reason.clone(),
         }))
     }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use klamm_env::watch;
 use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Epoch, Offset, PartitionId, ShardId, Slot, TopicId};
-use klamm_store::Place::{Journal, Segment};
+use klamm_store::Location::{Journal, Segment};
 use klamm_store::{
     AcquireError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Head, Key, Nonce, ReadError,
     SegmentError, SegmentId, ShardStore, SpacePressure, TrimError, acquire, flatten,
@@ -24,11 +24,11 @@ use tokio::{sync::mpsc, task::JoinHandle};
 
 pub(crate) use self::append::AppendPermit;
 use self::writer::Job;
-use crate::pieces::{Piece, Place};
+use crate::pieces::{Piece, Location};
 
 /// The capacity of the writer's queue. A group that appends while it is full has to wait.
-const WAITING_MAX: usize = 1024;
-const READ_BYTES: usize = 16 << 20;
+const QUEUED_JOBS_MAX: usize = 1024;
+const REPLAY_READ_BYTES: usize = 16 << 20;
 
 /// Why the shared log could not be opened, or its space could not be freed.
 #[derive(Debug, thiserror::Error)]
@@ -60,10 +60,10 @@ impl LogError {
 }
 
 /// A callback that is called when an entry is durable, or with the error if it never will be.
-pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub(crate) type DurableCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The position of the next entry, and the index of the log's files and entries.
-struct End {
+struct LogEnd {
     next: Key,
     hash: EntryHash,
     /// The payload bytes appended since the last roll.
@@ -83,7 +83,7 @@ pub(crate) struct SharedLog {
     writer: BrokerId,
     nonce: Nonce,
     file_bytes: u64,
-    end: Mutex<End>,
+    end: Mutex<LogEnd>,
     jobs: mpsc::Sender<Job>,
     /// The durable end of the log: all slots below it are synced.
     durable: watch::Receiver<Slot>,
@@ -108,14 +108,14 @@ impl SharedLog {
             files.insert(slots.start, None);
             files.insert(slots.end, None);
         }
-        let (mut at, mut sizes) = (start, BTreeMap::new());
-        while at < ownership.next.slot {
-            let entries = store.journal.read(at, READ_BYTES).await?;
+        let (mut next_slot, mut sizes) = (start, BTreeMap::new());
+        while next_slot < ownership.next.slot {
+            let entries = store.journal.read(next_slot, REPLAY_READ_BYTES).await?;
             for Entry { header, payload } in entries {
                 if let Some(first) = files.get_mut(&header.key.slot) {
                     *first = Some((header.key, header.hash()));
                 }
-                at = header.key.slot.next();
+                next_slot = header.key.slot.next();
                 if header.payload_bytes > 0 {
                     sizes.insert(header.key.slot, (header.key.epoch, header.payload_bytes));
                 }
@@ -124,12 +124,12 @@ impl SharedLog {
                 }
             }
         }
-        let (jobs, waiting) = mpsc::channel(WAITING_MAX);
+        let (jobs, receiver) = mpsc::channel(QUEUED_JOBS_MAX);
         let (durable_sender, durable) = watch::channel(ownership.next.slot);
-        let task = tokio::spawn(writer::run(store.clone(), waiting, durable_sender));
+        let task = tokio::spawn(writer::run(store.clone(), receiver, durable_sender));
         let file_start = files.last_key_value().map_or(start, |(slot, _)| *slot);
         tracing::debug!(slots = ownership.next.slot.0 - start.0, %file_start, "read the log of the replicas");
-        let end = End {
+        let end = LogEnd {
             next: ownership.next,
             hash: ownership.hash,
             file_bytes: store.segments.active_bytes(),
@@ -223,11 +223,11 @@ impl SharedLog {
     pub(crate) async fn read_pieces(&self, pieces: &[Piece]) -> io::Result<Vec<Bytes>> {
         let (mut batches, mut newest) = (Vec::with_capacity(pieces.len()), None::<Slot>);
         for piece in pieces {
-            let place = match piece.place {
-                Place::Kept { file, at } => Segment { id: SegmentId::sealed(file), position: at },
-                Place::Log { slot, at } => {
+            let place = match piece.location {
+                Location::Kept { file, offset } => Segment { id: SegmentId::sealed(file), position: offset },
+                Location::Log { slot, offset } => {
                     newest = newest.max(Some(slot));
-                    Journal { key: self.key(slot)?, at: u32::try_from(at).map_err(io::Error::other)? }
+                    Journal { key: self.key(slot)?, at: u32::try_from(offset).map_err(io::Error::other)? }
                 }
                 _ => return Err(io::Error::other("a piece is not in the replicas' log")),
             };
@@ -247,7 +247,7 @@ impl SharedLog {
     }
 
     /// Seals a complete file as a kept file, which survives a trim. Returns the position of each entry's payload in that file.
-    pub(crate) async fn keep(&self, slots: Range<Slot>) -> Result<BTreeMap<Slot, u64>, LogError> {
+    pub(crate) async fn keep_file(&self, slots: Range<Slot>) -> Result<BTreeMap<Slot, u64>, LogError> {
         let partition = PartitionId { topic: TopicId([0; 16]), index: 0 };
         let entries: Vec<_> = {
             let end = self.end.lock();
@@ -279,7 +279,7 @@ impl SharedLog {
     }
 
     /// Returns the first slots of the kept files that lie before the start of the log.
-    pub(crate) fn kept(&self) -> Vec<Slot> {
+    pub(crate) fn kept_files(&self) -> Vec<Slot> {
         let end = self.end.lock();
         let start = end.files.first_key_value().map_or(Slot(0), |(slot, _)| *slot);
         end.kept.iter().filter(|(_, slots)| slots.end <= start).map(|(file, _)| *file).collect()
@@ -336,7 +336,7 @@ impl SharedLog {
 }
 
 /// Describes a byte range of the log as a batch, which is the unit that the segment store reads and indexes.
-fn batch(offset: Offset, place: klamm_store::Place, bytes: u32) -> BatchAt {
+fn batch(offset: Offset, place: klamm_store::Location, bytes: u32) -> BatchAt {
     BatchAt { base_offset: offset, last_offset: offset, time: BatchTime::Unknown, place, bytes }
 }
 

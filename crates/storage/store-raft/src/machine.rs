@@ -20,18 +20,18 @@ use tokio::sync::RwLock;
 
 use crate::{
     command::{Command, Outcome},
-    files::Files,
+    files::ValueFiles,
     group_log::GroupLog,
     log::SharedLog,
     piece_table::PieceTables,
-    pieces::Place,
+    pieces::Location,
     state::State,
     types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 
 /// The result of applying all entries up to `last`.
 #[derive(Debug, Default)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedState {
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
     pub(crate) state: State,
@@ -39,21 +39,21 @@ pub(crate) struct Applied {
 
 /// The local storage for the bytes of values, shared by all groups: the shared log, value files and piece tables.
 #[derive(Clone)]
-pub(crate) struct Disk {
+pub(crate) struct ValueStorage {
     pub(crate) log: Arc<SharedLog>,
-    pub(crate) files: Arc<Files>,
+    pub(crate) files: Arc<ValueFiles>,
     pub(crate) tables: Arc<PieceTables>,
     /// The files that garbage collection wants values moved out of.
-    pub(crate) leaving: Arc<Mutex<Leaving>>,
+    pub(crate) relocation: Arc<Mutex<RelocationPlan>>,
     /// Held for reading while a state is assembled, because it may refer to locations that nothing else needs any more. Held for writing
     /// while files are deleted.
-    pub(crate) deleting: Arc<RwLock<()>>,
+    pub(crate) deletion_lock: Arc<RwLock<()>>,
 }
 
 /// Garbage collection's plan for retiring old files of the shared log, which are either deleted or become kept files. Snapshots follow it
 /// to relocate values.
 #[derive(Debug, Default)]
-pub(crate) struct Leaving {
+pub(crate) struct RelocationPlan {
     /// The slot at which the log will start after the next trim.
     pub(crate) horizon: Slot,
     /// For each entry in a kept file below the horizon, by slot: the file's first slot, and the position of the entry's payload in the
@@ -71,29 +71,29 @@ pub(crate) struct Leaving {
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) log: GroupLog,
-    pub(crate) disk: Disk,
-    pub(crate) applied: Arc<Mutex<Applied>>,
+    pub(crate) storage: ValueStorage,
+    pub(crate) applied: Arc<Mutex<AppliedState>>,
 }
 
 impl Machine {
     /// Creates the state machine from the newest snapshot. Raft then applies the later entries again.
-    pub(crate) fn new(log: GroupLog, disk: Disk) -> Self {
-        let saved = log.index.lock().saved.clone();
-        let applied = saved.map_or_else(Applied::default, |saved| Applied {
+    pub(crate) fn new(log: GroupLog, storage: ValueStorage) -> Self {
+        let saved = log.index.lock().saved_snapshot.clone();
+        let applied = saved.map_or_else(AppliedState::default, |saved| AppliedState {
             last: saved.meta.last_log_id,
             membership: saved.meta.last_membership,
             state: (*saved.state).clone(),
         });
-        Self { log, disk, applied: Arc::new(Mutex::new(applied)) }
+        Self { log, storage, applied: Arc::new(Mutex::new(applied)) }
     }
 
     /// Applies a committed entry to the state. This is step 7 of the [append path](crate::append).
     fn apply_entry(&self, entry: &Entry) -> Outcome {
-        let place = self.place_of_value(entry);
+        let location = self.value_location(entry);
         let mut applied = self.applied.lock();
         applied.last = Some(entry.log_id);
         match &entry.payload {
-            EntryPayload::Normal(command) => applied.state.apply(command, place),
+            EntryPayload::Normal(command) => applied.state.apply(command, location),
             EntryPayload::Membership(membership) => {
                 applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
                 Outcome::Done
@@ -104,12 +104,12 @@ impl Machine {
 
     /// Returns the location of a put's value in the shared log, where the value stays. Other entries get a dummy location that is never
     /// read.
-    fn place_of_value(&self, entry: &Entry) -> Place {
+    fn value_location(&self, entry: &Entry) -> Location {
         match &entry.payload {
             EntryPayload::Normal(Command::Put { value, .. }) => {
-                self.log.index.lock().value_of(entry.log_id.index(), value_bytes(value))
+                self.log.index.lock().value_location(entry.log_id.index(), value_bytes(value))
             }
-            _ => Place::Log { slot: Slot(0), at: 0 },
+            _ => Location::Log { slot: Slot(0), offset: 0 },
         }
     }
 }
@@ -145,12 +145,12 @@ impl RaftStateMachine<Types> for Machine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, state: State) -> io::Result<()> {
         self.log.save(meta.clone(), Arc::new(state.clone())).await?;
         *self.applied.lock() =
-            Applied { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
+            AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let saved = self.log.index.lock().saved.clone();
+        let saved = self.log.index.lock().saved_snapshot.clone();
         Ok(saved.map(|saved| Snapshot { meta: saved.meta, snapshot: (*saved.state).clone() }))
     }
 }
@@ -159,7 +159,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
     type SnapshotData = State;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let _turn = self.disk.deleting.read().await;
+        let _guard = self.storage.deletion_lock.read().await;
         let (meta, mut state) = {
             let applied = self.applied.lock();
             let (last_log_id, last_membership) = (applied.last, applied.membership.clone());

@@ -25,12 +25,12 @@ use parking_lot::Mutex;
 use crate::{
     connections::Connections,
     error::ReplicaError,
-    group_log::Index,
+    group_log::GroupIndex,
     pipeline::{AppendResult, Call, Transport, replicate},
     placement::NodeInfo,
     rpc::{
         AppendEntries, GroupHeader, InstallSnapshot, Kind, PreVote, RequestVote, SnapshotRequest,
-        TransferLeader, at,
+        TransferLeader, peer_at,
     },
     state::State,
     timing::{APPEND_MAX, VOTE_MAX},
@@ -52,7 +52,7 @@ pub(crate) struct Network {
     pub(crate) group: u32,
     pub(crate) connections: Weak<Connections>,
     pub(crate) paused: Weak<dyn PausedReplicas>,
-    pub(crate) index: Arc<Mutex<Index>>,
+    pub(crate) index: Arc<Mutex<GroupIndex>>,
 }
 
 /// The client for Raft's RPCs to another replica of a group.
@@ -61,7 +61,7 @@ pub(crate) struct RaftClient {
     info: NodeInfo,
     connections: Weak<Connections>,
     paused: Weak<dyn PausedReplicas>,
-    index: Arc<Mutex<Index>>,
+    index: Arc<Mutex<GroupIndex>>,
     /// Whether this client sends heartbeats, which use the control connection. A replication stream uses only the bulk connection, which
     /// preserves its order.
     is_for_heartbeats: bool,
@@ -97,7 +97,7 @@ impl RaftClient {
 
     /// Fails a vote request from a replica that was deleted, until its log is as long as it was before.
     fn check_caught_up(&self, request: &VoteRequest<Types>) -> Result<(), RPCError<Types>> {
-        if request.last_log_id < self.index.lock().forgotten_end {
+        if request.last_log_id < self.index.lock().last_log_id_before_deletion {
             return Err(NetworkError::from_string(ReplicaError::BlankReplica).into());
         }
         Ok(())
@@ -107,14 +107,14 @@ impl RaftClient {
         &self,
         call: C,
         request: &C::Request,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<C::Response, RPCError<Types>> {
-        let connections = self.connections.upgrade().ok_or_else(ended)?;
-        connections.call_group(call, self.to, Some(&self.info), request, within).await.map_err(rpc_error)
+        let connections = self.connections.upgrade().ok_or_else(stopped_error)?;
+        connections.call_group(call, self.to, Some(&self.info), request, time_limit).await.map_err(rpc_error)
     }
 }
 
-fn ended() -> RPCError<Types> {
+fn stopped_error() -> RPCError<Types> {
     Unreachable::from_string("this broker has ended").into()
 }
 
@@ -133,13 +133,13 @@ struct AppendCall {
     disk: u64,
     address: String,
     /// Whether this must be the only request in flight.
-    is_alone: bool,
+    is_exclusive: bool,
 }
 
 #[async_trait]
 impl Call for AppendCall {
     fn is_ordered(&self) -> bool {
-        self.call.is_ordered() && !self.is_alone
+        self.call.is_ordered() && !self.is_exclusive
     }
 
     async fn response(&mut self) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
@@ -156,9 +156,9 @@ impl Transport for RaftClient {
     async fn send(
         &self,
         request: &AppendEntriesRequest<Types>,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<Box<dyn Call>, RPCError<Types>> {
-        let (connections, disk) = (self.connections.upgrade().ok_or_else(ended)?, self.to.disk);
+        let (connections, disk) = (self.connections.upgrade().ok_or_else(stopped_error)?, self.to.disk);
 
         // While a disk is short of space, later requests are smaller and are sent one at a time, and a full disk gets no entries.
         let bytes_max = connections.pressure_reports.message_bytes_max(connections.clock.monotonic());
@@ -170,7 +170,7 @@ impl Transport for RaftClient {
         let address = connections.address(disk, Some(&self.info)).map_err(rpc_error)?;
         let body = self.to.encode_with(AppendEntries, request);
         let peers = if self.is_for_heartbeats { &connections.control } else { &connections.bulk };
-        let queued = peers.send(&at(&address), AppendEntries::KIND, body, within).await;
+        let queued = peers.send(&peer_at(&address), AppendEntries::KIND, body, time_limit).await;
         let call =
             queued.inspect_err(|error| connections.call_failed(disk, &address, error)).map_err(rpc_error)?;
         let call: Box<dyn Call> = Box::new(AppendCall {
@@ -178,7 +178,7 @@ impl Transport for RaftClient {
             connections: self.connections.clone(),
             disk,
             address,
-            is_alone: bytes_max.is_some(),
+            is_exclusive: bytes_max.is_some(),
         });
         Ok(call)
     }

@@ -24,10 +24,10 @@ use crate::{
     connections::Connections,
     error::closed,
     group::Group,
-    group_log::{GroupLog, Index},
-    machine::Disk,
+    group_log::{GroupLog, GroupIndex},
+    machine::ValueStorage,
     network::Network,
-    placement::{NO_BROKER_ID, NodeInfo, place},
+    placement::{NO_BROKER_ID, NodeInfo, place_replicas},
     verification_progress::Verifications,
 };
 
@@ -39,33 +39,33 @@ pub(crate) struct Node {
     pub(crate) env: Env,
     pub(crate) folder: PathBuf,
     pub(crate) disk: u64,
-    pub(crate) storage: Disk,
+    pub(crate) storage: ValueStorage,
     pub(crate) settings: Settings,
     pub(crate) throttle: Throttle,
     pub(crate) join_state: watch::Sender<JoinState>,
     /// The number of brokers that a new cluster starts with.
-    pub(crate) expects: AtomicUsize,
+    pub(crate) expected_brokers: AtomicUsize,
     /// The addresses at which there may be other brokers.
-    pub(crate) known: Mutex<BTreeSet<String>>,
+    pub(crate) known_addresses: Mutex<BTreeSet<String>>,
     /// The addresses that have not responded yet. A broker that uses a seed waits for them before it may found a cluster.
-    pub(crate) awaited: Mutex<Vec<String>>,
+    pub(crate) awaited_addresses: Mutex<Vec<String>>,
     /// The founder's disk whose cluster this broker has promised to join, and the time at which that promise expires.
     pub(crate) promised: Mutex<Option<(u64, Duration)>>,
-    /// See [`Identity::seen`].
-    pub(crate) seen: Mutex<BTreeMap<u64, u64>>,
+    /// See [`Identity::peer_durable_slots`].
+    pub(crate) peer_durable_slots: Mutex<BTreeMap<u64, u64>>,
     /// A cache of the disk of each single-replica group. These disks never change.
-    pub(crate) holders: Mutex<BTreeMap<u32, u64>>,
+    pub(crate) single_replica_disks: Mutex<BTreeMap<u32, u64>>,
     /// Serializes large blob puts while disks are short of space.
-    pub(crate) large_put: tokio::sync::Mutex<()>,
+    pub(crate) large_put_lock: tokio::sync::Mutex<()>,
     /// Limits how many large values are held in memory at a time for copying or verification.
-    pub(crate) large_values: Semaphore,
+    pub(crate) large_value_permits: Semaphore,
     pub(crate) verifications: Verifications,
     pub(crate) change_requests: ChangeRequests,
     /// The connections to the other brokers. Groups hold weak references to them, so they send nothing once the node is dropped.
     pub(crate) connections: Arc<Connections>,
     groups: Mutex<BTreeMap<u32, Arc<OnceCell<Arc<Group>>>>>,
     /// Each group's index of its records in the shared log.
-    pub(crate) indexes: Mutex<BTreeMap<u32, Arc<Mutex<Index>>>>,
+    pub(crate) indexes: Mutex<BTreeMap<u32, Arc<Mutex<GroupIndex>>>>,
 }
 
 impl Node {
@@ -74,15 +74,15 @@ impl Node {
         folder: PathBuf,
         settings: Settings,
         identity: Identity,
-        storage: Disk,
-        found: BTreeMap<u32, Index>,
+        storage: ValueStorage,
+        replayed: BTreeMap<u32, GroupIndex>,
     ) -> Arc<Self> {
         let join_state = watch::Sender::new(match identity.cluster {
-            Some(cluster) => JoinState::Returning(Arc::new(cluster)),
-            None => JoinState::Looking,
+            Some(cluster) => JoinState::Rejoining(Arc::new(cluster)),
+            None => JoinState::Discovering,
         });
         let connections = Arc::new(Connections::new(&env, &settings.secret, join_state.clone()));
-        let indexes = found.into_iter().map(|(id, index)| (id, Arc::new(Mutex::new(index)))).collect();
+        let indexes = replayed.into_iter().map(|(id, index)| (id, Arc::new(Mutex::new(index)))).collect();
         let throttle = Throttle::new(Arc::clone(&env.clock), settings.copy_rate);
         Arc::new(Self {
             env,
@@ -90,14 +90,14 @@ impl Node {
             disk: identity.disk,
             storage,
             join_state,
-            expects: AtomicUsize::new(settings.expects),
-            known: Mutex::new(settings.seeds.iter().cloned().collect()),
-            awaited: Mutex::default(),
+            expected_brokers: AtomicUsize::new(settings.expected_brokers),
+            known_addresses: Mutex::new(settings.seeds.iter().cloned().collect()),
+            awaited_addresses: Mutex::default(),
             promised: Mutex::default(),
-            seen: Mutex::new(identity.seen),
-            holders: Mutex::default(),
-            large_put: tokio::sync::Mutex::default(),
-            large_values: Semaphore::new(settings.copies_max),
+            peer_durable_slots: Mutex::new(identity.peer_durable_slots),
+            single_replica_disks: Mutex::default(),
+            large_put_lock: tokio::sync::Mutex::default(),
+            large_value_permits: Semaphore::new(settings.copies_max),
             verifications: Verifications::default(),
             change_requests: ChangeRequests::default(),
             connections,
@@ -115,7 +115,7 @@ impl Node {
             |join_state: &JoinState| matches!(join_state, JoinState::Member(_) | JoinState::Refused(_));
         match join_state.wait_for(is_known).await.as_deref() {
             Ok(JoinState::Member(cluster)) => Ok(Arc::clone(cluster)),
-            Ok(JoinState::Refused(why)) => Err(Failure { text: why.clone(), refused: true }),
+            Ok(JoinState::Refused(reason)) => Err(Failure { text: reason.clone(), refused: true }),
             _ => Err(closed()),
         }
     }
@@ -129,15 +129,15 @@ impl Node {
     pub(crate) fn introduction(&self) -> Introduction {
         let cluster = self.known_cluster();
         let broker = cluster.as_ref().and_then(|cluster| Some(cluster.nodes.get(&self.disk)?.broker));
-        let known = self.known.lock().iter().cloned().collect();
+        let known_addresses = self.known_addresses.lock().iter().cloned().collect();
         let durable = self.storage.log.durable().0;
-        Introduction { disk: self.disk, info: self.own_info(broker), durable, known }
+        Introduction { disk: self.disk, info: self.own_info(broker), durable, known_addresses }
     }
 
     /// Returns this broker's `NodeInfo` from its settings. `broker` overrides the configured id.
     pub(crate) fn own_info(&self, broker: Option<BrokerId>) -> NodeInfo {
-        let Settings { number, address, rack, .. } = &self.settings;
-        let broker = broker.or(*number).unwrap_or(NO_BROKER_ID);
+        let Settings { broker_id, address, rack, .. } = &self.settings;
+        let broker = broker.or(*broker_id).unwrap_or(NO_BROKER_ID);
         NodeInfo { broker, address: address.clone(), rack: rack.clone(), is_leaving: false }
     }
 
@@ -146,44 +146,44 @@ impl Node {
         let cluster = self.cluster().await?;
         // A replica that is no longer placed here may already have been removed from its group without knowing it.
         let is_placed = match ShardId(id).is_single() {
-            true => self.holder(&cluster, id).await? == self.disk,
+            true => self.single_replica_disk(&cluster, id).await? == self.disk,
             false => self.is_placed(&cluster, id),
         };
         if let Some(group) =
-            self.running(id).filter(|group| group.is_leader() || is_placed && group.is_member())
+            self.running_group(id).filter(|group| group.is_leader() || is_placed && group.is_member())
         {
             return Ok(Some(group));
         }
         if !is_placed {
             return Ok(None);
         }
-        let group = self.replica(id).await?;
+        let group = self.get_or_start_replica(id).await?;
         group.bootstrap(self, &cluster).await?;
         Ok(group.is_member().then_some(group))
     }
 
     /// Returns whether this broker runs a replica that is a member of the group.
     pub(crate) fn has_replica(&self, id: u32) -> bool {
-        self.running(id).is_some_and(|group| group.is_member())
+        self.running_group(id).is_some_and(|group| group.is_member())
     }
 
     /// Returns this broker's replica of a group, if it has started.
-    pub(crate) fn running(&self, id: u32) -> Option<Arc<Group>> {
+    pub(crate) fn running_group(&self, id: u32) -> Option<Arc<Group>> {
         self.groups.lock().get(&id).and_then(|cell| cell.get().cloned())
     }
 
     /// Returns whether this broker should have a replica of a group. Every broker has a replica of the metadata.
     pub(crate) fn is_placed(&self, cluster: &Cluster, id: u32) -> bool {
-        id == 0 || place(&cluster.nodes, id).contains(&self.disk)
+        id == 0 || place_replicas(&cluster.nodes, id).contains(&self.disk)
     }
 
     /// Returns this broker's replica of a group, and starts it if necessary.
-    pub(crate) async fn replica(self: &Arc<Self>, id: u32) -> Result<Arc<Group>, Failure> {
+    pub(crate) async fn get_or_start_replica(self: &Arc<Self>, id: u32) -> Result<Arc<Group>, Failure> {
         let cell = Arc::clone(self.groups.lock().entry(id).or_default());
         let start = async {
             // The index outlives this start. If the start is cancelled, the next one must know what the replica had voted for and written.
             let index = Arc::clone(self.indexes.lock().entry(id).or_default());
-            index.lock().is_forgotten = false;
+            index.lock().is_deleted = false;
             index.lock().memory = Some(self.settings.entries_memory.lease());
             let network = self.network(id, Arc::clone(&index));
             Group::start(self.group_log(id, index), self.storage.clone(), network).await
@@ -192,17 +192,17 @@ impl Node {
     }
 
     /// Creates the Raft log of a group, on top of this disk's shared log.
-    pub(crate) fn group_log(&self, id: u32, index: Arc<Mutex<Index>>) -> GroupLog {
+    pub(crate) fn group_log(&self, id: u32, index: Arc<Mutex<GroupIndex>>) -> GroupLog {
         let log = Arc::clone(&self.storage.log);
         GroupLog { group: id, disk: self.disk, log, index, saving: Arc::default() }
     }
 
-    fn network(self: &Arc<Self>, id: u32, index: Arc<Mutex<Index>>) -> Network {
+    fn network(self: &Arc<Self>, id: u32, index: Arc<Mutex<GroupIndex>>) -> Network {
         let node: Weak<Self> = Arc::downgrade(self);
         Network { group: id, connections: Arc::downgrade(&self.connections), paused: node, index }
     }
 
-    pub(crate) fn started(&self) -> Vec<Arc<Group>> {
+    pub(crate) fn running_groups(&self) -> Vec<Arc<Group>> {
         self.groups.lock().values().filter_map(|cell| cell.get().cloned()).collect()
     }
 
@@ -213,7 +213,7 @@ impl Node {
 
     /// Transfers leadership to other brokers, and stops all groups.
     pub(crate) async fn close(&self) {
-        let groups = self.started();
+        let groups = self.running_groups();
         let _ = timeout(TRANSFER_MAX, join_all(groups.iter().map(|group| group.transfer_leadership()))).await;
         join_all(groups.iter().map(|group| group.stop())).await;
         self.join_state.send_replace(JoinState::Refused(closed().text));

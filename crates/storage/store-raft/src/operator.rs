@@ -12,9 +12,9 @@ use klamm_model::BrokerId;
 use klamm_peer::{PeerError, Peers};
 
 use crate::{
-    cluster::{Cluster, Introduction, NO_DISK, PeerStatus, newest},
+    cluster::{Cluster, Introduction, NO_DISK, PeerStatus, newest_cluster},
     placement::NodeInfo,
-    rpc::{ClusterVersion, Expect, Retire, Settled, Verify, Who, at, member},
+    rpc::{ClusterVersion, SetExpectedBrokers, Retire, Settled, Verify, Introduce, peer_at, peer_identity},
     verification_progress::Verification,
 };
 
@@ -67,7 +67,7 @@ pub enum VerifyError {
 
 /// A disk of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seated {
+pub struct ClusterDisk {
     /// The id of the broker that owns the disk.
     pub broker: BrokerId,
     /// The random number that identifies the disk.
@@ -103,37 +103,37 @@ pub struct Operator {
 impl Operator {
     /// Creates a client. `seeds` are addresses at which brokers listen for each other.
     pub fn new(env: Env, seeds: Vec<String>, secret: &str) -> Self {
-        Self { peers: Peers::new(env, member(secret)), seeds }
+        Self { peers: Peers::new(env, peer_identity(secret)), seeds }
     }
 
-    async fn who(&self, address: &str, known: Vec<String>) -> Option<PeerStatus> {
-        let introduction = Introduction { known, ..Introduction::default() };
-        self.peers.request(Who, &at(address), &introduction, CALL_MAX).await.ok()
+    async fn introduce(&self, address: &str, known_addresses: Vec<String>) -> Option<PeerStatus> {
+        let introduction = Introduction { known_addresses, ..Introduction::default() };
+        self.peers.request(Introduce, &peer_at(address), &introduction, CALL_MAX).await.ok()
     }
 
     /// Returns the status of every broker that can be discovered from the seeds.
-    async fn ask_all(&self) -> Result<Vec<PeerStatus>, OperatorError> {
-        let (mut asked, mut reported) = (BTreeSet::new(), Vec::<PeerStatus>::new());
+    async fn broker_statuses(&self) -> Result<Vec<PeerStatus>, OperatorError> {
+        let (mut queried, mut reported) = (BTreeSet::new(), Vec::<PeerStatus>::new());
         loop {
             let known = reported
                 .iter()
-                .flat_map(|reported| reported.by.known.iter().chain([&reported.by.info.address]));
+                .flat_map(|reported| reported.introduction.known_addresses.iter().chain([&reported.introduction.info.address]));
             let next: BTreeSet<_> =
-                self.seeds.iter().chain(known).filter(|a| !asked.contains(*a)).cloned().collect();
+                self.seeds.iter().chain(known).filter(|a| !queried.contains(*a)).cloned().collect();
             if next.is_empty() {
                 break;
             }
             reported.extend(
-                join_all(next.iter().map(|address| self.who(address, Vec::new())))
+                join_all(next.iter().map(|address| self.introduce(address, Vec::new())))
                     .await
                     .into_iter()
                     .flatten(),
             );
-            asked.extend(next);
+            queried.extend(next);
         }
-        reported.retain(|reported| reported.by.disk != NO_DISK);
-        reported.sort_by_key(|reported| reported.by.disk);
-        reported.dedup_by_key(|reported| reported.by.disk);
+        reported.retain(|reported| reported.introduction.disk != NO_DISK);
+        reported.sort_by_key(|reported| reported.introduction.disk);
+        reported.dedup_by_key(|reported| reported.introduction.disk);
         match reported.is_empty() {
             true => Err(OperatorError::SeedsUnreachable(self.seeds.clone())),
             false => Ok(reported),
@@ -141,8 +141,8 @@ impl Operator {
     }
 
     async fn cluster(&self) -> Result<Cluster, OperatorError> {
-        let reported = self.ask_all().await?;
-        newest(&reported).cloned().ok_or(OperatorError::NotInitialized)
+        let reported = self.broker_statuses().await?;
+        newest_cluster(&reported).cloned().ok_or(OperatorError::NotInitialized)
     }
 
     /// Lets the running brokers found a cluster, if there are at least `brokers_min`. Returns their number, or None if there are fewer.
@@ -150,8 +150,8 @@ impl Operator {
     /// # Errors
     /// If a cluster already exists, or no broker responds.
     pub async fn init(&self, brokers_min: usize) -> Result<Option<usize>, OperatorError> {
-        let reported = self.ask_all().await?;
-        if let Some(cluster) = newest(&reported) {
+        let reported = self.broker_statuses().await?;
+        if let Some(cluster) = newest_cluster(&reported) {
             return Err(OperatorError::AlreadyInitialized(cluster.nodes.len()));
         }
         if reported.len() < brokers_min {
@@ -159,8 +159,8 @@ impl Operator {
         }
         let count = reported.len() as u32;
         for reported in &reported {
-            let to = at(&reported.by.info.address);
-            self.peers.request(Expect, &to, &count, CALL_MAX).await?;
+            let to = peer_at(&reported.introduction.info.address);
+            self.peers.request(SetExpectedBrokers, &to, &count, CALL_MAX).await?;
         }
         Ok(Some(reported.len()))
     }
@@ -172,7 +172,7 @@ impl Operator {
     pub async fn join(&self, broker: &str) -> Result<(), OperatorError> {
         let cluster = self.cluster().await?;
         let known = cluster.nodes.values().map(|info| info.address.clone()).collect();
-        match self.who(broker, known).await {
+        match self.introduce(broker, known).await {
             None => Err(OperatorError::BrokerUnreachable(broker.to_owned())),
             Some(reported) if reported.cluster.is_some() => {
                 Err(OperatorError::AlreadyMember(broker.to_owned()))
@@ -192,18 +192,18 @@ impl Operator {
         is_lost: bool,
         mut report: impl FnMut(&Verification),
     ) -> Result<(Verification, Vec<BrokerId>), VerifyError> {
-        let reported = self.ask_all().await.map_err(VerifyError::Unreachable)?;
-        let responds = |disk: u64| reported.iter().any(|status| status.by.disk == disk);
-        let nodes = newest(&reported).map(|cluster| cluster.nodes.clone()).unwrap_or_default();
+        let reported = self.broker_statuses().await.map_err(VerifyError::Unreachable)?;
+        let responds = |disk: u64| reported.iter().any(|status| status.introduction.disk == disk);
+        let nodes = newest_cluster(&reported).map(|cluster| cluster.nodes.clone()).unwrap_or_default();
         // Skip the verification if `retire` would refuse or change nothing.
         let is_due = nodes.get(&disk).is_some_and(|info| !info.is_leaving) && !(is_lost && responds(disk));
         let mut pending =
             Vec::from_iter(nodes.iter().filter(|(other, _)| is_due && **other != disk && responds(**other)));
-        let (mut progress, mut unable) = (BTreeMap::<u64, Verification>::new(), Vec::new());
+        let (mut progress, mut unsupported) = (BTreeMap::<u64, Verification>::new(), Vec::new());
         let mut total = Verification::default();
         while !pending.is_empty() {
             let step = async |info: &NodeInfo| {
-                self.peers.request(Verify, &at(&info.address), &disk, VERIFY_MAX).await
+                self.peers.request(Verify, &peer_at(&info.address), &disk, VERIFY_MAX).await
             };
             let responses = join_all(pending.iter().map(|(_, info)| step(info))).await;
             for ((other, info), response) in pending.iter().zip(responses) {
@@ -213,7 +213,7 @@ impl Operator {
                         return Err(VerifyError::Malformed(info.broker, corrupt));
                     }
                     Err(PeerError::Refused(_)) if !progress.contains_key(other) => {
-                        unable.push(info.broker);
+                        unsupported.push(info.broker);
                         Verification::default()
                     }
                     Err(error) => return Err(VerifyError::Call(info.broker, error)),
@@ -228,7 +228,7 @@ impl Operator {
             };
             report(&total);
         }
-        Ok((total, unable))
+        Ok((total, unsupported))
     }
 
     /// Removes a disk from the cluster, so that its replicas move to other disks. The call is idempotent. With `is_lost`, no running broker
@@ -239,7 +239,7 @@ impl Operator {
     pub async fn retire(&self, disk: u64, is_lost: bool) -> Result<(), OperatorError> {
         let mut last_error = OperatorError::LastDisk;
         for (_, info) in self.cluster().await?.nodes.iter().filter(|(other, _)| **other != disk) {
-            match self.peers.request(Retire, &at(&info.address), &(disk, is_lost), CHANGE_MAX).await {
+            match self.peers.request(Retire, &peer_at(&info.address), &(disk, is_lost), CHANGE_MAX).await {
                 Ok(()) => return Ok(()),
                 Err(error @ PeerError::Refused(_)) => return Err(error.into()),
                 Err(error) => last_error = error.into(),
@@ -266,7 +266,7 @@ impl Operator {
         // Require the current version, because a leader may not have noticed the last change of the cluster yet.
         let version = ClusterVersion(cluster.version);
         for info in cluster.nodes.values() {
-            match self.peers.request(Settled, &at(&info.address), &version, CALL_MAX).await {
+            match self.peers.request(Settled, &peer_at(&info.address), &version, CALL_MAX).await {
                 Ok([its_known, its_settled]) => {
                     known.extend(its_known);
                     settled.extend(its_settled);
@@ -284,15 +284,15 @@ impl Operator {
     ///
     /// # Errors
     /// If there is no cluster.
-    pub async fn disks(&self) -> Result<Vec<Seated>, OperatorError> {
+    pub async fn disks(&self) -> Result<Vec<ClusterDisk>, OperatorError> {
         let cluster = self.cluster().await?;
-        let seated = |(disk, info): (&u64, &NodeInfo)| Seated {
+        let disk_info = |(disk, info): (&u64, &NodeInfo)| ClusterDisk {
             broker: info.broker,
             disk: *disk,
             address: info.address.clone(),
         };
-        let mut all: Vec<_> = cluster.nodes.iter().map(seated).collect();
-        all.sort_by_key(|seated| seated.broker);
+        let mut all: Vec<_> = cluster.nodes.iter().map(disk_info).collect();
+        all.sort_by_key(|disk_info| disk_info.broker);
         Ok(all)
     }
 }

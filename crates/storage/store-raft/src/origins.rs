@@ -11,7 +11,7 @@ use crate::command::{Part, ValueName};
 
 /// The most bytes that are remembered for one shard, which retains them to build segments anyway. If a journal can't be trimmed for a long
 /// time, the bytes beyond this limit are replicated again.
-const BYTES_MAX: usize = 256 << 20;
+const RETAINED_BYTES_MAX: usize = 256 << 20;
 
 /// Maps the memory addresses of buffers to the values that they belong to. It holds a reference to each buffer, so the address can't be
 /// reused.
@@ -27,7 +27,7 @@ impl Origins {
     /// Records that the buffers in `value` hold the value `name`.
     pub(crate) fn add(&mut self, name: &ValueName, value: &[Bytes]) {
         // When full, keep the oldest buffers, because segments need them first.
-        if self.bytes >= BYTES_MAX {
+        if self.bytes >= RETAINED_BYTES_MAX {
             return;
         }
         let mut at = 0;
@@ -65,8 +65,8 @@ impl Origins {
         let (start, (buffer, of, at)) = self.buffers.range(..=address).next_back()?;
         let skipped = address - start;
         (skipped + bytes.len() <= buffer.len()).then(|| Part {
-            of: of.clone(),
-            at: at + skipped as u64,
+            value_name: of.clone(),
+            offset: at + skipped as u64,
             bytes: bytes.len() as u64,
         })
     }
@@ -78,7 +78,7 @@ fn parts_of_known_buffers_are_recognized() {
     let (a, b) = (ValueName::Blob("a".into()), ValueName::Blob("b".into()));
     let mut origins = Origins::default();
     origins.add(&a, &[first.clone(), Bytes::new(), second.clone()]);
-    let part = |at, bytes| Some(Part { of: a.clone(), at, bytes });
+    let part = |offset, bytes| Some(Part { value_name: a.clone(), offset, bytes });
     assert_eq!(origins.find(&first.slice(10..30)), part(10, 20));
     assert_eq!(origins.find(&second.slice(10..)), part(110, 40));
     assert_eq!(origins.find(&Bytes::from(vec![1; 10])), None);
@@ -86,14 +86,14 @@ fn parts_of_known_buffers_are_recognized() {
     origins.remove(&[a.clone(), b]);
     assert_eq!(origins.find(&first), None);
     assert!(origins.buffers.is_empty() && origins.values.is_empty() && origins.bytes == 0);
-    let large = [Bytes::from(vec![0; BYTES_MAX]), Bytes::from(vec![0; 10])];
+    let large = [Bytes::from(vec![0; RETAINED_BYTES_MAX]), Bytes::from(vec![0; 10])];
     origins.add(&a, &large[..1]);
     origins.add(&ValueName::Blob("c".into()), &large[1..]);
-    assert_eq!((origins.find(&large[1]), origins.bytes), (None, BYTES_MAX), "the oldest is kept");
+    assert_eq!((origins.find(&large[1]), origins.bytes), (None, RETAINED_BYTES_MAX), "the oldest is kept");
 }
 
 #[test]
-fn a_trim_frees_the_entries_that_others_have_deleted() {
+fn trim_frees_entries_that_an_earlier_owner_deleted() {
     let mut origins = Origins::default();
     for slot in 0..4 {
         let key = klamm_store::Key { epoch: klamm_model::Epoch(1), slot: Slot(slot) };

@@ -16,8 +16,8 @@ use klamm_store::entry::crc32c;
 use parking_lot::Mutex;
 
 use crate::{
-    files::Files,
-    pieces::{PIECE_BYTES, Piece, Place, Stored},
+    files::ValueFiles,
+    pieces::{ENCODED_PIECE_BYTES, Piece, Location, StoredValue},
 };
 
 /// A value with more pieces than this gets a table.
@@ -25,7 +25,7 @@ const DIRECT_PIECES_MAX: usize = 16;
 /// The number of pieces in a full page. Part of the stored format.
 const PAGE_PIECES: usize = 4096;
 /// The size of a full page: the count, the pieces and the CRC.
-const PAGE_BYTES: u64 = (4 + PAGE_PIECES * PIECE_BYTES + 4) as u64;
+const PAGE_BYTES: u64 = (4 + PAGE_PIECES * ENCODED_PIECE_BYTES + 4) as u64;
 /// The most pages in the cache. A full page takes 160 KiB of memory.
 const CACHED_PAGES_MAX: usize = 128;
 
@@ -34,18 +34,18 @@ type PageId = (u64, u32);
 
 /// A cache of recently read pages, with first-in, first-out eviction.
 #[derive(Default)]
-struct Pages {
-    by_id: BTreeMap<PageId, Stored>,
+struct PageCache {
+    by_id: BTreeMap<PageId, StoredValue>,
     order: VecDeque<PageId>,
 }
 
 /// Reads the piece tables of a disk, through a cache.
 #[derive(Default)]
-pub(crate) struct PieceTables(Mutex<Pages>);
+pub(crate) struct PieceTables(Mutex<PageCache>);
 
 /// Returns whether a value should get a piece table: it has many pieces, and all of them are in kept files or value files.
-pub(crate) fn wants_table(stored: &Stored) -> bool {
-    let is_settled = |piece: &Piece| matches!(piece.place, Place::Kept { .. } | Place::File { .. });
+pub(crate) fn wants_table(stored: &StoredValue) -> bool {
+    let is_settled = |piece: &Piece| matches!(piece.location, Location::Kept { .. } | Location::File { .. });
     stored.pieces().len() > DIRECT_PIECES_MAX && stored.pieces().iter().all(is_settled)
 }
 
@@ -55,7 +55,7 @@ fn encode(pieces: &[Piece]) -> Vec<u8> {
     for page in pieces.chunks(PAGE_PIECES) {
         assert!((table.len() as u64).is_multiple_of(PAGE_BYTES), "the pages before are full");
         let mut out = PayloadWriter::default();
-        Stored::new(page.iter().copied()).encode(&mut out);
+        StoredValue::new(page.iter().copied()).encode(&mut out);
         let body = out.finish().concat();
         table.extend_from_slice(&body);
         table.extend_from_slice(&crc32c([&body[..]]).to_be_bytes());
@@ -63,59 +63,59 @@ fn encode(pieces: &[Piece]) -> Vec<u8> {
     table
 }
 
-fn decode_page(mut page: Bytes) -> Result<Stored, Corrupt> {
+fn decode_page(mut page: Bytes) -> Result<StoredValue, Corrupt> {
     let crc = page.split_off(page.len().saturating_sub(4));
     if crc[..] != crc32c([&page[..]]).to_be_bytes() {
         return Err(Corrupt::Malformed("a page of a piece table does not match its checksum"));
     }
     let mut input = PayloadReader::new(page);
-    let stored = Stored::decode(&mut input)?;
+    let stored = StoredValue::decode(&mut input)?;
     input.finish().map(|()| stored)
 }
 
 /// Returns the layout of a value whose `pieces` are listed in the piece table in the value file `number`.
-fn through_table(number: u64, pieces: &[Piece]) -> Stored {
-    let mut files = BTreeMap::<Place, u64>::new();
+fn layout_with_table(number: u64, pieces: &[Piece]) -> StoredValue {
+    let mut files = BTreeMap::<Location, u64>::new();
     for piece in pieces {
-        let file = match piece.place {
-            Place::Kept { file, .. } => Place::Kept { file, at: 0 },
-            Place::File { number, .. } => Place::File { number, at: 0 },
-            Place::Log { .. } | Place::Table { .. } => unreachable!("such a value wants no table"),
+        let file = match piece.location {
+            Location::Kept { file, .. } => Location::Kept { file, offset: 0 },
+            Location::File { number, .. } => Location::File { number, offset: 0 },
+            Location::Log { .. } | Location::Table { .. } => unreachable!("such a value wants no table"),
         };
         *files.entry(file).or_default() += piece.bytes;
     }
     let pages = (0_u32..).zip(pieces.chunks(PAGE_PIECES)).map(|(page, pieces)| Piece {
-        place: Place::Table { number, page, at: 0 },
+        location: Location::Table { number, page, offset: 0 },
         bytes: pieces.iter().map(|piece| piece.bytes).sum(),
     });
-    Stored::with_indirect(pages, files.into_iter().map(|(place, bytes)| Piece { place, bytes }).collect())
+    StoredValue::with_indirect(pages, files.into_iter().map(|(location, bytes)| Piece { location, bytes }).collect())
 }
 
 /// Writes and syncs the table of a value for which [`wants_table`] is true. Returns the value's new layout, which refers to the table.
-pub(crate) async fn put_table(files: &Files, stored: &Stored) -> io::Result<Stored> {
+pub(crate) async fn put_table(files: &ValueFiles, stored: &StoredValue) -> io::Result<StoredValue> {
     let number = files.put(&encode(stored.pieces())).await?;
-    Ok(through_table(number, stored.pieces()))
+    Ok(layout_with_table(number, stored.pieces()))
 }
 
 impl PieceTables {
     /// Replaces each piece that points into a piece table with the pieces that it stands for.
-    pub(crate) async fn resolve(&self, files: &Files, pieces: &[Piece]) -> io::Result<Vec<Piece>> {
+    pub(crate) async fn resolve(&self, files: &ValueFiles, pieces: &[Piece]) -> io::Result<Vec<Piece>> {
         let mut resolved = Vec::with_capacity(pieces.len());
         for piece in pieces {
-            let Place::Table { number, page, at } = piece.place else {
+            let Location::Table { number, page, offset } = piece.location else {
                 resolved.push(*piece);
                 continue;
             };
             let page = self.page(files, (number, page)).await?;
-            if at + piece.bytes > page.bytes() {
+            if offset + piece.bytes > page.bytes() {
                 return Err(io::Error::other("a piece table has fewer bytes than its value"));
             }
-            resolved.extend(page.pieces_in(at..at + piece.bytes));
+            resolved.extend(page.pieces_in(offset..offset + piece.bytes));
         }
         Ok(resolved)
     }
 
-    async fn page(&self, files: &Files, id: PageId) -> io::Result<Stored> {
+    async fn page(&self, files: &ValueFiles, id: PageId) -> io::Result<StoredValue> {
         let cached = self.0.lock().by_id.get(&id).cloned();
         if let Some(page) = cached {
             return Ok(page);
@@ -123,11 +123,11 @@ impl PieceTables {
         let start = u64::from(id.1) * PAGE_BYTES;
         let bytes = files.read(id.0, start..start + PAGE_BYTES).await?;
         let page = decode_page(bytes).map_err(io::Error::other)?;
-        self.remember(id, page.clone());
+        self.cache_page(id, page.clone());
         Ok(page)
     }
 
-    fn remember(&self, id: PageId, page: Stored) {
+    fn cache_page(&self, id: PageId, page: StoredValue) {
         let mut pages = self.0.lock();
         if pages.by_id.insert(id, page).is_none() {
             pages.order.push_back(id);
@@ -148,14 +148,14 @@ mod tests {
 
     fn pieces(count: u64) -> Vec<Piece> {
         (0..count)
-            .map(|n| Piece { place: Place::Kept { file: Slot(n % 2), at: n * 20 }, bytes: 10 })
+            .map(|n| Piece { location: Location::Kept { file: Slot(n % 2), offset: n * 20 }, bytes: 10 })
             .collect()
     }
 
     #[test]
     fn a_damaged_page_is_refused() {
         let page = encode(&pieces(3));
-        assert_eq!(decode_page(page.clone().into()), Ok(Stored::new(pieces(3))));
+        assert_eq!(decode_page(page.clone().into()), Ok(StoredValue::new(pieces(3))));
         for at in 0..page.len() {
             let mut damaged = page.clone();
             damaged[at] ^= 1;
@@ -168,8 +168,8 @@ mod tests {
     fn the_cache_is_bounded() {
         let tables = PieceTables::default();
         for number in 0..2 * CACHED_PAGES_MAX as u64 {
-            tables.remember((number, 0), Stored::new(pieces(1)));
-            tables.remember((number, 0), Stored::new(pieces(1)));
+            tables.cache_page((number, 0), StoredValue::new(pieces(1)));
+            tables.cache_page((number, 0), StoredValue::new(pieces(1)));
         }
         let pages = tables.0.lock();
         assert_eq!((pages.by_id.len(), pages.order.len()), (CACHED_PAGES_MAX, CACHED_PAGES_MAX));

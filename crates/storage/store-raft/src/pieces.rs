@@ -8,39 +8,39 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, Slot, use_format_level};
 
 /// The size of an encoded piece. A piece that points into a piece table is followed by its page number.
-pub(crate) const PIECE_BYTES: usize = 25;
+pub(crate) const ENCODED_PIECE_BYTES: usize = 25;
 
-const LOG: u8 = 0;
+const TAG_LOG: u8 = 0;
 const FILE: u8 = 1;
-const KEPT: u8 = 2;
+const TAG_KEPT: u8 = 2;
 /// The tag of a piece that points into a piece table. This tag and the following ones need [`FormatLevel::PIECE_TABLES`].
-const TABLE: u8 = 3;
-const INDIRECT_FILE: u8 = 4;
-const INDIRECT_KEPT: u8 = 5;
+const TAG_TABLE: u8 = 3;
+const TAG_INDIRECT_FILE: u8 = 4;
+const TAG_INDIRECT_KEPT: u8 = 5;
 
 /// The location of some bytes on this disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// In the payload of the shared log's entry at `slot`.
-    Log { slot: Slot, at: u64 },
+    Log { slot: Slot, offset: u64 },
     /// In a kept file, which is a log file that was retained after a trim. `file` is its first slot.
-    Kept { file: Slot, at: u64 },
+    Kept { file: Slot, offset: u64 },
     /// In the value file `number`.
-    File { number: u64, at: u64 },
+    File { number: u64, offset: u64 },
     /// In the pieces listed by a page of the piece table in the value file `number`. `offset` counts the bytes of those pieces.
-    Table { number: u64, page: u32, at: u64 },
+    Table { number: u64, page: u32, offset: u64 },
 }
 
 /// A contiguous run of a value's bytes on this disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Piece {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) bytes: u64,
 }
 
 /// The layout of a value on this disk: its pieces, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stored(Arc<Layout>);
+pub(crate) struct StoredValue(Arc<Layout>);
 
 #[derive(Debug, PartialEq, Eq)]
 struct Layout {
@@ -52,18 +52,18 @@ struct Layout {
     indirect: Box<[Piece]>,
 }
 
-impl Place {
-    fn later(self, bytes: u64) -> Self {
+impl Location {
+    fn advanced_by(self, bytes: u64) -> Self {
         match self {
-            Self::Log { slot, at } => Self::Log { slot, at: at + bytes },
-            Self::Kept { file, at } => Self::Kept { file, at: at + bytes },
-            Self::File { number, at } => Self::File { number, at: at + bytes },
-            Self::Table { number, page, at } => Self::Table { number, page, at: at + bytes },
+            Self::Log { slot, offset } => Self::Log { slot, offset: offset + bytes },
+            Self::Kept { file, offset } => Self::Kept { file, offset: offset + bytes },
+            Self::File { number, offset } => Self::File { number, offset: offset + bytes },
+            Self::Table { number, page, offset } => Self::Table { number, page, offset: offset + bytes },
         }
     }
 }
 
-impl Stored {
+impl StoredValue {
     /// Creates a value from pieces, and merges adjacent ones.
     pub(crate) fn new(pieces: impl IntoIterator<Item = Piece>) -> Self {
         Self::with_indirect(pieces, Vec::new())
@@ -74,7 +74,7 @@ impl Stored {
         let mut joined = Vec::<Piece>::new();
         for piece in pieces.into_iter().filter(|piece| piece.bytes > 0) {
             match joined.last_mut() {
-                Some(last) if last.place.later(last.bytes) == piece.place => last.bytes += piece.bytes,
+                Some(last) if last.location.advanced_by(last.bytes) == piece.location => last.bytes += piece.bytes,
                 _ => joined.push(piece),
             }
         }
@@ -109,7 +109,7 @@ impl Stored {
         self.0.pieces[first..].iter().zip(&self.0.ends[first..]).map_while(move |(piece, end)| {
             let start = *end - piece.bytes;
             let (from, to) = (range.start.max(start), range.end.min(*end));
-            (from < to).then(|| Piece { place: piece.place.later(from - start), bytes: to - from })
+            (from < to).then(|| Piece { location: piece.location.advanced_by(from - start), bytes: to - from })
         })
     }
 
@@ -122,17 +122,17 @@ impl Stored {
         out.u32((self.pieces().len() + self.indirect().len()) as u32);
         for (index, piece) in self.references().enumerate() {
             let is_indirect = index >= self.pieces().len();
-            let (kind, of, at) = match piece.place {
-                Place::Log { slot, at } => (LOG, slot.0, at),
-                Place::File { number, at } => (if is_indirect { INDIRECT_FILE } else { FILE }, number, at),
-                Place::Kept { file, at } => (if is_indirect { INDIRECT_KEPT } else { KEPT }, file.0, at),
-                Place::Table { number, at, .. } => (TABLE, number, at),
+            let (kind, id, offset) = match piece.location {
+                Location::Log { slot, offset } => (TAG_LOG, slot.0, offset),
+                Location::File { number, offset } => (if is_indirect { TAG_INDIRECT_FILE } else { FILE }, number, offset),
+                Location::Kept { file, offset } => (if is_indirect { TAG_INDIRECT_KEPT } else { TAG_KEPT }, file.0, offset),
+                Location::Table { number, offset, .. } => (TAG_TABLE, number, offset),
             };
             out.u8(kind);
-            out.u64(of);
-            out.u64(at);
+            out.u64(id);
+            out.u64(offset);
             out.u64(piece.bytes);
-            if let Place::Table { page, .. } = piece.place {
+            if let Location::Table { page, .. } = piece.location {
                 use_format_level(FormatLevel::PIECE_TABLES);
                 out.u32(page);
             }
@@ -141,34 +141,34 @@ impl Stored {
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (mut pieces, mut indirect) = (Vec::new(), Vec::new());
-        for _ in 0..input.count(PIECE_BYTES)? {
-            let (kind, of, at, bytes) = (input.u8()?, input.u64()?, input.u64()?, input.u64()?);
-            let place = match kind {
-                LOG => Place::Log { slot: Slot(of), at },
-                FILE | INDIRECT_FILE => Place::File { number: of, at },
-                KEPT | INDIRECT_KEPT => Place::Kept { file: Slot(of), at },
-                TABLE => Place::Table { number: of, page: input.u32()?, at },
+        for _ in 0..input.count(ENCODED_PIECE_BYTES)? {
+            let (kind, id, offset, bytes) = (input.u8()?, input.u64()?, input.u64()?, input.u64()?);
+            let location = match kind {
+                TAG_LOG => Location::Log { slot: Slot(id), offset },
+                FILE | TAG_INDIRECT_FILE => Location::File { number: id, offset },
+                TAG_KEPT | TAG_INDIRECT_KEPT => Location::Kept { file: Slot(id), offset },
+                TAG_TABLE => Location::Table { number: id, page: input.u32()?, offset },
                 _ => return Err(Corrupt::Unknown("an unknown kind of place")),
             };
             let list =
-                if matches!(kind, INDIRECT_FILE | INDIRECT_KEPT) { &mut indirect } else { &mut pieces };
-            list.push(Piece { place, bytes });
+                if matches!(kind, TAG_INDIRECT_FILE | TAG_INDIRECT_KEPT) { &mut indirect } else { &mut pieces };
+            list.push(Piece { location, bytes });
         }
         Ok(Self::with_indirect(pieces, indirect))
     }
 }
 
 #[test]
-fn all_kinds_of_pieces_are_read_as_they_were_written() {
-    let piece = |place| Piece { place, bytes: 10 };
-    let (kept, file) = (piece(Place::Kept { file: Slot(2), at: 3 }), piece(Place::File { number: 4, at: 5 }));
-    let table = piece(Place::Table { number: 6, page: 7, at: 8 });
-    let direct = Stored::new([piece(Place::Log { slot: Slot(1), at: 0 }), kept, file]);
-    for stored in [direct, Stored::with_indirect([kept, table], vec![kept, file])] {
+fn all_kinds_of_pieces_survive_a_round_trip() {
+    let piece = |location| Piece { location, bytes: 10 };
+    let (kept, file) = (piece(Location::Kept { file: Slot(2), offset: 3 }), piece(Location::File { number: 4, offset: 5 }));
+    let table = piece(Location::Table { number: 6, page: 7, offset: 8 });
+    let direct = StoredValue::new([piece(Location::Log { slot: Slot(1), offset: 0 }), kept, file]);
+    for stored in [direct, StoredValue::with_indirect([kept, table], vec![kept, file])] {
         let mut out = PayloadWriter::default();
         stored.encode(&mut out);
         let mut input = PayloadReader::new(out.finish().concat().into());
-        assert_eq!(Stored::decode(&mut input), Ok(stored));
+        assert_eq!(StoredValue::decode(&mut input), Ok(stored));
         assert_eq!(input.remaining(), 0);
     }
 }

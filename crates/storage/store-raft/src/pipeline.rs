@@ -30,9 +30,9 @@ use crate::{
 };
 
 /// The most requests in flight. Entries that arrive while the window is full share the next request, and the follower's next write.
-const REQUESTS_MAX: usize = 4;
+const WINDOW_REQUESTS_MAX: usize = 4;
 /// No further request is sent while this many bytes are in flight.
-const BYTES_MAX: usize = 8 << 20;
+const WINDOW_BYTES_MAX: usize = 8 << 20;
 /// The most times that a request without entries is replaced by a later one. `openraft` may offer such requests endlessly, and retains each
 /// until there is a response.
 const REPLACEMENTS_MAX: usize = 64;
@@ -46,7 +46,7 @@ pub(crate) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>
 #[async_trait]
 pub(crate) trait Transport: Send + Sync {
     /// Queues a request behind the earlier ones.
-    async fn send(&self, request: &Request, within: Duration) -> Result<Box<dyn Call>, RPCError<Types>>;
+    async fn send(&self, request: &Request, time_limit: Duration) -> Result<Box<dyn Call>, RPCError<Types>>;
     /// Waits until the leader's log has an entry after `last`.
     async fn appended_after(&self, last: Option<LogId>);
 }
@@ -159,16 +159,16 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
     }
 
     fn is_open(&self) -> bool {
-        self.window.len() < REQUESTS_MAX
-            && self.bytes_in_flight() < BYTES_MAX
+        self.window.len() < WINDOW_REQUESTS_MAX
+            && self.bytes_in_flight() < WINDOW_BYTES_MAX
             && self.window.iter().all(|sent| sent.call.is_ordered())
     }
 
     async fn send(&mut self, request: Request) -> Result<(), RPCError<Types>> {
         // Allow one extra second for each MiB that is in flight ahead of this request.
-        let within = APPEND_MAX + Duration::from_secs((self.bytes_in_flight() >> 20) as u64);
+        let time_limit = APPEND_MAX + Duration::from_secs((self.bytes_in_flight() >> 20) as u64);
         let transport = self.transport;
-        let call = transport.send(&request, within).await?;
+        let call = transport.send(&request, time_limit).await?;
         let (prev, entries) = (request.prev_log_id, &request.entries);
         let last = entries.last().map(|entry| entry.log_id).or(prev);
         let (bytes, is_pipelined) = (entries.iter().map(value_bytes_of).sum(), !self.window.is_empty());

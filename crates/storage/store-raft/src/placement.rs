@@ -59,8 +59,8 @@ pub(crate) fn decode_nodes(input: &mut PayloadReader) -> Result<Nodes, Corrupt> 
 
 /// Returns the disks that should hold a group's replicas, spread over as many racks as possible. Each group ranks the disks by its own
 /// hash, so adding or removing a disk affects few groups. A homed shard ranks its home first, and a single replica is placed nowhere else.
-pub(crate) fn place(nodes: &Nodes, group: u32) -> BTreeSet<u64> {
-    first_disks(nodes, group, ShardId(group).replicas())
+pub(crate) fn place_replicas(nodes: &Nodes, group: u32) -> BTreeSet<u64> {
+    top_ranked_disks(nodes, group, ShardId(group).replicas())
 }
 
 /// Returns the voters of the metadata group. No shard is served without that group, so it tolerates as many failures as a group with
@@ -69,20 +69,20 @@ pub(crate) fn place_metadata(nodes: &Nodes, replicas_max: usize) -> BTreeSet<u64
     let staying = nodes.values().filter(|info| !info.is_leaving).count();
     let count = replicas_max.min(staying).max(ShardId::REPLICAS_DEFAULT);
     // Round down to an odd count, because an even number of voters tolerates no more failures.
-    first_disks(nodes, ShardId::CLUSTER.0, (count - 1) | 1)
+    top_ranked_disks(nodes, ShardId::CLUSTER.0, (count - 1) | 1)
 }
 
-fn first_disks(nodes: &Nodes, group: u32, count: usize) -> BTreeSet<u64> {
+fn top_ranked_disks(nodes: &Nodes, group: u32, count: usize) -> BTreeSet<u64> {
     let shard = ShardId(group);
     let rank = |disk: u64| XxHash3_64::oneshot_with_seed(disk, &group.to_be_bytes());
-    let mut left: Vec<_> = nodes.iter().filter(|(_, info)| !info.is_leaving).collect();
-    left.retain(|(_, info)| !shard.is_single() || shard.has_home(info.broker));
-    left.sort_by_key(|(disk, info)| (!shard.has_home(info.broker), rank(**disk)));
+    let mut candidates: Vec<_> = nodes.iter().filter(|(_, info)| !info.is_leaving).collect();
+    candidates.retain(|(_, info)| !shard.is_single() || shard.has_home(info.broker));
+    candidates.sort_by_key(|(disk, info)| (!shard.has_home(info.broker), rank(**disk)));
     let (mut placed, mut racks) = (BTreeSet::new(), BTreeMap::<&str, usize>::new());
-    while placed.len() < count && !left.is_empty() {
+    while placed.len() < count && !candidates.is_empty() {
         let used = |info: &NodeInfo| racks.get(info.rack.as_str()).copied().unwrap_or_default();
-        let next = (0..left.len()).min_by_key(|at| used(left[*at].1)).expect("some are left");
-        let (disk, info) = left.remove(next);
+        let next = (0..candidates.len()).min_by_key(|index| used(candidates[*index].1)).expect("some are left");
+        let (disk, info) = candidates.remove(next);
         placed.insert(*disk);
         *racks.entry(&info.rack).or_default() += 1;
     }
@@ -94,7 +94,7 @@ fn first_disks(nodes: &Nodes, group: u32, count: usize) -> BTreeSet<u64> {
 pub(crate) fn next_change(
     members: &Membership,
     wanted: &Nodes,
-    all_learn: bool,
+    keep_learners: bool,
     has_caught_up: impl Fn(u64) -> bool,
 ) -> Option<ChangeMembers<u64, NodeInfo>> {
     if let Some((disk, info)) = wanted.iter().find(|(disk, _)| members.get_node(disk).is_none()) {
@@ -106,8 +106,8 @@ pub(crate) fn next_change(
         let are_ready = voters.iter().all(|disk| is_voter(disk) || has_caught_up(*disk));
         return are_ready.then_some(ChangeMembers::ReplaceAllVoters(voters));
     }
-    let others: BTreeSet<_> = members.learner_ids().collect();
-    (!all_learn && !others.is_empty()).then_some(ChangeMembers::RemoveNodes(others))
+    let learners: BTreeSet<_> = members.learner_ids().collect();
+    (!keep_learners && !learners.is_empty()).then_some(ChangeMembers::RemoveNodes(learners))
 }
 
 #[cfg(test)]
@@ -121,40 +121,40 @@ mod tests {
 
     #[test]
     fn groups_are_spread_over_disks_and_racks() {
-        assert_eq!(place(&nodes(&["", ""]), 7), [1, 2].into());
+        assert_eq!(place_replicas(&nodes(&["", ""]), 7), [1, 2].into());
         let racks = nodes(&["a", "a", "a", "b", "c"]);
         let (mut uses, mut moved) = (BTreeMap::<u64, usize>::new(), 0);
         let mut more = racks.clone();
         more.insert(6, NodeInfo { rack: "a".to_owned(), ..NodeInfo::default() });
         for group in 0..300 {
-            let placed = place(&racks, group);
+            let placed = place_replicas(&racks, group);
             assert!(placed.len() == 3 && placed.contains(&4) && placed.contains(&5), "{placed:?}");
             placed.iter().for_each(|disk| *uses.entry(*disk).or_default() += 1);
-            moved += usize::from(place(&more, group) != placed);
+            moved += usize::from(place_replicas(&more, group) != placed);
         }
         assert!((1..4).all(|disk| (60..140).contains(&uses[&disk])), "{uses:?}");
         assert!((40..110).contains(&moved), "a quarter of the groups moves: {moved}");
         let mut leaving = racks;
         leaving.get_mut(&4).unwrap().is_leaving = true;
-        assert!((0..50).all(|group| !place(&leaving, group).contains(&4)));
+        assert!((0..50).all(|group| !place_replicas(&leaving, group).contains(&4)));
     }
 
     #[test]
-    fn homed_groups_have_their_count_and_their_home() {
+    fn homed_groups_get_their_replica_count_and_include_their_home() {
         let mut all = nodes(&["a", "a", "a", "a", "b", "b", "c"]);
         all.iter_mut().for_each(|(disk, info)| info.broker = *disk as BrokerId);
         let id = |replicas, home| ShardId::homed(replicas, home).next().unwrap().0;
         for (replicas, expected) in [(1, 1), (3, 3), (4, 4), (5, 5), (9, 7)] {
             for home in 1..=7 {
-                let placed = place(&all, id(replicas, home));
+                let placed = place_replicas(&all, id(replicas, home));
                 assert!(placed.len() == expected && placed.contains(&(home as u64)), "{placed:?}");
             }
         }
         assert_eq!([1, 3, 4, 5, 6, 9].map(|most| place_metadata(&all, most).len()), [3, 3, 3, 5, 5, 7]);
-        assert_eq!(place_metadata(&all, 3), place(&all, 0));
+        assert_eq!(place_metadata(&all, 3), place_replicas(&all, 0));
         assert_eq!(place_metadata(&nodes(&["", "", "", ""]), 5).len(), 3);
         all.get_mut(&2).unwrap().is_leaving = true;
-        assert_eq!((place(&all, id(1, 2)).len(), place(&all, id(5, 2)).len()), (0, 5));
+        assert_eq!((place_replicas(&all, id(1, 2)).len(), place_replicas(&all, id(5, 2)).len()), (0, 5));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{node::Node, placement::place, rpc::ReportPressure};
+use crate::{node::Node, placement::place_replicas, rpc::ReportPressure};
 
 /// The interval between reports of space pressure. A change between full and not full is reported immediately.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the pressure of the worst disk in the best quorum of a group with `voters` voters. `disks` has the pressures of the voters that
 /// are in sync.
-fn of_quorum(mut disks: Vec<Option<SpacePressure>>, voters: usize) -> Option<SpacePressure> {
+fn quorum_pressure(mut disks: Vec<Option<SpacePressure>>, voters: usize) -> Option<SpacePressure> {
     disks.sort_by_key(|disk| disk.map(|disk| (disk.is_full, u64::MAX - disk.available_bytes)));
     *disks.get(voters / 2).or(disks.last())?
 }
@@ -46,23 +46,23 @@ impl Node {
         if own.is_none() && reports.is_empty() {
             return None;
         }
-        let others = reports.clone();
+        let peer_reports = reports.clone();
         drop(reports);
-        let voters = match self.running(id).and_then(|group| group.voters()) {
+        let voters = match self.running_group(id).and_then(|group| group.voters()) {
             Some(voters) => voters.into_iter().map(|(disk, replica)| (disk, replica.is_in_sync)).collect(),
             None => {
-                Vec::from_iter(place(&self.known_cluster()?.nodes, id).into_iter().map(|disk| (disk, true)))
+                Vec::from_iter(place_replicas(&self.known_cluster()?.nodes, id).into_iter().map(|disk| (disk, true)))
             }
         };
-        let of_disk = |disk: u64| if disk == self.disk { own } else { Some(others.get(&disk)?.0) };
+        let of_disk = |disk: u64| if disk == self.disk { own } else { Some(peer_reports.get(&disk)?.0) };
         let in_sync = voters.iter().filter(|(_, is_in_sync)| *is_in_sync);
-        let pressure = of_quorum(in_sync.map(|(disk, _)| of_disk(*disk)).collect(), voters.len());
+        let pressure = quorum_pressure(in_sync.map(|(disk, _)| of_disk(*disk)).collect(), voters.len());
         // A paused replica can only free what the group has deleted, so the shard must delete eagerly.
         let has_full_disk =
             voters.iter().any(|(disk, _)| of_disk(*disk).is_some_and(|pressure| pressure.is_full));
         let mut pressure = pressure.or(has_full_disk.then(|| SpacePressure::new(false, u64::MAX)))?;
         // A leader writes every entry, whichever disks form the quorum, so its own free space is also a limit.
-        if let Some(own) = own.filter(|_| self.running(id).is_some_and(|group| group.is_leader())) {
+        if let Some(own) = own.filter(|_| self.running_group(id).is_some_and(|group| group.is_leader())) {
             pressure.available_bytes = pressure.available_bytes.min(own.available_bytes);
         }
         Some(pressure)
@@ -99,9 +99,9 @@ impl Node {
     async fn broadcast(self: Arc<Self>, pressure: Option<SpacePressure>) {
         let Some(cluster) = self.known_cluster() else { return };
         let report = (self.disk, pressure);
-        let others = cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk);
+        let peers = cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk);
         // Errors are ignored: a lost report is repeated or expires, and an earlier release refuses this call.
-        join_all(others.map(|(disk, info)| {
+        join_all(peers.map(|(disk, info)| {
             self.connections.call(ReportPressure, *disk, info, &report, REPORT_LIFETIME)
         }))
         .await;
@@ -112,9 +112,9 @@ impl Node {
 fn a_group_has_the_pressure_of_its_best_quorum() {
     let [tight, tighter, full] = [(false, 90), (false, 60), (true, 70)]
         .map(|(is_full, bytes)| Some(SpacePressure::new(is_full, bytes)));
-    assert_eq!(of_quorum(vec![full, None, None], 3), None);
-    assert_eq!(of_quorum(vec![full, tighter, tight], 3), tighter);
-    assert_eq!(of_quorum(vec![full, None, full], 3), full);
-    assert_eq!(of_quorum(vec![None, full], 3), full, "the third replica is down");
-    assert_eq!(of_quorum(vec![full], 1), full);
+    assert_eq!(quorum_pressure(vec![full, None, None], 3), None);
+    assert_eq!(quorum_pressure(vec![full, tighter, tight], 3), tighter);
+    assert_eq!(quorum_pressure(vec![full, None, full], 3), full);
+    assert_eq!(quorum_pressure(vec![None, full], 3), full, "the third replica is down");
+    assert_eq!(quorum_pressure(vec![full], 1), full);
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::group_log::MESSAGE_BYTES;
 
 /// A message to a replica is limited to its disk's available space divided by this number.
-const MESSAGE_PARTS: u64 = 32;
+const SPACE_TO_MESSAGE_RATIO: u64 = 32;
 /// Messages stay small for this long after a report, while the disk's replicas catch up.
 const SMALL_MESSAGES_TIME: Duration = Duration::from_secs(30);
 
@@ -29,8 +29,8 @@ impl PressureReports {
             return;
         };
         self.by_disk.lock().insert(disk, (pressure, now));
-        if pressure.available_bytes / MESSAGE_PARTS < MESSAGE_BYTES as u64 {
-            *self.small_messages.lock() = Some(((pressure.available_bytes / MESSAGE_PARTS) as usize, now));
+        if pressure.available_bytes / SPACE_TO_MESSAGE_RATIO < MESSAGE_BYTES as u64 {
+            *self.small_messages.lock() = Some(((pressure.available_bytes / SPACE_TO_MESSAGE_RATIO) as usize, now));
         }
     }
 

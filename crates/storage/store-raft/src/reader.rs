@@ -1,6 +1,6 @@
 //! Reads the bytes of values from this disk.
 //!
-//! [`Disk::read`] verifies the checksum of each log entry that it takes bytes from. [`Disk::read_ranges`] reads only the requested bytes
+//! [`ValueStorage::read`] verifies the checksum of each log entry that it takes bytes from. [`ValueStorage::read_ranges`] reads only the requested bytes
 //! without verifying them, and is for data that has its own checksum.
 
 use std::{
@@ -14,21 +14,21 @@ use klamm_model::Slot;
 use klamm_store::{Value, value_bytes};
 
 use crate::{
-    machine::Disk,
-    pieces::{Piece, Place, Stored},
+    machine::ValueStorage,
+    pieces::{Piece, Location, StoredValue},
 };
 
 /// A value that spans more log entries than this is read with read-ahead, `READ_AHEAD_BYTES` at a time.
-const FEW: usize = 4;
-const AHEAD_BYTES: usize = 1 << 20;
+const ENTRIES_WITHOUT_READ_AHEAD_MAX: usize = 4;
+const READ_AHEAD_BYTES: usize = 1 << 20;
 /// The most pieces per read call when a complete value is read.
-const PIECES_AT_ONCE: usize = 1024;
+const PIECES_PER_READ_MAX: usize = 1024;
 /// Smaller pieces are copied when a complete value is read, because their read buffer also holds the bytes between them.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 fn slot_of(piece: &Piece) -> Option<Slot> {
-    match piece.place {
-        Place::Log { slot, .. } => Some(slot),
+    match piece.location {
+        Location::Log { slot, .. } => Some(slot),
         _ => None,
     }
 }
@@ -37,26 +37,26 @@ fn too_short() -> io::Error {
     io::Error::other("a value of a replica has fewer bytes than were written")
 }
 
-impl Disk {
+impl ValueStorage {
     /// Reads a complete value.
-    pub(crate) async fn read(&self, stored: &Stored) -> io::Result<Value> {
-        self.read_with(stored, &mut BTreeMap::new()).await
+    pub(crate) async fn read(&self, stored: &StoredValue) -> io::Result<Value> {
+        self.read_with_cache(stored, &mut BTreeMap::new()).await
     }
 
     /// Like `read`, for one of several values that are close together in the log. `payloads` caches the log entries that were read for the
     /// others.
-    pub(crate) async fn read_with(
+    pub(crate) async fn read_with_cache(
         &self,
-        stored: &Stored,
+        stored: &StoredValue,
         payloads: &mut BTreeMap<Slot, Bytes>,
     ) -> io::Result<Value> {
         let pieces = self.tables.resolve(&self.files, stored.pieces()).await?;
         let mut value = self.read_outside_log(&pieces).await?;
         let wanted: BTreeSet<Slot> = pieces.iter().filter_map(slot_of).collect();
         // Read ahead, because the pieces of a segment of small batches are close together.
-        let ahead = if wanted.len() > FEW { AHEAD_BYTES } else { 1 };
+        let ahead = if wanted.len() > ENTRIES_WITHOUT_READ_AHEAD_MAX { READ_AHEAD_BYTES } else { 1 };
         for (piece, bytes) in pieces.iter().zip(&mut value) {
-            let Place::Log { slot, at } = piece.place else { continue };
+            let Location::Log { slot, offset } = piece.location else { continue };
             if !payloads.contains_key(&slot) {
                 let read = match self.log.read_from(slot, ahead).await {
                     Ok(read) => read.filter(|(slot, _)| wanted.contains(slot)).collect(),
@@ -67,7 +67,7 @@ impl Disk {
                 payloads.extend(read);
             }
             let payload = &payloads[&slot];
-            *bytes = payload.slice(at as usize..(at + piece.bytes) as usize);
+            *bytes = payload.slice(offset as usize..(offset + piece.bytes) as usize);
             if bytes.len() < payload.len() / 2 {
                 // A slice would pin the other entries of the payload.
                 *bytes = Bytes::copy_from_slice(bytes);
@@ -84,11 +84,11 @@ impl Disk {
     async fn read_outside_log(&self, pieces: &[Piece]) -> io::Result<Value> {
         let mut order: Vec<usize> =
             (0..pieces.len()).filter(|index| slot_of(&pieces[*index]).is_none()).collect();
-        order.sort_by_key(|index| pieces[*index].place);
+        order.sort_by_key(|index| pieces[*index].location);
         let mut value = vec![Bytes::new(); pieces.len()];
-        for indexes in order.chunks(PIECES_AT_ONCE) {
-            let some: Vec<Piece> = indexes.iter().map(|index| pieces[*index]).collect();
-            let read = self.read_pieces(&some).await?;
+        for indexes in order.chunks(PIECES_PER_READ_MAX) {
+            let batch: Vec<Piece> = indexes.iter().map(|index| pieces[*index]).collect();
+            let read = self.read_pieces(&batch).await?;
             for (index, bytes) in indexes.iter().zip(read) {
                 let is_shared = indexes.len() == 1 || bytes.len() >= SHARED_BYTES_MIN;
                 value[*index] = if is_shared { bytes } else { Bytes::copy_from_slice(&bytes) };
@@ -98,7 +98,7 @@ impl Disk {
     }
 
     /// Reads byte ranges of a value, without copying and without verifying checksums. Fails if a range is incomplete.
-    pub(crate) async fn read_ranges(&self, stored: &Stored, ranges: &[Range<u64>]) -> io::Result<Vec<Value>> {
+    pub(crate) async fn read_ranges(&self, stored: &StoredValue, ranges: &[Range<u64>]) -> io::Result<Vec<Value>> {
         let mut pieces = Vec::with_capacity(ranges.len());
         for range in ranges {
             if range.end > stored.bytes() {
@@ -125,8 +125,8 @@ impl Disk {
     async fn read_pieces(&self, pieces: &[Piece]) -> io::Result<Vec<Bytes>> {
         let (mut in_log, mut in_files) = (Vec::new(), BTreeMap::<u64, Vec<Range<u64>>>::new());
         for piece in pieces {
-            match piece.place {
-                Place::File { number, at } => in_files.entry(number).or_default().push(at..at + piece.bytes),
+            match piece.location {
+                Location::File { number, offset } => in_files.entry(number).or_default().push(offset..offset + piece.bytes),
                 _ => in_log.push(*piece),
             }
         }
@@ -138,8 +138,8 @@ impl Disk {
         }
         let mut all = Vec::with_capacity(pieces.len());
         for piece in pieces {
-            let bytes = match piece.place {
-                Place::File { number, .. } => from_files.get_mut(&number).and_then(Iterator::next),
+            let bytes = match piece.location {
+                Location::File { number, .. } => from_files.get_mut(&number).and_then(Iterator::next),
                 _ => from_log.next(),
             };
             all.push(bytes.ok_or_else(too_short)?);

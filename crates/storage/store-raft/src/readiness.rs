@@ -26,10 +26,10 @@ async fn catch_up(node: Arc<Node>, id: u32) {
     if ShardId(id).is_single() {
         return;
     }
-    let (mut target, mut led) = (None, node.env.clock.monotonic());
+    let (mut target, mut last_had_leader) = (None, node.env.clock.monotonic());
     while node.known_cluster().is_some_and(|cluster| node.is_placed(&cluster, id)) {
         // On an empty disk, the leader's first message starts the replica.
-        let group = node.started().into_iter().find(|group| group.id == id);
+        let group = node.running_groups().into_iter().find(|group| group.id == id);
         if let Some(group) = group
             && let Ok(index) = group.commit_index().await
         {
@@ -38,9 +38,9 @@ async fn catch_up(node: Arc<Node>, id: u32) {
             if group.wait_for_applied(index).await.is_ok() {
                 return;
             }
-            led = node.env.clock.monotonic();
+            last_had_leader = node.env.clock.monotonic();
         }
-        if node.env.clock.monotonic() > led + LEADERLESS_MAX {
+        if node.env.clock.monotonic() > last_had_leader + LEADERLESS_MAX {
             tracing::warn!(shard = id, "a shard's replicas have no leader; readiness does not wait for them");
             return;
         }

@@ -13,7 +13,7 @@ use crate::{
     error::{MembershipError, ReplicaError},
     group::Group,
     node::Node,
-    placement::{Membership, NodeInfo, Nodes, next_change, place, place_metadata},
+    placement::{Membership, NodeInfo, Nodes, next_change, place_replicas, place_metadata},
     router::RemoteGroup,
 };
 
@@ -36,9 +36,9 @@ impl Node {
     /// Reconciles the membership of this broker's groups for as long as the node lives.
     pub(crate) async fn reconcile(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
-        let [found, _] = self.settled(0);
+        let [found, _] = self.known_and_settled_groups(0);
         for id in found {
-            if let Err(failure) = self.replica(id).await {
+            if let Err(failure) = self.get_or_start_replica(id).await {
                 self.replica_failed(id, &failure.text);
             }
         }
@@ -46,7 +46,7 @@ impl Node {
             let Ok(cluster) = self.cluster().await else { return };
             let cluster = self.refresh_cluster(cluster).await;
             self.update_own_info(&cluster).await;
-            let groups = self.started();
+            let groups = self.running_groups();
             join_all(groups.iter().map(|group| self.reconcile_group(group, &cluster))).await;
             sleep(phase::until_next(&*self.env.clock)).await;
         }
@@ -56,9 +56,9 @@ impl Node {
     fn replica_failed(&self, id: u32, error: &str) {
         let is_newer = self.indexes.lock().get(&id).is_some_and(|index| index.lock().has_newer_entry);
         if is_newer {
-            return (self.settings.ended)(error.to_owned());
+            return (self.settings.on_fatal)(error.to_owned());
         }
-        (self.settings.ended)(format!(
+        (self.settings.on_fatal)(format!(
             "{error}; check this broker's disk and start it again. If the disk is damaged, start it with an empty data \
              folder and run `klamm cluster replace-disk`"
         ));
@@ -66,14 +66,14 @@ impl Node {
 
     /// Updates and returns the cached cluster, from the metadata group's applied membership.
     async fn refresh_cluster(&self, known: Arc<Cluster>) -> Arc<Cluster> {
-        let Some(zero) = self.started().into_iter().find(|group| group.id == 0) else { return known };
+        let Some(metadata) = self.running_groups().into_iter().find(|group| group.id == 0) else { return known };
         let Some((version, nodes)) =
-            zero.applied_membership().filter(|(version, _)| *version > known.version)
+            metadata.applied_membership().filter(|(version, _)| *version > known.version)
         else {
             return known;
         };
         let cluster = Arc::new(Cluster { version, nodes, ..(*known).clone() });
-        if let Err(error) = self.save(Some(&cluster)).await {
+        if let Err(error) = self.save_identity(Some(&cluster)).await {
             tracing::warn!(%error, "can't write the identity of this disk; trying again");
             return known;
         }
@@ -102,18 +102,18 @@ impl Node {
 
     /// Returns the ids of all groups that this broker knows, and the ids of the settled ones. A group is settled if this broker leads it
     /// and its replicas are correctly placed for a cluster of at least `version`.
-    pub(crate) fn settled(&self, version: u64) -> [Vec<u32>; 2] {
+    pub(crate) fn known_and_settled_groups(&self, version: u64) -> [Vec<u32>; 2] {
         let known = self
             .indexes
             .lock()
             .iter()
-            .filter(|(_, index)| !index.lock().is_forgotten)
+            .filter(|(_, index)| !index.lock().is_deleted)
             .map(|(id, _)| *id)
             .collect();
         let settled = self
-            .started()
+            .running_groups()
             .into_iter()
-            .filter(|group| group.is_leader() && *group.settled_for.lock() >= Some(version));
+            .filter(|group| group.is_leader() && *group.settled_version.lock() >= Some(version));
         // A new group may require more voters in the metadata group, without changing the cluster's version.
         let has_voters = |members: Membership| voters_of(&members) == self.metadata_voters(&members);
         let settled = settled.filter(|group| group.id != 0 || has_voters(group.members()));
@@ -122,7 +122,7 @@ impl Node {
 
     /// Returns the members of the metadata group that should vote, based on the groups that this broker's replica knows.
     fn metadata_voters(&self, members: &Membership) -> BTreeSet<u64> {
-        let replicas_max = self.founded().into_iter().map(ShardId::replicas).max().unwrap_or(0);
+        let replicas_max = self.founded_shards().into_iter().map(ShardId::replicas).max().unwrap_or(0);
         place_metadata(&nodes_of(members), replicas_max)
     }
 
@@ -131,15 +131,15 @@ impl Node {
             return self.replica_failed(group.id, &format!("replica of shard {}: {error}", group.id));
         }
         if ShardId(group.id).is_single() {
-            *group.settled_for.lock() = Some(cluster.version);
+            *group.settled_version.lock() = Some(cluster.version);
             return;
         }
         if group.is_leader() {
             let reconciled = timeout(CHANGE_MAX, group.reconcile(self, cluster)).await;
-            if let Ok(Err(why)) = reconciled {
+            if let Ok(Err(reason)) = reconciled {
                 tracing::debug!(
                     shard = group.id,
-                    why = why.to_string(),
+                    why = reason.to_string(),
                     "the members of a group do not change yet"
                 );
             }
@@ -152,7 +152,7 @@ impl Node {
             members.is_ok_and(|members| members.is_ok_and(|members| !members.contains(&self.disk)))
         };
         if group.count_removed(is_removed) >= REMOVED_CHECKS_MAX {
-            match group.forget().await {
+            match group.delete_replica().await {
                 Ok(()) => self.remove(group),
                 Err(error) => {
                     tracing::warn!(shard = group.id, %error, "can't delete a replica; trying again")
@@ -165,16 +165,16 @@ impl Node {
 impl Group {
     /// Makes the next membership change toward the group's target placement.
     async fn reconcile(&self, node: &Arc<Node>, cluster: &Cluster) -> Result<(), ReplicaError> {
-        let _turn = self.changing.lock().await;
+        let _guard = self.membership_lock.lock().await;
         let members = self.members();
         let all = nodes_of(&members);
-        let is_zero = self.id == 0;
-        let nodes = if is_zero { &all } else { &cluster.nodes };
-        if is_zero && node.metadata_voters(&members).len() < voters_of(&members).len() {
+        let is_metadata = self.id == 0;
+        let nodes = if is_metadata { &all } else { &cluster.nodes };
+        if is_metadata && node.metadata_voters(&members).len() < voters_of(&members).len() {
             // Catch up before removing voters: a new leader may not have applied the founders of the group that needs them.
             Box::pin(self.ensure_linearizable()).await?;
         }
-        let placed = if is_zero { node.metadata_voters(&members) } else { place(nodes, self.id) };
+        let placed = if is_metadata { node.metadata_voters(&members) } else { place_replicas(nodes, self.id) };
         let wanted: Nodes =
             nodes.iter().filter(|(disk, _)| placed.contains(disk)).map(|(d, s)| (*d, s.clone())).collect();
         let (last, replication) = {
@@ -186,21 +186,21 @@ impl Group {
             let matched = replication.get(&disk).copied().flatten();
             matched.is_some_and(|matched| matched.index() + LAG_MAX >= last)
         };
-        let change = next_change(&members, &wanted, is_zero, has_caught_up);
+        let change = next_change(&members, &wanted, is_metadata, has_caught_up);
         let are_voters = voters_of(&members) == placed;
-        *self.settled_for.lock() = (change.is_none() && are_voters).then_some(cluster.version);
+        *self.settled_version.lock() = (change.is_none() && are_voters).then_some(cluster.version);
         if let Some(change) = change {
             tracing::info!(shard = self.id, %change, "the replicas move");
-            return self.change(change).await;
+            return self.change_membership(change).await;
         }
-        if is_zero {
+        if is_metadata {
             for (disk, info) in all.iter().filter(|(_, info)| info.is_leaving) {
-                // Single replicas are checked separately: no other broker is in their groups, so `is_free` does not see them.
-                if node.is_free(cluster, *disk).await
-                    && Box::pin(node.singles_on(cluster, *disk)).await?.is_empty()
+                // Single replicas are checked separately: no other broker is in their groups, so `is_disk_unused` does not see them.
+                if node.is_disk_unused(cluster, *disk).await
+                    && Box::pin(node.single_replica_groups_on(cluster, *disk)).await?.is_empty()
                 {
                     tracing::info!(broker = info.broker, "a disk has left the cluster");
-                    return self.change(ChangeMembers::RemoveNodes([*disk].into())).await;
+                    return self.change_membership(ChangeMembers::RemoveNodes([*disk].into())).await;
                 }
             }
             Box::pin(node.give_up_orphans(self, cluster)).await?;
@@ -210,7 +210,7 @@ impl Group {
 
     /// Adds a disk to the cluster or changes its [`NodeInfo`]. This replica must be the leader of the metadata group.
     pub(crate) async fn set_node(&self, disk: u64, mut info: NodeInfo) -> Result<(), ReplicaError> {
-        let _turn = self.changing.lock().await;
+        let _guard = self.membership_lock.lock().await;
         let members = self.members();
         let mut others = nodes_of(&members);
         others.remove(&disk);
@@ -219,10 +219,10 @@ impl Group {
             return Err(MembershipError::DuplicateBroker { broker, address }.into());
         }
         info.broker = free_broker_id(&others, info.broker);
-        self.change(ChangeMembers::SetNodes([(disk, info)].into())).await
+        self.change_membership(ChangeMembers::SetNodes([(disk, info)].into())).await
     }
 
-    async fn change(&self, change: ChangeMembers<u64, NodeInfo>) -> Result<(), ReplicaError> {
+    async fn change_membership(&self, change: ChangeMembers<u64, NodeInfo>) -> Result<(), ReplicaError> {
         let changed = self.raft.change_membership(change, self.id == 0).await;
         changed.map(drop).map_err(ReplicaError::raft)
     }

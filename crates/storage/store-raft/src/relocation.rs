@@ -13,53 +13,53 @@ use klamm_store::{Value, flatten, value_bytes};
 use crate::{
     Replicas,
     command::ValueName,
-    machine::{Leaving, Machine},
+    machine::{RelocationPlan, Machine},
     piece_table::{put_table, wants_table},
-    pieces::{Piece, Place, Stored},
+    pieces::{Piece, Location, StoredValue},
     state::State,
 };
 
 /// The approximate number of bytes that are moved at a time.
-const MOVED_BYTES: usize = 4 << 20;
+const MOVE_BATCH_BYTES: usize = 4 << 20;
 /// Without piece tables, a value whose pieces are smaller than this on average is rewritten completely.
 const KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
 /// A blob is small if this many of its size fit into one log file. A small blob is moved completely, or it would end up in many tiny files.
-const SMALL_BLOBS_A_FILE: u64 = 8;
+const SMALL_BLOBS_PER_FILE: u64 = 8;
 
 impl Replicas {
     /// Allows the replicas to write the formats of this level. Call it once the data directory has that level.
     pub fn set_format_level(&self, level: FormatLevel) {
-        self.node.storage.leaving.lock().format_level = level;
+        self.node.storage.relocation.lock().format_level = level;
     }
 }
 
-impl Leaving {
+impl RelocationPlan {
     fn has_tables(&self) -> bool {
         self.format_level >= FormatLevel::PIECE_TABLES
     }
 
-    fn concerns(&self, stored: &Stored) -> bool {
+    fn affects(&self, stored: &StoredValue) -> bool {
         // A segment may need a table right away, if it was composed from journal entries that are already in kept files.
         (self.has_tables() && wants_table(stored))
-            || stored.references().any(|piece| match piece.place {
-                Place::Log { slot, .. } => slot < self.horizon,
-                Place::Kept { file, .. } => self.files.contains(&file),
-                Place::File { .. } | Place::Table { .. } => false,
+            || stored.references().any(|piece| match piece.location {
+                Location::Log { slot, .. } => slot < self.horizon,
+                Location::Kept { file, .. } => self.files.contains(&file),
+                Location::File { .. } | Location::Table { .. } => false,
             })
     }
 
     /// Returns, for each piece, where its bytes remain after the old files are retired, or None if they have to be copied.
-    fn kept(&self, pieces: &[Piece]) -> Vec<Option<Piece>> {
+    fn retained_pieces(&self, pieces: &[Piece]) -> Vec<Option<Piece>> {
         let kept = |piece: &Piece| {
-            let place = match piece.place {
-                Place::Log { slot, at } if slot < self.horizon => {
+            let location = match piece.location {
+                Location::Log { slot, offset } if slot < self.horizon => {
                     let (file, position) = self.positions.get(&slot)?;
-                    Place::Kept { file: *file, at: position + at }
+                    Location::Kept { file: *file, offset: position + offset }
                 }
-                Place::Kept { file, .. } if self.files.contains(&file) => return None,
-                place => place,
+                Location::Kept { file, .. } if self.files.contains(&file) => return None,
+                location => location,
             };
-            Some(Piece { place, ..*piece })
+            Some(Piece { location, ..*piece })
         };
         pieces.iter().map(kept).collect()
     }
@@ -68,14 +68,14 @@ impl Leaving {
 impl Machine {
     /// Moves a snapshot's values out of the files that are being retired, and creates piece tables for the values that should have one.
     pub(crate) async fn move_values(&self, state: &mut State) -> io::Result<()> {
-        let (old, has_tables): (Vec<(ValueName, Stored)>, bool) = {
-            let leaving = self.disk.leaving.lock();
-            let old = state.values.iter().filter(|(_, stored)| leaving.concerns(stored));
-            (old.map(|(name, stored)| (name.clone(), stored.clone())).collect(), leaving.has_tables())
+        let (old, has_tables): (Vec<(ValueName, StoredValue)>, bool) = {
+            let plan = self.storage.relocation.lock();
+            let old = state.values.iter().filter(|(_, stored)| plan.affects(stored));
+            (old.map(|(name, stored)| (name.clone(), stored.clone())).collect(), plan.has_tables())
         };
         let (mut gathered, mut bytes, mut unreadable) = (Vec::new(), 0, None::<io::Error>);
         for (name, stored) in old {
-            let pieces = match self.disk.tables.resolve(&self.disk.files, stored.pieces()).await {
+            let pieces = match self.storage.tables.resolve(&self.storage.files, stored.pieces()).await {
                 Ok(pieces) => pieces,
                 // The value stays until a read repairs it. The other values must still move, or the log would never be trimmed.
                 Err(error) => {
@@ -83,18 +83,18 @@ impl Machine {
                     continue;
                 }
             };
-            let mut kept = self.disk.leaving.lock().kept(&pieces);
+            let mut kept = self.storage.relocation.lock().retained_pieces(&pieces);
             let is_blob = matches!(name, ValueName::Blob(_));
             let moves_whole = if has_tables {
                 // Moving all of a large blob would make its other files sparse, which would move their blobs too, and so on.
-                let is_small = stored.bytes() <= self.disk.log.file_bytes() / SMALL_BLOBS_A_FILE;
+                let is_small = stored.bytes() <= self.storage.log.file_bytes() / SMALL_BLOBS_PER_FILE;
                 kept.contains(&None) && (is_small || !is_blob)
             } else {
                 kept.contains(&None) || stored.bytes() < KEPT_PIECE_BYTES_MIN * pieces.len() as u64
             };
             if moves_whole && !is_blob {
-                let value = self.disk.read(&stored).await?;
-                if bytes + value_bytes(&value) > MOVED_BYTES {
+                let value = self.storage.read(&stored).await?;
+                if bytes + value_bytes(&value) > MOVE_BATCH_BYTES {
                     self.append_again(state, std::mem::take(&mut gathered)).await?;
                     bytes = 0;
                 }
@@ -105,61 +105,61 @@ impl Machine {
             if moves_whole {
                 kept.fill(None);
             }
-            let mut now = self.copy_rest(&pieces, &kept).await?;
-            if has_tables && wants_table(&now) {
-                now = put_table(&self.disk.files, &now).await?;
+            let mut relocated = self.copy_unretained_pieces(&pieces, &kept).await?;
+            if has_tables && wants_table(&relocated) {
+                relocated = put_table(&self.storage.files, &relocated).await?;
             }
-            self.moved(state, name, &stored, now);
+            self.record_move(state, name, &stored, relocated);
         }
         self.append_again(state, gathered).await?;
         unreadable.map_or(Ok(()), Err)
     }
 
     /// Copies the pieces that are not kept into one value file, and returns the value's new layout.
-    async fn copy_rest(&self, pieces: &[Piece], kept: &[Option<Piece>]) -> io::Result<Stored> {
+    async fn copy_unretained_pieces(&self, pieces: &[Piece], kept: &[Option<Piece>]) -> io::Result<StoredValue> {
         let rest =
-            Stored::new(pieces.iter().zip(kept).filter(|(_, kept)| kept.is_none()).map(|(piece, _)| *piece));
+            StoredValue::new(pieces.iter().zip(kept).filter(|(_, kept)| kept.is_none()).map(|(piece, _)| *piece));
         if rest.bytes() == 0 {
-            return Ok(Stored::new(kept.iter().flatten().copied()));
+            return Ok(StoredValue::new(kept.iter().flatten().copied()));
         }
-        let mut writer = self.disk.files.create().await?;
-        for start in (0..rest.bytes()).step_by(MOVED_BYTES) {
-            let slice = rest.slice(start..start + MOVED_BYTES as u64);
-            writer.write(&flatten(self.disk.read(&slice).await?)).await?;
+        let mut writer = self.storage.files.create().await?;
+        for start in (0..rest.bytes()).step_by(MOVE_BATCH_BYTES) {
+            let slice = rest.slice(start..start + MOVE_BATCH_BYTES as u64);
+            writer.write(&flatten(self.storage.read(&slice).await?)).await?;
         }
         let number = writer.finish().await?;
-        let (mut now, mut at) = (Vec::with_capacity(pieces.len()), 0);
+        let (mut relocated, mut offset) = (Vec::with_capacity(pieces.len()), 0);
         for (piece, kept) in pieces.iter().zip(kept) {
-            now.push(kept.unwrap_or(Piece { place: Place::File { number, at }, bytes: piece.bytes }));
+            relocated.push(kept.unwrap_or(Piece { location: Location::File { number, offset }, bytes: piece.bytes }));
             if kept.is_none() {
-                at += piece.bytes;
+                offset += piece.bytes;
             }
         }
-        Ok(Stored::new(now))
+        Ok(StoredValue::new(relocated))
     }
 
     async fn append_again(
         &self,
         state: &mut State,
-        values: Vec<(ValueName, Stored, Value)>,
+        values: Vec<(ValueName, StoredValue, Value)>,
     ) -> io::Result<()> {
         if values.is_empty() {
             return Ok(());
         }
-        let places = self.log.put_values(values.iter().map(|(.., value)| value.clone()).collect()).await?;
-        for ((name, stored, _), place) in values.into_iter().zip(places) {
-            let piece = Piece { place, bytes: stored.bytes() };
-            self.moved(state, name, &stored, Stored::new([piece]));
+        let locations = self.log.put_values(values.iter().map(|(.., value)| value.clone()).collect()).await?;
+        for ((name, stored, _), location) in values.into_iter().zip(locations) {
+            let piece = Piece { location, bytes: stored.bytes() };
+            self.record_move(state, name, &stored, StoredValue::new([piece]));
         }
         Ok(())
     }
 
     /// Records a value's new layout in the snapshot's `state`, and also in the current state unless the value has changed there.
-    fn moved(&self, state: &mut State, name: ValueName, before: &Stored, now: Stored) {
+    fn record_move(&self, state: &mut State, name: ValueName, before: &StoredValue, relocated: StoredValue) {
         let mut applied = self.applied.lock();
         if applied.state.values.get(&name) == Some(before) {
-            applied.state.values.insert(name.clone(), now.clone());
+            applied.state.values.insert(name.clone(), relocated.clone());
         }
-        state.values.insert(name, now);
+        state.values.insert(name, relocated);
     }
 }

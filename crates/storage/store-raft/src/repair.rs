@@ -14,23 +14,23 @@ use klamm_store_remote::{DEADLINE, Failure};
 use crate::{
     command::ValueName,
     error::{ReplicaError, SnapshotError},
-    founding::{FOUNDERS, are_founders},
+    founding::{FOUNDERS_PREFIX, is_founders_list},
     group::Group,
     node::Node,
-    pieces::{Piece, Place, Stored},
-    placement::place,
+    pieces::{Piece, Location, StoredValue},
+    placement::place_replicas,
     rpc::{FetchValue, PART_BYTES, ValueRange},
 };
 
 /// The most memory that is preallocated for a value whose size another broker reported.
-const RESERVED_BYTES_MAX: u64 = 1 << 30;
+const PREALLOCATED_BYTES_MAX: u64 = 1 << 30;
 
 /// The error when no responding replica has an intact copy of a value.
 pub(crate) struct NoIntactCopy {
     /// The first damaged copy that could be read.
     pub(crate) damaged: Option<Bytes>,
     /// The disks that did not respond, but may do so later.
-    pub(crate) silent: Vec<u64>,
+    pub(crate) unresponsive: Vec<u64>,
     /// The error of the last failed call.
     pub(crate) error: ReplicaError,
 }
@@ -49,14 +49,14 @@ impl Group {
         let index =
             node.index_name(name).and_then(|index| self.find(&index).or_else(|| self.staged.find(&index)));
         let index = match index {
-            Some(stored) => self.machine.disk.read(&stored).await.ok().map(flatten),
+            Some(stored) => self.machine.storage.read(&stored).await.ok().map(flatten),
             None => None,
         };
         let check = || match name {
             _ if planted(Bug::CopyUnverified) => true,
             ValueName::Journal(Name::Entry(_)) => Entry::decode(std::slice::from_ref(value)).is_ok(),
             ValueName::Journal(Name::Head(_)) => Head::decode(value).is_some(),
-            ValueName::Blob(name) if name.starts_with(FOUNDERS) => are_founders(value),
+            ValueName::Blob(name) if name.starts_with(FOUNDERS_PREFIX) => is_founders_list(value),
             // A piece of a blob that is being put has no checksum of its own.
             ValueName::Blob(name) => {
                 name.contains('#') || (node.settings.verify)(name, value, index.as_ref())
@@ -74,7 +74,7 @@ impl Group {
     ) -> Vec<u64> {
         let mut disks: BTreeSet<u64> = members.collect();
         if let Some(cluster) = node.known_cluster() {
-            disks.extend(place(&cluster.nodes, self.id));
+            disks.extend(place_replicas(&cluster.nodes, self.id));
             disks.retain(|disk| cluster.nodes.contains_key(disk));
         }
         first
@@ -91,7 +91,7 @@ impl Group {
         name: &ValueName,
         bytes: u64,
     ) -> Result<Bytes, NoIntactCopy> {
-        let mut failure = NoIntactCopy { damaged: None, silent: Vec::new(), error: ReplicaError::ValueGone };
+        let mut failure = NoIntactCopy { damaged: None, unresponsive: Vec::new(), error: ReplicaError::ValueGone };
         for &disk in sources {
             let info = node.known_cluster().and_then(|cluster| cluster.nodes.get(&disk).cloned());
             match self.fetch_from(node, disk, name, bytes).await {
@@ -113,7 +113,7 @@ impl Group {
                     );
                     // A leaving disk may be lost and never respond, so it is not waited for unless it is the first source.
                     if !has_responded && (disk == sources[0] || info.is_none_or(|info| !info.is_leaving)) {
-                        failure.silent.push(disk);
+                        failure.unresponsive.push(disk);
                     }
                     failure.error = error;
                 }
@@ -129,7 +129,7 @@ impl Group {
         name: &ValueName,
         bytes: u64,
     ) -> Result<Bytes, ReplicaError> {
-        let mut value = BytesMut::with_capacity(bytes.min(RESERVED_BYTES_MAX) as usize);
+        let mut value = BytesMut::with_capacity(bytes.min(PREALLOCATED_BYTES_MAX) as usize);
         while (value.len() as u64) < bytes {
             let start = value.len() as u64;
             let range = ValueRange { name: name.clone(), start, bytes: (bytes - start).min(PART_BYTES) };
@@ -157,11 +157,11 @@ impl Group {
     ) -> Result<Option<Value>, Failure> {
         match self.read(name, range.clone()).await {
             Ok(Some(value)) if range == (0..u64::MAX) => {
-                let whole = flatten(value);
-                if self.is_intact(node, name, &whole).await {
-                    return Ok(Some(vec![whole]));
+                let local_copy = flatten(value);
+                if self.is_intact(node, name, &local_copy).await {
+                    return Ok(Some(vec![local_copy]));
                 }
-                Ok(self.read_repair(node, name, range).await.or(Some(vec![whole])))
+                Ok(self.read_repair(node, name, range).await.or(Some(vec![local_copy])))
             }
             Err(failure) => self.read_repair(node, name, range).await.ok_or(failure).map(Some),
             read => read,
@@ -177,13 +177,13 @@ impl Group {
         range: Range<u64>,
     ) -> Option<Value> {
         let before = self.find(name);
-        let _turn = self.healing.lock().await;
+        let _guard = self.repair_lock.lock().await;
         if self.find(name) != before {
             return self.read(name, range).await.ok()?; // a concurrent caller has already repaired it
         }
         let bytes = before.filter(|_| !ShardId(self.id).is_single())?.bytes();
         let sources = self.sources(node, None, self.members().voter_ids());
-        let whole = match self.fetch_intact(node, &sources, name, bytes).await {
+        let peer_copy = match self.fetch_intact(node, &sources, name, bytes).await {
             Ok(value) => value,
             Err(_) if self.read(name, 0..u64::MAX).await.is_ok() => return None,
             Err(failure) => failure.damaged?,
@@ -193,17 +193,17 @@ impl Group {
             ?name,
             "this disk has lost or damaged a value; it gets another broker's copy"
         );
-        let _places = self.machine.disk.deleting.read().await;
-        if let Ok(number) = self.machine.disk.files.put(&whole).await {
-            let piece = Piece { place: Place::File { number, at: 0 }, bytes: whole.len() as u64 };
+        let _deletion_guard = self.machine.storage.deletion_lock.read().await;
+        if let Ok(number) = self.machine.storage.files.put(&peer_copy).await {
+            let piece = Piece { location: Location::File { number, offset: 0 }, bytes: peer_copy.len() as u64 };
             let mut applied = self.machine.applied.lock();
             if applied.state.values.contains_key(name) {
-                applied.state.values.insert(name.clone(), Stored::new([piece]));
+                applied.state.values.insert(name.clone(), StoredValue::new([piece]));
             }
         }
         // Without a new snapshot, a restart would use the old location again.
         self.trigger_snapshot().await;
-        let end = range.end.min(whole.len() as u64);
-        Some(vec![whole.slice(range.start.min(end) as usize..end as usize)])
+        let end = range.end.min(peer_copy.len() as u64);
+        Some(vec![peer_copy.slice(range.start.min(end) as usize..end as usize)])
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct RaftReplication(pub(crate) Arc<Node>, pub(crate) u32);
 
 impl RaftReplication {
     fn group(&self) -> Option<Arc<Group>> {
-        self.0.started().into_iter().find(|group| group.id == self.1)
+        self.0.running_groups().into_iter().find(|group| group.id == self.1)
     }
 
     /// Requests that the leader wait until `replicas` voters have the log up to `index`, or up to its commit index if that is None. Returns

@@ -14,7 +14,7 @@ use crate::{
     error::MembershipError,
     group::Group,
     node::Node,
-    placement::{NodeInfo, place},
+    placement::{NodeInfo, place_replicas},
     rpc::{Get, GroupHeader, Kind, List, Members, PART_BYTES, Routed, SetNode, ValueRange},
 };
 
@@ -97,12 +97,12 @@ impl RemoteGroup {
         C: Call<Service = Kind, Response = Routed<T>>,
     {
         let nodes = &self.cluster.nodes;
-        let mut disks: Vec<u64> = place(nodes, self.id).into_iter().collect();
+        let mut disks: Vec<u64> = place_replicas(nodes, self.id).into_iter().collect();
         disks.extend(nodes.keys().filter(|disk| !disks.contains(disk)).collect::<Vec<_>>());
         if disks.is_empty() {
             return Err(Failure { text: "no other broker has replicas".to_owned(), refused: false });
         }
-        let (mut next, mut last) = (0, String::new());
+        let (mut next, mut last_error) = (0, String::new());
         let attempts = async {
             let mut hint = None;
             loop {
@@ -115,7 +115,7 @@ impl RemoteGroup {
                 match response {
                     Ok(Routed::Done(response)) => return response,
                     Ok(Routed::Redirect(leader)) => hint = leader.filter(|leader| *leader != disk),
-                    Err(error) => last = error.to_string(),
+                    Err(error) => last_error = error.to_string(),
                 }
                 if hint.is_none() && next % disks.len() == 0 {
                     sleep(ROUND_BACKOFF.initial()).await;
@@ -124,7 +124,7 @@ impl RemoteGroup {
         };
         let response = timeout(DEADLINE, attempts).await;
         response.map_err(|_| Failure {
-            text: format!("the replicas of shard {} do not answer: {last}", self.id),
+            text: format!("the replicas of shard {} do not answer: {last_error}", self.id),
             refused: false,
         })
     }
@@ -137,14 +137,14 @@ impl RemoteGroup {
 
     pub(crate) async fn read(&self, name: &ValueName, range: Range<u64>) -> Result<Option<Value>, Failure> {
         let mut value = Value::new();
-        let mut at = range.start;
+        let mut offset = range.start;
         loop {
-            let bytes = (range.end - at).min(PART_BYTES);
-            let request = ValueRange { name: name.clone(), start: at, bytes };
+            let bytes = (range.end - offset).min(PART_BYTES);
+            let request = ValueRange { name: name.clone(), start: offset, bytes };
             let response: Option<Value> = self.call(Get, &request).await?;
             let Some(part) = response.map(flatten) else { return Ok(None) };
-            at += part.len() as u64;
-            let is_last = (part.len() as u64) < bytes || at == range.end;
+            offset += part.len() as u64;
+            let is_last = (part.len() as u64) < bytes || offset == range.end;
             value.push(part);
             if is_last {
                 return Ok(Some(value));

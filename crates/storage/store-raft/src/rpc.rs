@@ -24,15 +24,15 @@ klamm_peer::calls! {
     /// The calls that replicas, seeds and operators send.
     pub(crate) enum Kind {
         /// Introduces the caller, and returns the status of the callee.
-        Who = 0: Introduction => PeerStatus,
+        Introduce = 0: Introduction => PeerStatus,
         /// Requests the callee's promise to join the cluster that the given disk is founding, and no other.
         Promise = 1: u64 => (),
         /// Sets the number of brokers with which the cluster may start.
-        Expect = 2: u32 => (),
+        SetExpectedBrokers = 2: u32 => (),
         /// Removes a disk from the cluster. The flag is true if the disk is lost.
         Retire = 3: (u64, bool) => (),
         /// Returns whether a disk is a member of one of the callee's groups.
-        Holds = 4: u64 => bool,
+        HasMember = 4: u64 => bool,
         /// Returns the groups that the callee knows, and those that it leads and whose replicas are correctly placed.
         Settled = 5: ClusterVersion => [Vec<u32>; 2],
         /// Reports that a disk is short of space or, with None, no longer is.
@@ -138,7 +138,7 @@ pub(crate) struct ValueRange {
 }
 
 /// Returns the credentials and limits for calls between replicas. They have no broker id, because replicas are identified by their disks.
-pub(crate) fn member(secret: &str) -> Member {
+pub(crate) fn peer_identity(secret: &str) -> Member {
     let limits = Limits {
         body_bytes_max: MESSAGE_BYTES_MAX,
         calls_bytes_max: 2 * MESSAGE_BYTES_MAX,
@@ -148,13 +148,13 @@ pub(crate) fn member(secret: &str) -> Member {
 }
 
 /// Returns the address of a peer whose broker id is not checked.
-pub(crate) fn at(address: &str) -> PeerAddress {
+pub(crate) fn peer_at(address: &str) -> PeerAddress {
     PeerAddress { id: UNASSIGNED_ID, address: address.to_owned() }
 }
 
 /// Encodes the response of a broker that has no replica of the group. It is valid for every call with a [`Routed`] response.
 pub(crate) fn redirect_to_any() -> Bytes {
-    wire::bytes(|out| Routed::<()>::Redirect(None).write_to(out))
+    wire::to_bytes(|out| Routed::<()>::Redirect(None).write_to(out))
 }
 
 impl<T: Wire<Kind>> Wire<Kind> for Routed<T> {
@@ -200,12 +200,12 @@ encodings! {
     PeerStatus: |value, out| value.encode(out), |input| Self::decode(input);
     NodeInfo: |value, out| value.encode(out), |input| Self::decode(input);
     ValueName: |value, out| value.encode(out), |input| Self::decode(input);
-    Outcome: |value, out| out.u8(value.code()), |input| Self::of_code(input.u8()?);
+    Outcome: |value, out| out.u8(value.code()), |input| Self::from_code(input.u8()?);
     Manifest: |value, out| wire::write_manifest(out, value), |input| wire::read_manifest(input);
-    AppendEntriesRequest<Types>: |value, out| wire::write_append(out, value), |input| wire::read_append(input);
-    AppendEntriesResponse<Types>: |value, out| wire::write_appended(out, value), |input| wire::read_appended(input);
+    AppendEntriesRequest<Types>: |value, out| wire::write_append_request(out, value), |input| wire::read_append_request(input);
+    AppendEntriesResponse<Types>: |value, out| wire::write_append_response(out, value), |input| wire::read_append_response(input);
     VoteRequest<Types>: |value, out| wire::write_vote_request(out, value), |input| wire::read_vote_request(input);
-    VoteResponse<Types>: |value, out| wire::write_voted(out, value), |input| wire::read_voted(input);
+    VoteResponse<Types>: |value, out| wire::write_vote_response(out, value), |input| wire::read_vote_response(input);
     TransferLeaderRequest<Types>: |value, out| wire::write_transfer(out, value), |input| wire::read_transfer(input);
     SnapshotResponse<Types>: |value, out| wire::write_vote(out, &value.vote), |input| wire::read_vote(input).map(Self::new);
     Vec<u64>: |value, out| write_list(out, value), |input| read_list(input, 8);
@@ -229,7 +229,7 @@ fn read_list<T: Wire<Kind>>(input: &mut PayloadReader, item_bytes_min: usize) ->
 /// A command fills the rest of the body.
 impl Wire<Kind> for Command {
     fn write_to(&self, out: &mut PayloadWriter) {
-        out.raw(&self.head());
+        out.raw(&self.encode_header());
         self.value().iter().for_each(|piece| out.shared(piece));
     }
 

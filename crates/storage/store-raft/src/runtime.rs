@@ -7,7 +7,7 @@ use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-use crate::{timing::rpc_timeout, watching::Watching};
+use crate::{timing::rpc_timeout, watching::DeterministicWatch};
 
 thread_local! {
     /// The seed of this thread's next random number generator. If it is None, generators are seeded unpredictably.
@@ -32,7 +32,7 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = Watching;
+    type Watch = DeterministicWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 

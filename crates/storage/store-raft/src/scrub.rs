@@ -17,7 +17,7 @@ const VALUE_BYTES_MIN: u64 = 16 << 10;
 
 /// The state of a value after a scrub.
 #[derive(PartialEq, Eq)]
-pub(crate) enum Scrubbed {
+pub(crate) enum ScrubOutcome {
     Intact,
     Repaired,
     /// No responding replica has an intact copy.
@@ -26,7 +26,7 @@ pub(crate) enum Scrubbed {
 
 /// The counts of one pass.
 #[derive(Default)]
-struct Pass {
+struct PassStats {
     bytes: u64,
     repaired: u64,
     damaged: u64,
@@ -42,8 +42,8 @@ impl Node {
         let throttle = Throttle::new(Arc::clone(&self.env.clock), self.settings.scrub_rate);
         sleep(interval.min(FIRST_PASS_MAX)).await;
         loop {
-            let mut pass = Pass::default();
-            for group in self.started() {
+            let mut pass = PassStats::default();
+            for group in self.running_groups() {
                 self.scrub(&group, &throttle, &mut pass).await;
             }
             tracing::info!(
@@ -57,39 +57,39 @@ impl Node {
     }
 
     /// Scrubs a group's values in descending order of name, so that newer values that are added meanwhile do not prolong the pass.
-    async fn scrub(&self, group: &Group, throttle: &Throttle, pass: &mut Pass) {
+    async fn scrub(&self, group: &Group, throttle: &Throttle, pass: &mut PassStats) {
         let mut end = Bound::Unbounded;
         while let Some((name, bytes)) = group.last_value(end) {
             throttle.pass(bytes.max(VALUE_BYTES_MIN) as usize).await;
             pass.bytes += bytes;
             match self.scrub_value(group, &name, bytes).await {
-                Scrubbed::Intact => {}
-                Scrubbed::Repaired => pass.repaired += 1,
-                Scrubbed::Damaged => pass.damaged += 1,
+                ScrubOutcome::Intact => {}
+                ScrubOutcome::Repaired => pass.repaired += 1,
+                ScrubOutcome::Damaged => pass.damaged += 1,
             }
             end = Bound::Excluded(name);
         }
     }
 
     /// Verifies a value of `bytes` bytes, and repairs it if another replica has an intact copy.
-    pub(crate) async fn scrub_value(&self, group: &Group, name: &ValueName, bytes: u64) -> Scrubbed {
+    pub(crate) async fn scrub_value(&self, group: &Group, name: &ValueName, bytes: u64) -> ScrubOutcome {
         if !self.is_damaged(group, name, bytes).await {
-            return Scrubbed::Intact;
+            return ScrubOutcome::Intact;
         }
         group.read_repair(self, name, 0..0).await;
         if !self.is_damaged(group, name, bytes).await {
-            return Scrubbed::Repaired;
+            return ScrubOutcome::Repaired;
         }
         tracing::error!(
             shard = group.id,
             ?name,
             "a value is damaged, and no other replica had an intact copy"
         );
-        Scrubbed::Damaged
+        ScrubOutcome::Damaged
     }
 
     async fn is_damaged(&self, group: &Group, name: &ValueName, bytes: u64) -> bool {
-        let _permit = OptionFuture::from((bytes > PART_BYTES).then(|| self.large_values.acquire())).await;
+        let _permit = OptionFuture::from((bytes > PART_BYTES).then(|| self.large_value_permits.acquire())).await;
         let mut value = BytesMut::with_capacity(bytes as usize);
         for start in (0..bytes).step_by(PART_BYTES as usize) {
             match group.read(name, start..start + PART_BYTES).await {

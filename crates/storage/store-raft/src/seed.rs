@@ -21,12 +21,12 @@ use tokio::sync::Mutex;
 
 use crate::{
     cluster::{Introduction, NO_DISK, PeerStatus},
-    joining::KNOWN_MAX,
-    rpc::{Who, member},
+    joining::KNOWN_ADDRESSES_MAX,
+    rpc::{Introduce, peer_identity},
 };
 
 /// The name of the file that lists the brokers' addresses, one per line.
-const FILE: &str = "broker-addresses";
+const ADDRESSES_FILE: &str = "broker-addresses";
 
 /// A running seed, which passes on the brokers' addresses so that they can discover each other.
 pub struct Seed(PeerServer);
@@ -44,14 +44,14 @@ impl Seed {
         secret: &str,
     ) -> io::Result<Self> {
         env.disk.create_folder(folder).await?;
-        let path = folder.join(FILE);
+        let path = folder.join(ADDRESSES_FILE);
         let known = match env.disk.read(&path).await {
             Ok(bytes) => String::from_utf8_lossy(&bytes).lines().map(str::to_owned).collect(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeSet::new(),
             Err(error) => return Err(error),
         };
-        let addresses = Addresses { disk: Arc::clone(&env.disk), path, known: Mutex::new(known) };
-        PeerServer::start(env, listener, member(secret), Handler(Arc::new(addresses))).map(Self)
+        let addresses = Addresses { disk: Arc::clone(&env.disk), path, known_addresses: Mutex::new(known) };
+        PeerServer::start(env, listener, peer_identity(secret), Handler(Arc::new(addresses))).map(Self)
     }
 
     /// Returns the address that the seed listens on.
@@ -68,17 +68,17 @@ impl Seed {
 struct Addresses {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    known: Mutex<BTreeSet<String>>,
+    known_addresses: Mutex<BTreeSet<String>>,
 }
 
 impl Addresses {
     /// Durably adds an address, unless it is empty, as an operator's is. Returns all known addresses.
     async fn add(self: Arc<Self>, address: String) -> io::Result<Vec<String>> {
-        let mut known = self.known.lock().await;
-        if !address.is_empty() && !known.contains(&address) && known.len() < KNOWN_MAX {
+        let mut known = self.known_addresses.lock().await;
+        if !address.is_empty() && !known.contains(&address) && known.len() < KNOWN_ADDRESSES_MAX {
             let text: String = known.iter().chain([&address]).flat_map(|one| [one.as_str(), "\n"]).collect();
             if let Err(error) = self.disk.replace(&self.path, text.as_bytes()).await {
-                tracing::error!(file = %self.path.display(), %error, "the seed can't remember a broker");
+                tracing::error!(file = %self.path.display(), %error, "the seed can't store a broker's address");
                 return Err(error);
             }
             tracing::info!(address, "the seed has heard of a broker");
@@ -92,13 +92,13 @@ struct Handler(Arc<Addresses>);
 
 impl PeerHandler for Handler {
     async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
-        if kind != Who::KIND {
+        if kind != Introduce::KIND {
             return Err(Refusal::new("this is a seed, and no broker"));
         }
-        let caller = Who::decode_request(PayloadReader::new(body))?;
+        let caller = Introduce::decode_request(PayloadReader::new(body))?;
         // The write runs in its own task, so that it finishes even if the caller gives up.
-        let known = tokio::spawn(Arc::clone(&self.0).add(caller.info.address)).await??;
-        let by = Introduction { disk: NO_DISK, known, ..Introduction::default() };
-        Ok(Who::encode_response(&PeerStatus { by, cluster: None, refusal: String::new() }))
+        let known_addresses = tokio::spawn(Arc::clone(&self.0).add(caller.info.address)).await??;
+        let introduction = Introduction { disk: NO_DISK, known_addresses, ..Introduction::default() };
+        Ok(Introduce::encode_response(&PeerStatus { introduction, cluster: None, refusal: String::new() }))
     }
 }

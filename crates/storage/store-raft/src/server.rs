@@ -15,8 +15,8 @@ use crate::{
     error::ReplicaError,
     node::Node,
     rpc::{
-        AppendEntries, ClusterVersion, Expect, GroupHeader, Holds, Kind, Promise, Propose, ReportPressure,
-        Retire, Settled, Verify, Who, redirect_to_any,
+        AppendEntries, ClusterVersion, SetExpectedBrokers, GroupHeader, HasMember, Kind, Promise, Propose, ReportPressure,
+        Retire, Settled, Verify, Introduce, redirect_to_any,
     },
 };
 
@@ -38,7 +38,7 @@ impl PeerHandler for RpcHandler {
         let mut input = PayloadReader::new(body.clone());
         let to = GroupHeader::decode(&mut input).ok()?;
         let is_member = matches!(*node.join_state.borrow(), JoinState::Member(_));
-        let group = node.running(to.group).filter(|_| is_member && to.disk == node.disk)?;
+        let group = node.running_group(to.group).filter(|_| is_member && to.disk == node.disk)?;
         Some(group.submit(AppendEntries::decode_request(input).ok()?))
     }
 
@@ -53,27 +53,27 @@ impl RpcHandler {
         let node = self.0.upgrade().ok_or(ReplicaError::Stopped)?;
         let input = PayloadReader::new(body);
         match Kind::from_number(kind) {
-            Some(Kind::Who) => {
-                let caller = Who::decode_request(input)?;
-                Ok(Who::encode_response(&node.introduced(caller).await))
+            Some(Kind::Introduce) => {
+                let caller = Introduce::decode_request(input)?;
+                Ok(Introduce::encode_response(&node.handle_introduction(caller).await))
             }
             Some(Kind::Promise) => {
                 node.promise(Promise::decode_request(input)?)?;
                 Ok(Promise::encode_response(&()))
             }
-            Some(Kind::Expect) => {
-                node.expects.store(Expect::decode_request(input)? as usize, Ordering::Relaxed);
-                Ok(Expect::encode_response(&()))
+            Some(Kind::SetExpectedBrokers) => {
+                node.expected_brokers.store(SetExpectedBrokers::decode_request(input)? as usize, Ordering::Relaxed);
+                Ok(SetExpectedBrokers::encode_response(&()))
             }
             Some(Kind::Retire) => {
                 let (disk, is_lost) = Retire::decode_request(input)?;
                 node.retire(disk, is_lost).await?;
                 Ok(Retire::encode_response(&()))
             }
-            Some(Kind::Holds) => Ok(Holds::encode_response(&node.holds(Holds::decode_request(input)?))),
+            Some(Kind::HasMember) => Ok(HasMember::encode_response(&node.has_member(HasMember::decode_request(input)?))),
             Some(Kind::Settled) => {
                 let ClusterVersion(version) = Settled::decode_request(input)?;
-                Ok(Settled::encode_response(&node.settled(version)))
+                Ok(Settled::encode_response(&node.known_and_settled_groups(version)))
             }
             Some(Kind::ReportPressure) => {
                 let (disk, pressure) = ReportPressure::decode_request(input)?;
@@ -100,7 +100,7 @@ async fn pass_to_group(node: &Arc<Node>, kind: u16, mut input: PayloadReader) ->
     // A call from another replica starts the local one, even if this broker does not think that the group is placed here.
     let is_from_replica = kind < Propose::KIND;
     let replica = if is_from_replica {
-        Some(node.replica(to.group).await?)
+        Some(node.get_or_start_replica(to.group).await?)
     } else {
         node.local_group(to.group).await?
     };

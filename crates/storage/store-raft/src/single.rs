@@ -18,31 +18,31 @@ use crate::{
 };
 
 /// The name prefix under which the metadata group marks the groups that have been given up.
-pub(crate) const GIVEN_UP: &str = "given-up/";
+pub(crate) const GIVEN_UP_PREFIX: &str = "given-up/";
 
-fn given_up(id: u32) -> ValueName {
-    ValueName::Blob(format!("{GIVEN_UP}{id}").into())
+fn given_up_marker(id: u32) -> ValueName {
+    ValueName::Blob(format!("{GIVEN_UP_PREFIX}{id}").into())
 }
 
 impl Node {
     /// Returns the disk of a single-replica group. A group that has never been used is assigned one.
-    pub(crate) async fn holder(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<u64, Failure> {
-        let known = self.holders.lock().get(&id).copied();
+    pub(crate) async fn single_replica_disk(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<u64, Failure> {
+        let known = self.single_replica_disks.lock().get(&id).copied();
         if let Some(disk) = known {
             return Ok(disk);
         }
         let disk = Box::pin(self.founders(cluster, id)).await?.into_keys().next();
         let disk = disk.ok_or_else(|| indeterminate(format!("shard {id} has no founder")))?;
-        self.holders.lock().insert(id, disk);
+        self.single_replica_disks.lock().insert(id, disk);
         Ok(disk)
     }
 
     /// Returns the id and disk of each single-replica group that is not given up, according to this broker's replica of the metadata.
-    async fn singles(self: &Arc<Self>, cluster: &Cluster) -> Result<Vec<(u32, u64)>, Failure> {
+    async fn single_replica_groups(self: &Arc<Self>, cluster: &Cluster) -> Result<Vec<(u32, u64)>, Failure> {
         let mut singles = Vec::new();
-        for shard in self.founded() {
+        for shard in self.founded_shards() {
             if shard.is_single() && !self.is_given_up(shard.0) {
-                singles.push((shard.0, self.holder(cluster, shard.0).await?));
+                singles.push((shard.0, self.single_replica_disk(cluster, shard.0).await?));
             }
         }
         Ok(singles)
@@ -50,14 +50,14 @@ impl Node {
 
     /// Returns the single-replica groups on `disk` that are not given up. It uses a read barrier, so even groups that were just founded are
     /// included.
-    pub(crate) async fn singles_on(
+    pub(crate) async fn single_replica_groups_on(
         self: &Arc<Self>,
         cluster: &Cluster,
         disk: u64,
     ) -> Result<Vec<u32>, Failure> {
-        let zero = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
-        zero.ensure_linearizable().await?;
-        let singles = self.singles(cluster).await?;
+        let metadata = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
+        metadata.ensure_linearizable().await?;
+        let singles = self.single_replica_groups(cluster).await?;
         Ok(singles.into_iter().filter(|(_, holder)| *holder == disk).map(|(id, _)| id).collect())
     }
 
@@ -65,12 +65,12 @@ impl Node {
     /// the metadata group.
     pub(crate) async fn give_up_orphans(
         self: &Arc<Self>,
-        zero: &Group,
+        metadata: &Group,
         cluster: &Cluster,
     ) -> Result<(), Failure> {
-        for (id, disk) in self.singles(cluster).await? {
+        for (id, disk) in self.single_replica_groups(cluster).await? {
             // Read the membership after the founders, because a founder's disk joined before the founders were written.
-            if zero.applied_membership().is_some_and(|(_, nodes)| !nodes.contains_key(&disk)) {
+            if metadata.applied_membership().is_some_and(|(_, nodes)| !nodes.contains_key(&disk)) {
                 self.give_up(id).await?;
             }
         }
@@ -78,12 +78,12 @@ impl Node {
     }
 
     fn is_given_up(&self, id: u32) -> bool {
-        self.running(ShardId::CLUSTER.0).is_some_and(|zero| zero.find(&given_up(id)).is_some())
+        self.running_group(ShardId::CLUSTER.0).is_some_and(|metadata| metadata.find(&given_up_marker(id)).is_some())
     }
 
     /// Records in the metadata group that a group is no longer needed.
     pub(crate) async fn give_up(self: &Arc<Self>, id: u32) -> Result<(), Failure> {
-        let command = Command::Put { name: given_up(id), value: vec![Bytes::from_static(&[1])] };
+        let command = Command::Put { name: given_up_marker(id), value: vec![Bytes::from_static(&[1])] };
         self.route(ShardId::CLUSTER.0).await?.propose(command).await.map(drop)
     }
 }
@@ -104,7 +104,7 @@ impl Replicas {
     /// Returns whether a broker's disk is leaving, and no other disk has replaced it.
     pub fn is_leaving(&self, broker: BrokerId) -> bool {
         // Use the applied membership, because the cached cluster may lack a disk whose broker has already registered.
-        let applied = self.node.running(ShardId::CLUSTER.0).and_then(|zero| zero.applied_membership());
+        let applied = self.node.running_group(ShardId::CLUSTER.0).and_then(|metadata| metadata.applied_membership());
         let Some((_, nodes)) = applied else { return false };
         let disks = || nodes.values().filter(|info| info.broker == broker);
         disks().next().is_some() && disks().all(|info| info.is_leaving)

@@ -17,7 +17,7 @@ use crate::{
     error::{ReplicaError, SnapshotError},
     group::Group,
     node::Node,
-    pieces::{Piece, Place, Stored},
+    pieces::{Piece, Location, StoredValue},
     repair::NoIntactCopy,
     rpc::{FetchValues, PART_BYTES, SnapshotRequest},
     state::State,
@@ -25,23 +25,23 @@ use crate::{
 };
 
 /// The most values that are fetched in one batch. Only values of up to `SMALL_VALUE_BYTES_MAX` are batched.
-const FETCHED_AT_ONCE: usize = 1000;
-const SMALL_BYTES: u64 = 1 << 20;
+const FETCH_BATCH_VALUES_MAX: usize = 1000;
+const SMALL_VALUE_BYTES_MAX: u64 = 1 << 20;
 /// How long a replica waits for an intact copy of a value. The wait is bounded because the group may lack a quorum meanwhile.
 const INTACT_COPY_WAIT: Duration = Duration::from_secs(15);
 
 impl Group {
     /// Handles InstallSnapshot: fetches the missing values, and then installs the snapshot in Raft.
-    pub(crate) async fn install(
+    pub(crate) async fn install_snapshot(
         &self,
         node: &Node,
         request: SnapshotRequest,
     ) -> Result<SnapshotResponse<Types>, ReplicaError> {
         let SnapshotRequest { vote, meta, manifest } = request;
-        let _turn = self.staged.turn.try_lock().map_err(|_| SnapshotError::InProgress)?;
+        let _guard = self.staged.install_lock.try_lock().map_err(|_| SnapshotError::InProgress)?;
         let last = meta.last_log_id.map(|last| last.index());
-        self.staged.last.store(last.unwrap_or_default(), Ordering::Relaxed);
-        let is_missing = |(name, bytes): &&(ValueName, u64)| self.known(name, *bytes).is_none();
+        self.staged.last_index.store(last.unwrap_or_default(), Ordering::Relaxed);
+        let is_missing = |(name, bytes): &&(ValueName, u64)| self.find_current_or_staged(name, *bytes).is_none();
         let missing: Vec<_> = manifest.iter().filter(is_missing).collect();
         tracing::info!(
             shard = self.id,
@@ -55,7 +55,7 @@ impl Group {
         let (indexed, others) = missing.into_iter().partition(|(name, _)| node.index_name(name).is_some());
         self.fetch_all(node, &mut sources, others).await?;
         self.fetch_all(node, &mut sources, indexed).await?;
-        *self.staged.awaited.lock() = None;
+        *self.staged.awaited_value.lock() = None;
         let state = self.assemble(&manifest).await?;
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
         let response = installed.map_err(ReplicaError::raft)?;
@@ -69,16 +69,16 @@ impl Group {
     }
 
     /// Returns a value of the expected size that this replica already has or has staged.
-    fn known(&self, name: &ValueName, bytes: u64) -> Option<Stored> {
-        let is_whole = |stored: &Stored| stored.bytes() == bytes;
-        self.find(name).filter(is_whole).or_else(|| self.staged.find(name).filter(is_whole))
+    fn find_current_or_staged(&self, name: &ValueName, bytes: u64) -> Option<StoredValue> {
+        let has_expected_size = |stored: &StoredValue| stored.bytes() == bytes;
+        self.find(name).filter(has_expected_size).or_else(|| self.staged.find(name).filter(has_expected_size))
     }
 
     /// Builds the state that a snapshot's manifest describes, from the current and staged values.
     async fn assemble(&self, manifest: &[(ValueName, u64)]) -> Result<State, ReplicaError> {
-        let _places = self.machine.disk.deleting.read().await;
+        let _deletion_guard = self.machine.storage.deletion_lock.read().await;
         let known = |(name, bytes): &(ValueName, u64)| {
-            let stored = self.known(name, *bytes).ok_or(SnapshotError::ValueGone)?;
+            let stored = self.find_current_or_staged(name, *bytes).ok_or(SnapshotError::ValueGone)?;
             Ok((name.clone(), stored))
         };
         let state = State { values: manifest.iter().map(known).collect::<Result<_, SnapshotError>>()? };
@@ -104,20 +104,20 @@ impl Group {
                 return Err(SnapshotError::DiskFull.into());
             }
             missing_bytes -= bytes;
-            if *bytes > SMALL_BYTES {
-                let _permit = node.large_values.acquire().await;
-                let mut value = self.fetch(node, sources, name, *bytes).await?;
+            if *bytes > SMALL_VALUE_BYTES_MAX {
+                let _permit = node.large_value_permits.acquire().await;
+                let mut value = self.fetch_best_copy(node, sources, name, *bytes).await?;
                 if planted(Bug::LoseTail) {
                     let mut changed = value.to_vec();
                     changed[value.len() - value.len() / 4..].fill(0);
                     value = changed.into();
                 }
-                self.store(node, &value, vec![(name.clone(), 0, *bytes)]).await?;
+                self.stage_file(node, &value, vec![(name.clone(), 0, *bytes)]).await?;
                 continue;
             }
             small.push((name.clone(), *bytes));
             small_bytes += bytes;
-            if small_bytes > PART_BYTES || small.len() >= FETCHED_AT_ONCE {
+            if small_bytes > PART_BYTES || small.len() >= FETCH_BATCH_VALUES_MAX {
                 self.fetch_small(node, sources, std::mem::take(&mut small)).await?;
                 small_bytes = 0;
             }
@@ -151,7 +151,7 @@ impl Group {
             let mut value = match batch.next() {
                 Some(value) if value.len() as u64 != bytes => return Err(SnapshotError::SizeMismatch.into()),
                 Some(value) if self.is_intact(node, &name, &value).await => value,
-                _ => self.fetch(node, sources, &name, bytes).await?,
+                _ => self.fetch_best_copy(node, sources, &name, bytes).await?,
             };
             if planted(Bug::LoseTail) {
                 value.truncate(value.len() / 2);
@@ -159,31 +159,31 @@ impl Group {
             copied.push((name, gathered.len() as u64, value.len() as u64));
             gathered.extend_from_slice(&value);
         }
-        self.store(node, &gathered, copied).await
+        self.stage_file(node, &gathered, copied).await
     }
 
     /// Returns the best available copy of a value, or zeros if no replica can read it. Waiting forever would leave the group one replica
     /// short. A later read or scrub repairs the value once a disk with an intact copy is back. Sources that stay unresponsive for too long
     /// are removed from `sources`.
-    async fn fetch(
+    async fn fetch_best_copy(
         &self,
         node: &Node,
         sources: &mut Vec<u64>,
         name: &ValueName,
         bytes: u64,
     ) -> Result<Bytes, ReplicaError> {
-        let NoIntactCopy { damaged, silent, error } =
+        let NoIntactCopy { damaged, unresponsive, error } =
             match self.fetch_intact(node, sources, name, bytes).await {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
             };
-        let may_improve = damaged.is_none() || !silent.is_empty();
-        if silent.contains(&sources[0])
+        let may_improve = damaged.is_none() || !unresponsive.is_empty();
+        if unresponsive.contains(&sources[0])
             || may_improve && self.staged.await_value(name, node.env.clock.monotonic()) < INTACT_COPY_WAIT
         {
             return Err(error);
         }
-        sources.retain(|disk| !silent.contains(disk));
+        sources.retain(|disk| !unresponsive.contains(disk));
         tracing::error!(
             shard = self.id,
             ?name,
@@ -193,18 +193,18 @@ impl Group {
     }
 
     /// Writes `file` as a value file, and stages the `values` in it, each given by name, offset and length.
-    async fn store(
+    async fn stage_file(
         &self,
         node: &Node,
         file: &[u8],
         values: Vec<(ValueName, u64, u64)>,
     ) -> Result<(), ReplicaError> {
-        let _places = self.machine.disk.deleting.read().await;
-        let number = self.machine.disk.files.put(file).await?;
+        let _deletion_guard = self.machine.storage.deletion_lock.read().await;
+        let number = self.machine.storage.files.put(file).await?;
         (node.settings.on_copied)(file.len() as u64);
         let stored =
-            |(name, at, bytes)| (name, Stored::new([Piece { place: Place::File { number, at }, bytes }]));
-        self.staged.keep(values.into_iter().map(stored));
+            |(name, offset, bytes)| (name, StoredValue::new([Piece { location: Location::File { number, offset }, bytes }]));
+        self.staged.add_values(values.into_iter().map(stored));
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use klamm_store::Value;
 
 use crate::{
     command::{Command, Outcome, Part, ValueName},
-    pieces::{Piece, Place, Stored},
+    pieces::{Piece, Location, StoredValue},
     values::Values,
 };
 
@@ -21,11 +21,11 @@ pub(crate) struct State {
 
 impl State {
     /// Applies a command. `location` is where the value of a put is stored.
-    pub(crate) fn apply(&mut self, command: &Command, place: Place) -> Outcome {
+    pub(crate) fn apply(&mut self, command: &Command, location: Location) -> Outcome {
         let (name, stored) = match command {
             Command::Put { name, value } => {
                 let bytes = value.iter().map(|piece| piece.len() as u64).sum();
-                (name, Some(Stored::new([Piece { place, bytes }])))
+                (name, Some(StoredValue::new([Piece { location, bytes }])))
             }
             Command::Compose { name, parts } => (name, self.compose(parts)),
             Command::Delete { names } => {
@@ -41,26 +41,26 @@ impl State {
         Outcome::Done
     }
 
-    fn compose(&self, parts: &[Part]) -> Option<Stored> {
+    fn compose(&self, parts: &[Part]) -> Option<StoredValue> {
         let (mut pieces, mut indirect) = (Vec::new(), Vec::new());
         for part in parts {
-            let found = self.values.get(&part.of)?.slice(part.at..part.at + part.bytes);
+            let found = self.values.get(&part.value_name)?.slice(part.offset..part.offset + part.bytes);
             if found.bytes() != part.bytes {
                 return None;
             }
             pieces.extend_from_slice(found.pieces());
             indirect.extend_from_slice(found.indirect());
         }
-        Some(Stored::with_indirect(pieces, indirect))
+        Some(StoredValue::with_indirect(pieces, indirect))
     }
 
     /// Returns the first slot of the shared log that the values need.
-    pub(crate) fn needs(&self) -> Option<Slot> {
+    pub(crate) fn first_needed_slot(&self) -> Option<Slot> {
         self.values.usage().log.first()
     }
 
     /// Encodes the state in one or more parts of about `bytes_max` bytes each.
-    pub(crate) fn parts(&self, bytes_max: usize) -> Vec<Value> {
+    pub(crate) fn encode_parts(&self, bytes_max: usize) -> Vec<Value> {
         let (mut parts, mut values, mut count) = (Vec::new(), PayloadWriter::default(), 0);
         let part = |count: u32, values: PayloadWriter| {
             let mut out = PayloadWriter::default();
@@ -84,7 +84,7 @@ impl State {
     pub(crate) fn read_part(&mut self, input: &mut PayloadReader) -> Result<(), Corrupt> {
         for _ in 0..input.count(9)? {
             let name = ValueName::decode(input)?;
-            self.values.insert(name, Stored::decode(input)?);
+            self.values.insert(name, StoredValue::decode(input)?);
         }
         Ok(())
     }
@@ -100,36 +100,36 @@ mod tests {
         ValueName::Blob(name.into())
     }
 
-    fn log(slot: u64, at: u64, bytes: u64) -> Piece {
-        Piece { place: Place::Log { slot: Slot(slot), at }, bytes }
+    fn log(slot: u64, offset: u64, bytes: u64) -> Piece {
+        Piece { location: Location::Log { slot: Slot(slot), offset }, bytes }
     }
 
     #[test]
-    fn values_are_composed_of_others_and_outlive_them() {
+    fn composed_value_outlives_its_sources() {
         let mut state = State::default();
         let put = |name, text: &'static str| Command::Put { name: blob(name), value: vec![text.into()] };
-        let place = |slot| Place::Log { slot: Slot(slot), at: 100 };
-        assert_eq!(state.apply(&put("a", "0123456789"), place(1)), Outcome::Done);
-        assert_eq!(state.apply(&put("a", "other"), place(2)), Outcome::Exists);
-        assert_eq!(state.apply(&put("b", "abcdef"), place(3)), Outcome::Done);
-        let part = |of, at, bytes| Part { of: blob(of), at, bytes };
+        let location = |slot| Location::Log { slot: Slot(slot), offset: 100 };
+        assert_eq!(state.apply(&put("a", "0123456789"), location(1)), Outcome::Done);
+        assert_eq!(state.apply(&put("a", "other"), location(2)), Outcome::Exists);
+        assert_eq!(state.apply(&put("b", "abcdef"), location(3)), Outcome::Done);
+        let part = |source, offset, bytes| Part { value_name: blob(source), offset, bytes };
         let compose = |parts| Command::Compose { name: blob("c"), parts };
-        assert_eq!(state.apply(&compose(vec![part("a", 8, 3)]), place(4)), Outcome::Missing);
-        assert_eq!(state.apply(&compose(vec![part("x", 0, 1)]), place(4)), Outcome::Missing);
+        assert_eq!(state.apply(&compose(vec![part("a", 8, 3)]), location(4)), Outcome::Missing);
+        assert_eq!(state.apply(&compose(vec![part("x", 0, 1)]), location(4)), Outcome::Missing);
         let parts = vec![part("a", 2, 3), part("a", 5, 1), part("b", 0, 6)];
-        assert_eq!(state.apply(&compose(parts), place(4)), Outcome::Done);
+        assert_eq!(state.apply(&compose(parts), location(4)), Outcome::Done);
         assert_eq!(
-            state.apply(&Command::Delete { names: vec![blob("a"), blob("x")] }, place(5)),
+            state.apply(&Command::Delete { names: vec![blob("a"), blob("x")] }, location(5)),
             Outcome::Done
         );
         let composed = &state.values[&blob("c")];
         assert_eq!(composed.pieces(), [log(1, 102, 4), log(3, 100, 6)], "what lies together is one piece");
         assert_eq!(composed.slice(3..6).pieces(), [log(1, 105, 1), log(3, 100, 2)]);
         assert_eq!(composed.slice(8..99).pieces(), [log(3, 104, 2)]);
-        assert_eq!((composed.slice(10..99).bytes(), state.needs()), (0, Some(Slot(1))));
+        assert_eq!((composed.slice(10..99).bytes(), state.first_needed_slot()), (0, Some(Slot(1))));
 
         for (bytes_max, parts) in [(usize::MAX, 1), (1, 2)] {
-            let (encoded, mut decoded) = (state.parts(bytes_max), State::default());
+            let (encoded, mut decoded) = (state.encode_parts(bytes_max), State::default());
             assert_eq!(encoded.len(), parts);
             for part in encoded {
                 let mut input = PayloadReader::new(flatten(part));

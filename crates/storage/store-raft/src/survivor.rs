@@ -20,22 +20,22 @@ use klamm_store::{
 };
 
 use crate::{
-    Seated,
+    ClusterDisk,
     cluster::{self, Cluster, Identity},
     command::ValueName,
-    files::Files,
-    founding::FOUNDERS,
+    files::ValueFiles,
+    founding::FOUNDERS_PREFIX,
     group_log::{
-        Index,
-        forced::{LogFiles, Replayed, snapshot_records, value_record},
-        group_of,
+        GroupIndex,
+        forced::{LogFiles, ReplayedGroup, snapshot_records, value_record},
+        split_group_id,
     },
     piece_table::PieceTables,
-    pieces::Place,
-    placement::{NodeInfo, Nodes, encode_nodes, place},
-    single::GIVEN_UP,
+    pieces::Location,
+    placement::{NodeInfo, Nodes, encode_nodes, place_replicas},
+    single::GIVEN_UP_PREFIX,
     state::State,
-    wire::bytes,
+    wire::to_bytes,
 };
 
 /// The gap between the old logs' last indexes and the new logs' first. Given two clusters, an empty broker joins the one whose membership
@@ -44,7 +44,7 @@ const INDEX_MARGIN: u64 = 1 << 32;
 
 /// The Raft logs of all groups on a disk, which are rebuilt by replaying its shared log.
 #[derive(Debug, Default)]
-pub struct RaftLogs(BTreeMap<u32, Index>);
+pub struct RaftLogs(BTreeMap<u32, GroupIndex>);
 
 impl RaftLogs {
     /// Replays the payload of the shared log's next entry of the kind `Records`.
@@ -52,7 +52,7 @@ impl RaftLogs {
     /// # Errors
     /// If this release can't decode it.
     pub fn replay(&mut self, slot: Slot, payload: Bytes) -> Result<(), Corrupt> {
-        let (group, record) = group_of(payload)?;
+        let (group, record) = split_group_id(payload)?;
         self.0.entry(group).or_default().replay(slot, record)
     }
 }
@@ -62,13 +62,13 @@ pub struct Survivor {
     disk: u64,
     info: NodeInfo,
     cluster: Cluster,
-    groups: BTreeMap<u32, Replayed>,
+    groups: BTreeMap<u32, ReplayedGroup>,
     log: Arc<dyn LogFiles>,
-    files: Arc<Files>,
+    files: Arc<ValueFiles>,
 }
 
 /// The data to write so that a surviving disk becomes a cluster of its own.
-pub struct Forced {
+pub struct RecoveryWrites {
     /// The payloads of the entries to append to the shared log.
     pub records: Vec<Value>,
     /// The new contents of the file [`Survivor::IDENTITY`].
@@ -77,7 +77,7 @@ pub struct Forced {
 
 impl Survivor {
     /// The name of the file in the replicas' directory that identifies the disk and its cluster.
-    pub const IDENTITY: &'static str = cluster::FILE;
+    pub const IDENTITY: &'static str = cluster::IDENTITY_FILE;
 
     /// Reads the replicas in a directory.
     ///
@@ -94,7 +94,7 @@ impl Survivor {
         for (id, index) in &logs.0 {
             groups.insert(*id, index.apply_all(&*log).await?);
         }
-        let files = Arc::new(Files::unchanged(env, &folder.join("values")));
+        let files = Arc::new(ValueFiles::open_read_only(env, &folder.join("values")));
         Ok(Self { disk: identity.disk, info, cluster, groups, log, files })
     }
 
@@ -110,17 +110,17 @@ impl Survivor {
     }
 
     /// Returns the cluster's other disks, sorted by broker id.
-    pub fn others(&self) -> Vec<Seated> {
+    pub fn other_disks(&self) -> Vec<ClusterDisk> {
         let others = self.nodes().into_iter().filter(|(disk, _)| *disk != self.disk);
         let mut others: Vec<_> =
-            others.map(|(disk, info)| Seated { broker: info.broker, disk, address: info.address }).collect();
+            others.map(|(disk, info)| ClusterDisk { broker: info.broker, disk, address: info.address }).collect();
         others.sort_by_key(|other| other.broker);
         others
     }
 
     /// Returns the other brokers that should have a replica of a shard.
     pub fn placement(&self, shard: ShardId) -> BTreeSet<BrokerId> {
-        let disks = place(&self.cluster.nodes, shard.0).into_iter().filter(|disk| *disk != self.disk);
+        let disks = place_replicas(&self.cluster.nodes, shard.0).into_iter().filter(|disk| *disk != self.disk);
         disks.map(|disk| self.cluster.nodes[&disk].broker).collect()
     }
 
@@ -142,7 +142,7 @@ impl Survivor {
 
     /// Builds the writes that make this disk the only member of all groups, and that append `journals` to their shards. A shard that has no
     /// replica here gets one. The first record must go to the slot `first` of the shared log.
-    pub fn force(mut self, env: &Env, first: Slot, journals: &BTreeMap<ShardId, Vec<Entry>>) -> Forced {
+    pub fn force(mut self, env: &Env, first: Slot, journals: &BTreeMap<ShardId, Vec<Entry>>) -> RecoveryWrites {
         let (disk, info) = (env.entropy.u64().max(1), NodeInfo { is_leaving: false, ..self.info.clone() });
         let nodes = Nodes::from([(disk, info.clone())]);
         let mut superseded = self.nodes();
@@ -160,14 +160,14 @@ impl Survivor {
         // Rewrite each group's founders. Without them, a joining broker would bootstrap the group again. With the old ones, a new group
         // would never start.
         for id in self.groups.keys().filter(|id| **id != 0) {
-            let name = ValueName::Blob(format!("{FOUNDERS}{id}").into());
-            values.push((0, name, vec![bytes(|out| encode_nodes(out, &nodes))]));
+            let name = ValueName::Blob(format!("{FOUNDERS_PREFIX}{id}").into());
+            values.push((0, name, vec![to_bytes(|out| encode_nodes(out, &nodes))]));
         }
-        let zero = self.groups.entry(0).or_default();
+        let metadata = self.groups.entry(0).or_default();
         // Drop the given-up marks too, or the controller would discard shards that this disk now has.
-        let is_stale = |name: &str| name.starts_with(FOUNDERS) || name.starts_with(GIVEN_UP);
-        zero.state.values.retain(|name, _| !matches!(name, ValueName::Blob(name) if is_stale(name)));
-        let version = zero.index + INDEX_MARGIN;
+        let is_stale = |name: &str| name.starts_with(FOUNDERS_PREFIX) || name.starts_with(GIVEN_UP_PREFIX);
+        metadata.state.values.retain(|name, _| !matches!(name, ValueName::Blob(name) if is_stale(name)));
+        let version = metadata.index + INDEX_MARGIN;
 
         let mut records = Vec::new();
         for (id, name, value) in values {
@@ -176,12 +176,12 @@ impl Survivor {
             records.push(record);
         }
         for (id, group) in &self.groups {
-            let at = (group.term + 1, group.index + INDEX_MARGIN);
-            records.extend(snapshot_records(*id, &group.state, at, (disk, &info)));
+            let term_and_index = (group.term + 1, group.index + INDEX_MARGIN);
+            records.extend(snapshot_records(*id, &group.state, term_and_index, (disk, &info)));
         }
         let cluster = Cluster { id: env.entropy.bytes16(), founders: superseded, nodes, version };
-        let identity = Identity { disk, cluster: Some(cluster), seen: BTreeMap::new() };
-        Forced { records, identity: identity.encode() }
+        let identity = Identity { disk, cluster: Some(cluster), peer_durable_slots: BTreeMap::new() };
+        RecoveryWrites { records, identity: identity.encode() }
     }
 }
 
@@ -189,7 +189,7 @@ impl Survivor {
 pub struct LocalReplica {
     state: State,
     log: Arc<dyn LogFiles>,
-    files: Arc<Files>,
+    files: Arc<ValueFiles>,
 }
 
 impl LocalReplica {
@@ -206,11 +206,11 @@ impl LocalReplica {
         let mut value = Value::new();
         let tables = PieceTables::default();
         for piece in tables.resolve(&self.files, stored.pieces()).await? {
-            value.push(match piece.place {
-                Place::Log { slot, at } => self.log.payload(slot, at, piece.bytes).await?,
-                Place::Kept { file, at } => self.log.file(file, at, piece.bytes).await?,
-                Place::File { number, at } => self.files.read(number, at..at + piece.bytes).await?,
-                Place::Table { .. } => return Err(io::Error::other("a piece table points into another one")),
+            value.push(match piece.location {
+                Location::Log { slot, offset } => self.log.payload(slot, offset, piece.bytes).await?,
+                Location::Kept { file, offset } => self.log.file(file, offset, piece.bytes).await?,
+                Location::File { number, offset } => self.files.read(number, offset..offset + piece.bytes).await?,
+                Location::Table { .. } => return Err(io::Error::other("a piece table points into another one")),
             });
         }
         if value_bytes(&value) as u64 != stored.bytes() {

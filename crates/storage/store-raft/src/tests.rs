@@ -20,10 +20,10 @@ use tokio::{sync::Semaphore, time::timeout};
 
 use crate::{
     LOG_SHARD,
-    files::Files,
-    group_log::{GroupLog, Index, group_of},
+    files::ValueFiles,
+    group_log::{GroupLog, GroupIndex, split_group_id},
     log::{LogError, SharedLog, claim},
-    machine::{Disk, Machine},
+    machine::{ValueStorage, Machine},
     state::State,
     types::{Entry, LogId, SnapshotMeta, Types, Vote},
 };
@@ -31,7 +31,7 @@ use crate::{
 const FILE_BYTES: u64 = 1 << 20;
 
 async fn log(folder: &Path) -> Opened {
-    let fatal = Arc::new(|why| panic!("{why}"));
+    let fatal = Arc::new(|reason| panic!("{reason}"));
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
     let opened = FileStore::open(Env::os().disk, &folder.join("log"), LOG_SHARD, options, fatal).await;
     opened.expect("the log opens")
@@ -46,7 +46,7 @@ impl StoreBuilder<Types, GroupLog, Machine, (TempDir, Arc<FileStore>)> for Build
         let claim = claim(LOG_SHARD, 1, [1; 16], 0);
         let shared = SharedLog::open(opened.store, claim, FILE_BYTES, |_, _| Ok(())).await;
         let shared = Arc::new(shared.expect("it opens"));
-        let files = Files::open(&Env::os(), &folder.path().join("values")).await.expect("it opens");
+        let files = ValueFiles::open(&Env::os(), &folder.path().join("values")).await.expect("it opens");
         let group = GroupLog {
             group: 1,
             disk: 1,
@@ -54,12 +54,12 @@ impl StoreBuilder<Types, GroupLog, Machine, (TempDir, Arc<FileStore>)> for Build
             index: Arc::default(),
             saving: Arc::default(),
         };
-        let disk = Disk {
+        let disk = ValueStorage {
             log: shared,
             files,
             tables: Arc::default(),
-            leaving: Arc::default(),
-            deleting: Arc::default(),
+            relocation: Arc::default(),
+            deletion_lock: Arc::default(),
         };
         let machine = Machine::new(group.clone(), disk);
         Ok(((folder, opened.files), group, machine))
@@ -70,11 +70,11 @@ impl StoreBuilder<Types, GroupLog, Machine, (TempDir, Arc<FileStore>)> for Build
 async fn group(
     folder: &Path,
     start: u8,
-    over: impl FnOnce(Arc<dyn Journal>) -> Arc<dyn Journal>,
+    wrap: impl FnOnce(Arc<dyn Journal>) -> Arc<dyn Journal>,
 ) -> (Arc<FileStore>, GroupLog) {
-    let (Opened { store, files, .. }, index) = (log(folder).await, Arc::new(Mutex::new(Index::default())));
-    let store = ShardStore { journal: over(Arc::clone(&store.journal)), ..store };
-    let replay = |slot, record| group_of(record).and_then(|(_, record)| index.lock().replay(slot, record));
+    let (Opened { store, files, .. }, index) = (log(folder).await, Arc::new(Mutex::new(GroupIndex::default())));
+    let store = ShardStore { journal: wrap(Arc::clone(&store.journal)), ..store };
+    let replay = |slot, record| split_group_id(record).and_then(|(_, record)| index.lock().replay(slot, record));
     let log = SharedLog::open(store, claim(LOG_SHARD, 1, [start; 16], 0), FILE_BYTES, replay).await;
     let log = Arc::new(log.expect("it opens"));
     (files, GroupLog { group: 1, disk: 1, log, index, saving: Arc::default() })
@@ -87,17 +87,17 @@ fn log_id(term: u64, index: u64) -> Option<LogId> {
 #[tokio::test]
 async fn an_older_snapshot_does_not_replace_a_newer_one() {
     let (folder, state) = (TempDir::fast(), Arc::new(State::default()));
-    let kept = |group: &GroupLog| group.index.lock().saved.as_ref().and_then(|saved| saved.meta.last_log_id);
+    let saved_log_id = |group: &GroupLog| group.index.lock().saved_snapshot.as_ref().and_then(|saved| saved.meta.last_log_id);
     let (files, log) = group(folder.path(), 1, |journal| journal).await;
     for last_log_id in [log_id(3, 195), log_id(1, 129)] {
         let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };
         log.save(meta, Arc::clone(&state)).await.expect("it is written");
-        assert_eq!(kept(&log), log_id(3, 195));
+        assert_eq!(saved_log_id(&log), log_id(3, 195));
     }
     drop(log);
     files.close().await;
     let (_files, log) = group(folder.path(), 2, |journal| journal).await;
-    assert_eq!(kept(&log), log_id(3, 195));
+    assert_eq!(saved_log_id(&log), log_id(3, 195));
 }
 
 /// The advice to replace the disk is given only for errors that count as damage.
@@ -112,7 +112,7 @@ async fn damage_is_recognized_by_the_type_of_the_error() {
 }
 
 #[tokio::test]
-async fn what_was_truncated_does_not_come_back() {
+async fn truncated_entries_stay_gone_after_a_restart() {
     let folder = TempDir::fast();
     let (files, mut log) = group(folder.path(), 1, |journal| journal).await;
     let entry = |index| Entry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Blank };
@@ -127,22 +127,22 @@ async fn what_was_truncated_does_not_come_back() {
 
 /// A deleted replica keeps its vote. It stays blank, and so must not vote, until it has received entries again.
 #[tokio::test]
-async fn a_replica_that_was_given_up_judges_nobody() {
+async fn deleted_replica_stays_blank_until_it_gets_entries() {
     let folder = TempDir::fast();
     let (files, mut log) = group(folder.path(), 1, |journal| journal).await;
     let entry = |index| Entry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Blank };
     log.append((0..5).map(entry), IOFlushed::noop()).await.expect("it is written");
     assert!(!log.index.lock().is_blank);
-    log.forget().await.expect("it is written");
+    log.delete_replica().await.expect("it is written");
     log.save_vote(&Vote::new(2, 1)).await.expect("it is written");
     let late = SnapshotMeta { last_log_id: Some(entry(2).log_id), ..SnapshotMeta::default() };
     log.save(late, Arc::default()).await.expect("it is dropped");
     assert!(log.index.lock().is_blank, "a snapshot from before does not bring it back");
     // Simulate a restart of the replica.
     log.saving = Arc::default();
-    let (slot, empty) = (log.index.lock().needs(), Arc::default());
+    let (slot, empty) = (log.index.lock().first_needed_slot(), Arc::default());
     log.save(SnapshotMeta::default(), empty).await.expect("it is written");
-    assert!(log.index.lock().needs() > slot, "the shared log can be trimmed");
+    assert!(log.index.lock().first_needed_slot() > slot, "the shared log can be trimmed");
     assert!(log.index.lock().is_blank, "a snapshot of nothing gives it nothing");
     drop(log);
     files.close().await;
@@ -151,7 +151,7 @@ async fn a_replica_that_was_given_up_judges_nobody() {
     log.append([entry(5)], IOFlushed::noop()).await.expect("it is written");
     log.save_vote(&Vote::new(3, 1)).await.expect("it is written, and so is all before");
     assert!(!log.index.lock().is_blank);
-    assert_eq!(log.index.lock().forgotten_end, Some(entry(4).log_id));
+    assert_eq!(log.index.lock().last_log_id_before_deletion, Some(entry(4).log_id));
     drop(log);
     files.close().await;
     let (_files, log) = group(folder.path(), 3, |journal| journal).await;
@@ -159,10 +159,10 @@ async fn a_replica_that_was_given_up_judges_nobody() {
 }
 
 /// A journal that writes one entry for each permit of its semaphore.
-struct Held(Arc<dyn Journal>, Arc<Semaphore>);
+struct GatedJournal(Arc<dyn Journal>, Arc<Semaphore>);
 
 #[async_trait]
-impl Journal for Held {
+impl Journal for GatedJournal {
     async fn append(&self, entry: klamm_store::Entry, written: Written) -> Result<(), AppendError> {
         self.1.acquire().await.expect("it is open").forget();
         self.0.append(entry, written).await
@@ -189,17 +189,17 @@ impl Journal for Held {
 #[tokio::test]
 async fn a_vote_is_durable_before_it_is_given() {
     // The initial permit is for the entry that takes the log over.
-    let (folder, let_write) = (TempDir::fast(), Arc::new(Semaphore::new(1)));
-    let over = |journal| Arc::new(Held(journal, Arc::clone(&let_write))) as _;
-    let (_files, mut log) = group(folder.path(), 1, over).await;
+    let (folder, write_permits) = (TempDir::fast(), Arc::new(Semaphore::new(1)));
+    let wrap = |journal| Arc::new(GatedJournal(journal, Arc::clone(&write_permits))) as _;
+    let (_files, mut log) = group(folder.path(), 1, wrap).await;
     let vote = Vote::new(1, 1);
     let mut saved = pin!(log.save_vote(&vote));
     assert!(timeout(Duration::from_millis(50), &mut saved).await.is_err(), "it is on its way to the disk");
-    let_write.add_permits(1);
+    write_permits.add_permits(1);
     saved.await.expect("it is written");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_storage_keeps_rafts_contract() {
+async fn passes_the_openraft_storage_suite() {
     Suite::test_all(Builder).await.expect("it passes");
 }

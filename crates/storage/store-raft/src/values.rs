@@ -11,7 +11,7 @@ use klamm_model::Slot;
 
 use crate::{
     command::ValueName,
-    pieces::{Place, Stored},
+    pieces::{Location, StoredValue},
 };
 
 /// Counts of live bytes, keyed by the slot or file that holds them. A key with no bytes is removed.
@@ -48,7 +48,7 @@ impl<K: Ord + Copy> LiveBytes<K> {
         self.by_key.keys().next().copied()
     }
 
-    pub(crate) fn within(&self, keys: Range<K>) -> u64 {
+    pub(crate) fn bytes_in(&self, keys: Range<K>) -> u64 {
         self.by_key.range(keys).map(|(_, bytes)| *bytes).sum()
     }
 }
@@ -65,24 +65,24 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    fn add(&mut self, stored: &Stored) {
+    fn add(&mut self, stored: &StoredValue) {
         for piece in stored.references() {
-            match piece.place {
-                Place::Log { slot, .. } => self.log.add(slot, piece.bytes),
-                Place::Kept { file, .. } => self.kept.add(file, piece.bytes),
-                Place::File { number, .. } | Place::Table { number, .. } => {
+            match piece.location {
+                Location::Log { slot, .. } => self.log.add(slot, piece.bytes),
+                Location::Kept { file, .. } => self.kept.add(file, piece.bytes),
+                Location::File { number, .. } | Location::Table { number, .. } => {
                     self.files.add(number, piece.bytes)
                 }
             }
         }
     }
 
-    fn subtract(&mut self, stored: &Stored) {
+    fn subtract(&mut self, stored: &StoredValue) {
         for piece in stored.references() {
-            match piece.place {
-                Place::Log { slot, .. } => self.log.subtract(slot, piece.bytes),
-                Place::Kept { file, .. } => self.kept.subtract(file, piece.bytes),
-                Place::File { number, .. } | Place::Table { number, .. } => {
+            match piece.location {
+                Location::Log { slot, .. } => self.log.subtract(slot, piece.bytes),
+                Location::Kept { file, .. } => self.kept.subtract(file, piece.bytes),
+                Location::File { number, .. } | Location::Table { number, .. } => {
                     self.files.subtract(number, piece.bytes);
                 }
             }
@@ -93,7 +93,7 @@ impl Usage {
 /// Values by name. It dereferences to the map for reading; all changes go through its own methods.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Values {
-    map: BTreeMap<ValueName, Stored>,
+    map: BTreeMap<ValueName, StoredValue>,
     usage: Usage,
 }
 
@@ -103,7 +103,7 @@ impl Values {
     }
 
     /// Adds a value, or replaces the one of this name.
-    pub(crate) fn insert(&mut self, name: ValueName, stored: Stored) {
+    pub(crate) fn insert(&mut self, name: ValueName, stored: StoredValue) {
         self.usage.add(&stored);
         if let Some(replaced) = self.map.insert(name, stored) {
             self.usage.subtract(&replaced);
@@ -116,7 +116,7 @@ impl Values {
         }
     }
 
-    pub(crate) fn retain(&mut self, keep: impl Fn(&ValueName, &Stored) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(&ValueName, &StoredValue) -> bool) {
         for (_, removed) in self.map.extract_if(.., |name, stored| !keep(name, stored)) {
             self.usage.subtract(&removed);
         }
@@ -128,23 +128,23 @@ impl Values {
 }
 
 impl Deref for Values {
-    type Target = BTreeMap<ValueName, Stored>;
+    type Target = BTreeMap<ValueName, StoredValue>;
 
     fn deref(&self) -> &Self::Target {
         &self.map
     }
 }
 
-impl Extend<(ValueName, Stored)> for Values {
-    fn extend<I: IntoIterator<Item = (ValueName, Stored)>>(&mut self, values: I) {
+impl Extend<(ValueName, StoredValue)> for Values {
+    fn extend<I: IntoIterator<Item = (ValueName, StoredValue)>>(&mut self, values: I) {
         for (name, stored) in values {
             self.insert(name, stored);
         }
     }
 }
 
-impl FromIterator<(ValueName, Stored)> for Values {
-    fn from_iter<I: IntoIterator<Item = (ValueName, Stored)>>(values: I) -> Self {
+impl FromIterator<(ValueName, StoredValue)> for Values {
+    fn from_iter<I: IntoIterator<Item = (ValueName, StoredValue)>>(values: I) -> Self {
         let mut all = Self::default();
         all.extend(values);
         all
@@ -159,20 +159,20 @@ mod tests {
     #[test]
     fn live_bytes_follow_every_change() {
         let name = |name: &str| ValueName::Blob(name.into());
-        let log = |slot, bytes| Piece { place: Place::Log { slot: Slot(slot), at: 0 }, bytes };
-        let kept = |at, bytes| Piece { place: Place::Kept { file: Slot(1), at }, bytes };
-        let file = Piece { place: Place::File { number: 9, at: 0 }, bytes: 4 };
+        let log = |slot, bytes| Piece { location: Location::Log { slot: Slot(slot), offset: 0 }, bytes };
+        let kept = |offset, bytes| Piece { location: Location::Kept { file: Slot(1), offset }, bytes };
+        let file = Piece { location: Location::File { number: 9, offset: 0 }, bytes: 4 };
         let mut values = Values::default();
-        values.insert(name("a"), Stored::new([log(5, 10), log(7, 20), kept(0, 30)]));
-        values.insert(name("b"), Stored::new([log(7, 1), kept(100, 2), file]));
+        values.insert(name("a"), StoredValue::new([log(5, 10), log(7, 20), kept(0, 30)]));
+        values.insert(name("b"), StoredValue::new([log(7, 1), kept(100, 2), file]));
         let usage = values.usage();
-        assert_eq!((usage.log.first(), usage.log.within(Slot(6)..Slot(8))), (Some(Slot(5)), 21));
+        assert_eq!((usage.log.first(), usage.log.bytes_in(Slot(6)..Slot(8))), (Some(Slot(5)), 21));
         assert_eq!((usage.kept.total(), usage.files.first()), (32, Some(9)));
 
-        values.insert(name("a"), Stored::new([kept(0, 60)]));
+        values.insert(name("a"), StoredValue::new([kept(0, 60)]));
         assert_eq!((values.usage().log.first(), values.usage().kept.total()), (Some(Slot(7)), 62));
         values.retain(|other, _| *other == name("a"));
-        assert_eq!(values, Values::from_iter([(name("a"), Stored::new([kept(0, 60)]))]));
+        assert_eq!(values, Values::from_iter([(name("a"), StoredValue::new([kept(0, 60)]))]));
         values.remove(&name("a"));
         values.remove(&name("a"));
         assert_eq!(values, Values::default());

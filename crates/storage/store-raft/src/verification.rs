@@ -8,12 +8,12 @@ use std::{ops::Bound, sync::Arc, time::Duration};
 use crate::{
     error::ReplicaError,
     node::Node,
-    scrub::Scrubbed,
-    verification_progress::{Job, Verification},
+    scrub::ScrubOutcome,
+    verification_progress::{VerificationJob, Verification},
 };
 
 /// The duration of one step: a call starts no further value after this time.
-const STEP: Duration = Duration::from_secs(1);
+const STEP_DURATION: Duration = Duration::from_secs(1);
 /// A verification's progress is dropped if it gets no call for this long.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
@@ -21,15 +21,15 @@ impl Node {
     /// Handles [`Verify`](crate::rpc::Verify).
     pub(crate) async fn verify_step(self: &Arc<Self>, leaving: u64) -> Result<Verification, ReplicaError> {
         let (mut jobs, clock) = (self.verifications.lock().await, &self.env.clock);
-        let began = clock.monotonic();
-        jobs.retain(|_, job| began < job.called + IDLE_MAX);
+        let started = clock.monotonic();
+        jobs.retain(|_, job| started < job.last_called + IDLE_MAX);
         let job = jobs.entry(leaving).or_insert_with(|| {
-            let [groups, _] = self.settled(0);
-            Job { groups, end: Bound::Unbounded, progress: Verification::default(), called: began }
+            let [groups, _] = self.known_and_settled_groups(0);
+            VerificationJob { groups, end: Bound::Unbounded, progress: Verification::default(), last_called: started }
         });
-        job.called = began;
+        job.last_called = started;
         while let Some(&id) = job.groups.last()
-            && clock.monotonic() < began + STEP
+            && clock.monotonic() < started + STEP_DURATION
         {
             let group =
                 self.local_group(id).await?.filter(|group| group.members().get_node(&leaving).is_some());
@@ -39,7 +39,7 @@ impl Node {
                 job.end = Bound::Unbounded;
                 continue;
             };
-            if self.scrub_value(&group, &name, bytes).await == Scrubbed::Damaged {
+            if self.scrub_value(&group, &name, bytes).await == ScrubOutcome::Damaged {
                 job.progress.damaged_shards.insert(id);
             }
             job.progress.bytes += bytes;

@@ -20,14 +20,14 @@ pub struct Verification {
 }
 
 /// This broker's position in one verification.
-pub(crate) struct Job {
+pub(crate) struct VerificationJob {
     /// The groups that remain to be verified. The last one is in progress, in descending order of name from `end`.
     pub(crate) groups: Vec<u32>,
     pub(crate) end: Bound<ValueName>,
     pub(crate) progress: Verification,
     /// The time of the last call, by the monotonic clock.
-    pub(crate) called: Duration,
+    pub(crate) last_called: Duration,
 }
 
 /// The verifications of this broker, by the disk that is to be retired.
-pub(crate) type Verifications = tokio::sync::Mutex<BTreeMap<u64, Job>>;
+pub(crate) type Verifications = tokio::sync::Mutex<BTreeMap<u64, VerificationJob>>;

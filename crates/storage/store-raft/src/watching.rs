@@ -9,7 +9,7 @@ use openraft::{
     },
 };
 
-pub(crate) struct Watching;
+pub(crate) struct DeterministicWatch;
 
 pub(crate) struct Sender<T>(watch::Sender<T>);
 
@@ -27,7 +27,7 @@ impl<T> Clone for Receiver<T> {
     }
 }
 
-impl Watch for Watching {
+impl Watch for DeterministicWatch {
     type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
     type Receiver<T: OptionalSend + OptionalSync> = Receiver<T>;
     type Ref<'a, T: OptionalSend + 'a> = watch::Ref<'a, T>;
@@ -38,7 +38,7 @@ impl Watch for Watching {
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchSender<Watching, T> for Sender<T> {
+impl<T: OptionalSend + OptionalSync> WatchSender<DeterministicWatch, T> for Sender<T> {
     fn send(&self, value: T) -> Result<(), SendError<T>> {
         if !self.0.is_watched() {
             return Err(SendError(value));
@@ -60,7 +60,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Watching, T> for Sender<T> {
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchReceiver<Watching, T> for Receiver<T> {
+impl<T: OptionalSend + OptionalSync> WatchReceiver<DeterministicWatch, T> for Receiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         self.0.changed().await.map_err(|_| RecvError(()))
     }
@@ -76,6 +76,6 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<Watching, T> for Receiver<T> 
 
 #[cfg(test)]
 #[test]
-fn it_is_as_openraft_wants_it() {
+fn passes_the_openraft_runtime_suite() {
     openraft_rt::testing::Suite::<crate::runtime::Runtime>::test_all();
 }

@@ -18,7 +18,7 @@ use crate::{
 /// The smallest encoded size of an entry.
 const ENTRY_BYTES_MIN: usize = 21;
 
-type Read<T> = Result<T, Corrupt>;
+type DecodeResult<T> = Result<T, Corrupt>;
 
 pub(crate) fn write_log_id(out: &mut PayloadWriter, id: Option<&LogId>) {
     out.u8(id.is_some().into());
@@ -28,7 +28,7 @@ pub(crate) fn write_log_id(out: &mut PayloadWriter, id: Option<&LogId>) {
     }
 }
 
-pub(crate) fn read_log_id(input: &mut PayloadReader) -> Read<Option<LogId>> {
+pub(crate) fn read_log_id(input: &mut PayloadReader) -> DecodeResult<Option<LogId>> {
     match input.u8()? {
         0 => Ok(None),
         _ => Ok(Some(LogId::new_term_index(input.u64()?, input.u64()?))),
@@ -41,7 +41,7 @@ pub(crate) fn write_vote(out: &mut PayloadWriter, vote: &Vote) {
     out.u8(vote.committed.into());
 }
 
-pub(crate) fn read_vote(input: &mut PayloadReader) -> Read<Vote> {
+pub(crate) fn read_vote(input: &mut PayloadReader) -> DecodeResult<Vote> {
     let (term, node) = (input.u64()?, input.u64()?);
     Ok(if input.u8()? == 0 { Vote::new(term, node) } else { Vote::new_committed(term, node) })
 }
@@ -56,10 +56,10 @@ fn write_membership(out: &mut PayloadWriter, membership: &Membership) {
     encode_nodes(out, &membership.nodes().map(|(disk, info)| (*disk, info.clone())).collect());
 }
 
-fn read_membership(input: &mut PayloadReader) -> Read<Membership> {
+fn read_membership(input: &mut PayloadReader) -> DecodeResult<Membership> {
     let mut configs = Vec::new();
     for _ in 0..input.count(4)? {
-        configs.push((0..input.count(8)?).map(|_| input.u64()).collect::<Read<BTreeSet<_>>>()?);
+        configs.push((0..input.count(8)?).map(|_| input.u64()).collect::<DecodeResult<BTreeSet<_>>>()?);
     }
     let nodes = decode_nodes(input)?;
     if configs.is_empty() && nodes.is_empty() {
@@ -78,7 +78,7 @@ pub(crate) fn write_entry(out: &mut PayloadWriter, entry: &Entry) {
             out.u32(0);
         }
         EntryPayload::Normal(command) => {
-            let head = command.head();
+            let head = command.encode_header();
             let bytes = head.len() + command.value().iter().map(Bytes::len).sum::<usize>();
             out.u8(1);
             out.u32(u32::try_from(bytes).expect("commands are below 4 GiB"));
@@ -94,7 +94,7 @@ pub(crate) fn write_entry(out: &mut PayloadWriter, entry: &Entry) {
     }
 }
 
-pub(crate) fn read_entry(input: &mut PayloadReader) -> Read<Entry> {
+pub(crate) fn read_entry(input: &mut PayloadReader) -> DecodeResult<Entry> {
     let log_id = LogId::new_term_index(input.u64()?, input.u64()?);
     let kind = input.u8()?;
     let body = input.bytes()?;
@@ -118,26 +118,26 @@ pub(crate) fn write_snapshot_meta(out: &mut PayloadWriter, meta: &SnapshotMeta) 
     write_membership(out, meta.last_membership.membership());
 }
 
-pub(crate) fn read_snapshot_meta(input: &mut PayloadReader) -> Read<SnapshotMeta> {
+pub(crate) fn read_snapshot_meta(input: &mut PayloadReader) -> DecodeResult<SnapshotMeta> {
     let last_log_id = read_log_id(input)?;
     let last_membership = StoredMembership::new(read_log_id(input)?, read_membership(input)?);
     Ok(SnapshotMeta { last_log_id, last_membership })
 }
 
-pub(crate) fn write_append(out: &mut PayloadWriter, request: &AppendEntriesRequest<Types>) {
+pub(crate) fn write_append_request(out: &mut PayloadWriter, request: &AppendEntriesRequest<Types>) {
     write_vote(out, &request.vote);
     write_log_id(out, request.prev_log_id.as_ref());
     write_log_id(out, request.leader_commit.as_ref());
     write_entries(out, &request.entries);
 }
 
-pub(crate) fn read_append(input: &mut PayloadReader) -> Read<AppendEntriesRequest<Types>> {
+pub(crate) fn read_append_request(input: &mut PayloadReader) -> DecodeResult<AppendEntriesRequest<Types>> {
     let (vote, prev_log_id, leader_commit) = (read_vote(input)?, read_log_id(input)?, read_log_id(input)?);
-    let entries = (0..input.count(ENTRY_BYTES_MIN)?).map(|_| read_entry(input)).collect::<Read<_>>()?;
+    let entries = (0..input.count(ENTRY_BYTES_MIN)?).map(|_| read_entry(input)).collect::<DecodeResult<_>>()?;
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub(crate) fn write_appended(out: &mut PayloadWriter, response: &AppendEntriesResponse<Types>) {
+pub(crate) fn write_append_response(out: &mut PayloadWriter, response: &AppendEntriesResponse<Types>) {
     match response {
         AppendEntriesResponse::Success => out.u8(0),
         AppendEntriesResponse::PartialSuccess(id) => {
@@ -152,7 +152,7 @@ pub(crate) fn write_appended(out: &mut PayloadWriter, response: &AppendEntriesRe
     }
 }
 
-pub(crate) fn read_appended(input: &mut PayloadReader) -> Read<AppendEntriesResponse<Types>> {
+pub(crate) fn read_append_response(input: &mut PayloadReader) -> DecodeResult<AppendEntriesResponse<Types>> {
     Ok(match input.u8()? {
         0 => AppendEntriesResponse::Success,
         1 => AppendEntriesResponse::PartialSuccess(read_log_id(input)?),
@@ -168,19 +168,19 @@ pub(crate) fn write_vote_request(out: &mut PayloadWriter, request: &VoteRequest<
     out.u8(request.leadership_transfer.into());
 }
 
-pub(crate) fn read_vote_request(input: &mut PayloadReader) -> Read<VoteRequest<Types>> {
+pub(crate) fn read_vote_request(input: &mut PayloadReader) -> DecodeResult<VoteRequest<Types>> {
     let mut request = VoteRequest::new(read_vote(input)?, read_log_id(input)?);
     request.leadership_transfer = input.u8()? != 0;
     Ok(request)
 }
 
-pub(crate) fn write_voted(out: &mut PayloadWriter, response: &VoteResponse<Types>) {
+pub(crate) fn write_vote_response(out: &mut PayloadWriter, response: &VoteResponse<Types>) {
     write_vote(out, &response.vote);
     write_log_id(out, response.last_log_id.as_ref());
     out.u8(response.vote_granted.into());
 }
 
-pub(crate) fn read_voted(input: &mut PayloadReader) -> Read<VoteResponse<Types>> {
+pub(crate) fn read_vote_response(input: &mut PayloadReader) -> DecodeResult<VoteResponse<Types>> {
     let (vote, last_log_id) = (read_vote(input)?, read_log_id(input)?);
     Ok(VoteResponse::new(vote, last_log_id, input.u8()? != 0))
 }
@@ -191,7 +191,7 @@ pub(crate) fn write_transfer(out: &mut PayloadWriter, request: &TransferLeaderRe
     write_log_id(out, request.last_log_id());
 }
 
-pub(crate) fn read_transfer(input: &mut PayloadReader) -> Read<TransferLeaderRequest<Types>> {
+pub(crate) fn read_transfer(input: &mut PayloadReader) -> DecodeResult<TransferLeaderRequest<Types>> {
     Ok(TransferLeaderRequest::new(read_vote(input)?, input.u64()?, read_log_id(input)?))
 }
 
@@ -206,12 +206,12 @@ pub(crate) fn write_manifest(out: &mut PayloadWriter, manifest: &Manifest) {
     }
 }
 
-pub(crate) fn read_manifest(input: &mut PayloadReader) -> Read<Manifest> {
+pub(crate) fn read_manifest(input: &mut PayloadReader) -> DecodeResult<Manifest> {
     (0..input.count(13)?).map(|_| Ok((ValueName::decode(input)?, input.u64()?))).collect()
 }
 
 /// Runs `write` on an empty writer, and returns the result as contiguous bytes.
-pub(crate) fn bytes(write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
+pub(crate) fn to_bytes(write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
     let mut out = PayloadWriter::default();
     write(&mut out);
     klamm_store::flatten(out.finish())
@@ -228,9 +228,9 @@ mod tests {
     fn check<T: Debug>(
         value: &T,
         write: impl Fn(&mut PayloadWriter, &T),
-        read: impl Fn(&mut PayloadReader) -> Read<T>,
+        read: impl Fn(&mut PayloadReader) -> DecodeResult<T>,
     ) {
-        let written = bytes(|out| write(out, value));
+        let written = to_bytes(|out| write(out, value));
         let mut input = PayloadReader::new(written.clone());
         assert_eq!(format!("{:?}", read(&mut input).unwrap()), format!("{value:?}"));
         assert_eq!(input.remaining(), 0);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_read_as_they_were_written() {
+    fn raft_messages_survive_a_round_trip() {
         let id = |term, index| Some(LogId::new_term_index(term, index));
         let vote = Vote::new_committed(5, u64::MAX);
         let info = |broker| NodeInfo { broker, address: "h:1".to_owned(), ..NodeInfo::default() };
@@ -250,7 +250,7 @@ mod tests {
         let entry = |(index, payload)| Entry { log_id: LogId::new_term_index(4, index), payload };
         let entries = (7..).zip(payloads).map(entry).collect();
         let append = AppendEntriesRequest { vote, prev_log_id: id(3, 6), entries, leader_commit: id(2, 5) };
-        check(&append, write_append, read_append);
+        check(&append, write_append_request, read_append_request);
         for response in [
             AppendEntriesResponse::Success,
             AppendEntriesResponse::PartialSuccess(id(1, 2)),
@@ -258,13 +258,13 @@ mod tests {
             AppendEntriesResponse::Conflict,
             AppendEntriesResponse::HigherVote(Vote::new(1, 2)),
         ] {
-            check(&response, write_appended, read_appended);
+            check(&response, write_append_response, read_append_response);
         }
         let mut request = VoteRequest::new(Vote::new(7, 1), None);
         check(&request, write_vote_request, read_vote_request);
         request.leadership_transfer = true;
         check(&request, write_vote_request, read_vote_request);
-        check(&VoteResponse::new(vote, id(1, 1), true), write_voted, read_voted);
+        check(&VoteResponse::new(vote, id(1, 1), true), write_vote_response, read_vote_response);
         check(&TransferLeaderRequest::new(vote, 3, id(1, 1)), write_transfer, read_transfer);
         let last_membership = StoredMembership::new(id(1, 0), membership);
         check(

@@ -81,11 +81,11 @@ impl Server {
         &self,
         traffic: Traffic,
     ) -> Result<SharedConnection<MultiplexedConnection>, Failure> {
-        let lines = match traffic {
+        let pool = match traffic {
             Traffic::Appends => &self.appends,
             Traffic::Other => &self.others,
         };
-        lines.next(|| self.timeout_error(), || self.connect()).await
+        pool.next(|| self.timeout_error(), || self.connect()).await
     }
 
     /// Waits until the replicas have the writes that were made on this connection. WAIT does not cover other connections' writes.
@@ -105,9 +105,9 @@ impl Server {
         }
         // Reconnect, because the replicas may be following a new master, to which the URL's host name now resolves.
         line.mark_broken();
-        let (place, wanted) = (&self.display_url, self.replicas);
+        let (url, required) = (&self.display_url, self.replicas);
         let text = format!(
-            "{place}: {reached} of {wanted} replicas have the write; start them, or lower replicas in the URL"
+            "{url}: {reached} of {required} replicas have the write; start them, or lower replicas in the URL"
         );
         Err(Failure { text, refused: false })
     }
@@ -160,7 +160,7 @@ fn explain(error: &RedisError) -> (bool, &'static str) {
         (ErrorKind::AuthenticationFailed, _) | (_, Some("NOAUTH" | "WRONGPASS")) => {
             (true, "set the right user and password in the URL")
         }
-        (_, Some("NOPERM")) => (true, "give the user its rights by ACL SETUSER"),
+        (_, Some("NOPERM")) => (true, "grant the user its permissions with ACL SETUSER"),
         (_, Some("OOM")) => (false, "raise maxmemory, or delete topics"),
         (_, Some("MISCONF")) => (false, "free space on the server's disk"),
         (_, Some("MOVED" | "CROSSSLOT")) => {

@@ -54,7 +54,7 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
     let (next, hash, is_taken) = (log.next, log.hash, log.has_file(log.next.slot));
     let survivor = Survivor::read(env, &replicas, raft_logs, Arc::new(log)).await;
     let survivor = survivor.map_err(|error| RecoveryError::survivor(data, error))?;
-    if survivor.others().is_empty() {
+    if survivor.other_disks().is_empty() {
         return Ok(None);
     }
 
@@ -127,7 +127,7 @@ async fn read_shards(
 /// The report's lines about the disks, the shards that this one lacks, and the object store.
 fn describe(survivor: &Survivor, shards: &Shards) -> Report {
     let (cluster, present, mut report) = (&shards.metadata.machine, survivor.shards(), Report::default());
-    let others = survivor.others().into_iter().map(|other| format!("{} at {}", other.broker, other.address));
+    let others = survivor.other_disks().into_iter().map(|other| format!("{} at {}", other.broker, other.address));
     report.found.push(format!(
         "this is the disk of broker {}; the other brokers are {}",
         survivor.broker(),

@@ -9,7 +9,7 @@ use std::{
 };
 
 use klamm_node::Env;
-use klamm_store_raft::{Operator, Seated};
+use klamm_store_raft::{Operator, ClusterDisk};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -91,7 +91,7 @@ impl Changes {
         while operator.retire(last.disk, is_lost).await.is_err() {
             sleep(LOOK).await;
         }
-        let has_left = |all: &[Seated]| !all.is_empty() && all.iter().all(|one| one.disk != last.disk);
+        let has_left = |all: &[ClusterDisk]| !all.is_empty() && all.iter().all(|one| one.disk != last.disk);
         while !has_left(&disks().await) {
             sleep(LOOK).await;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use klamm::Env;
 use klamm_env::Backoff;
-use klamm_store_raft::{Operator, OperatorError, Seated, Settlement, Verification};
+use klamm_store_raft::{Operator, OperatorError, ClusterDisk, Settlement, Verification};
 use tokio::time::sleep;
 
 use crate::cli::{
@@ -168,7 +168,7 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             say(format!(
                 "broker {broker} can rejoin with an empty data directory; its replicas will be restored"
             ));
-            let is_new = |one: &Seated| one.broker == broker && !lost.contains(&one.disk);
+            let is_new = |one: &ClusterDisk| one.broker == broker && !lost.contains(&one.disk);
             if no_wait {
                 return Ok(());
             }
@@ -240,7 +240,7 @@ fn waiting_for(Settlement { shards, pending_shards, silent_brokers }: &Settlemen
 }
 
 /// Refuses to give up a disk that may have the last intact copy of some data.
-async fn verify(operator: &Operator, leaving: &Seated, is_lost: bool) -> Result<(), Stop> {
+async fn verify(operator: &Operator, leaving: &ClusterDisk, is_lost: bool) -> Result<(), Stop> {
     let mut progress = Progress::default();
     let report = |done: &Verification| {
         let (mib, left) = (done.bytes >> 20, plural(done.pending_replicas as usize, "replica"));
@@ -266,7 +266,7 @@ async fn verify(operator: &Operator, leaving: &Seated, is_lost: bool) -> Result<
 }
 
 /// Retires the disks of a broker that do not answer. It has two if its new disk has joined before the old one has left.
-async fn retire_lost(operator: &Operator, disks: Vec<Seated>, no_verify: bool) -> Result<Vec<u64>, Stop> {
+async fn retire_lost(operator: &Operator, disks: Vec<ClusterDisk>, no_verify: bool) -> Result<Vec<u64>, Stop> {
     let (mut lost, mut last_error) = (Vec::new(), None);
     for one in disks {
         if !no_verify {
@@ -283,7 +283,7 @@ async fn retire_lost(operator: &Operator, disks: Vec<Seated>, no_verify: bool) -
     }
 }
 
-async fn disks_of(operator: &Operator, broker: i32) -> Result<Vec<Seated>, Stop> {
+async fn disks_of(operator: &Operator, broker: i32) -> Result<Vec<ClusterDisk>, Stop> {
     let mut disks = operator.disks().await.map_err(Stop::failed)?;
     disks.retain(|one| one.broker == broker);
     Ok(disks)

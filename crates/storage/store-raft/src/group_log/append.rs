@@ -7,9 +7,9 @@ use klamm_model::{Bug, Slot, planted};
 use klamm_store::Written;
 use openraft::storage::IOFlushed;
 
-use super::{ENTRIES, GroupLog, Index, Located, RECORD_BYTES, ignore, journal_put, record};
+use super::{RECORD_ENTRIES, GroupLog, GroupIndex, IndexedEntry, RECORD_BYTES_MAX, noop_callback, journal_put, record};
 use crate::{
-    log::{AppendPermit, Done},
+    log::{AppendPermit, DurableCallback},
     types::{Entry, Types, value_bytes_of},
     wire,
 };
@@ -42,7 +42,7 @@ impl GroupLog {
     }
 
     fn encode(&self, entries: Vec<Entry>) -> EntriesRecord {
-        let mut payload = record(self.group, ENTRIES);
+        let mut payload = record(self.group, RECORD_ENTRIES);
         payload.u32(entries.len() as u32);
         let mut positions = Vec::with_capacity(entries.len());
         for entry in &entries {
@@ -62,7 +62,7 @@ impl GroupLog {
     ) {
         let EntriesRecord { payload, entries, positions } = encoded;
         let mut index = self.index.lock();
-        let on_durable = on_flushed.map_or_else(ignore, notify_raft);
+        let on_durable = on_flushed.map_or_else(noop_callback, notify_raft);
         let early_acks = index.take_early_acks(&entries);
         let slot = permit.append_signalling(payload.finish(), early_acks, on_durable);
         index.insert_appended(slot, entries, positions);
@@ -76,7 +76,7 @@ fn split_by_size(entries: impl IntoIterator<Item = Entry>) -> Vec<Vec<Entry>> {
     let (mut batches, mut batch_bytes) = (vec![Vec::new()], 0);
     for entry in entries {
         let bytes = value_bytes_of(&entry);
-        if batch_bytes > 0 && batch_bytes + bytes > RECORD_BYTES {
+        if batch_bytes > 0 && batch_bytes + bytes > RECORD_BYTES_MAX {
             batches.push(Vec::new());
             batch_bytes = 0;
         }
@@ -87,28 +87,28 @@ fn split_by_size(entries: impl IntoIterator<Item = Entry>) -> Vec<Vec<Entry>> {
 }
 
 /// Returns the callback that notifies Raft that this replica's entries are durable, so that they count toward a quorum.
-fn notify_raft(on_flushed: IOFlushed<Types>) -> Done {
+fn notify_raft(on_flushed: IOFlushed<Types>) -> DurableCallback {
     if planted(Bug::CountUnsynced) {
         on_flushed.io_completed(Ok(()));
-        return ignore();
+        return noop_callback();
     }
     Box::new(|result| on_flushed.io_completed(result))
 }
 
-impl Index {
+impl GroupIndex {
     /// Takes the tokens of the `acks=1` puts that wait for the write of these entries.
     fn take_early_acks(&mut self, entries: &[Entry]) -> Vec<Written> {
-        if self.awaited.is_empty() {
+        if self.early_acks.is_empty() {
             return Vec::new();
         }
-        entries.iter().filter_map(journal_put).filter_map(|(key, _)| self.awaited.remove(&key)).collect()
+        entries.iter().filter_map(journal_put).filter_map(|(key, _)| self.early_acks.remove(&key)).collect()
     }
 
     /// Records the positions of these entries in the shared log, and caches them.
     fn insert_appended(&mut self, slot: Slot, entries: Vec<Entry>, positions: Vec<Range<usize>>) {
-        self.first.get_or_insert(slot);
+        self.first_slot.get_or_insert(slot);
         for (entry, Range { start, end }) in entries.into_iter().zip(positions) {
-            self.keep(Located { log_id: entry.log_id, slot, start, end, entry: Some(entry) });
+            self.cache_entry(IndexedEntry { log_id: entry.log_id, slot, start, end, entry: Some(entry) });
         }
     }
 }

@@ -10,9 +10,9 @@ use klamm_model::Slot;
 use klamm_store::{Value, value_bytes};
 use openraft::EntryPayload;
 
-use super::{Index, RECORD_BYTES, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, VALUES, record};
+use super::{GroupIndex, RECORD_BYTES_MAX, RECORD_SNAPSHOT, RECORD_SNAPSHOT_END, RECORD_SNAPSHOT_PART, RECORD_VALUES, record};
 use crate::{
-    pieces::{Piece, Place, Stored},
+    pieces::{Piece, Location, StoredValue},
     placement::{Membership, NodeInfo, Nodes},
     state::State,
     types::{LogId, SnapshotMeta, StoredMembership, Vote},
@@ -22,15 +22,15 @@ use crate::{
 /// Offline read access to the files of the log that all groups share.
 #[async_trait]
 pub trait LogFiles: Send + Sync + 'static {
-    /// Reads `bytes` bytes from the offset `at` in the payload of the entry at `slot`.
-    async fn payload(&self, slot: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
-    /// Reads `bytes` bytes from the offset `at` in the log file whose first slot is `first`.
-    async fn file(&self, first: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
+    /// Reads `bytes` bytes from `offset` in the payload of the entry at `slot`.
+    async fn payload(&self, slot: Slot, offset: u64, bytes: u64) -> io::Result<Bytes>;
+    /// Reads `bytes` bytes from `offset` in the log file whose first slot is `first`.
+    async fn file(&self, first: Slot, offset: u64, bytes: u64) -> io::Result<Bytes>;
 }
 
 /// A group's state and membership after applying all entries on this disk.
 #[derive(Debug, Default)]
-pub(crate) struct Replayed {
+pub(crate) struct ReplayedGroup {
     pub(crate) state: State,
     pub(crate) members: Nodes,
     /// No vote and no entry on this disk has a higher term.
@@ -43,31 +43,31 @@ fn nodes_of(membership: &Membership) -> Nodes {
     membership.nodes().map(|(disk, info)| (*disk, info.clone())).collect()
 }
 
-impl Index {
+impl GroupIndex {
     /// Applies all entries. The disk does not record which ones were committed, and any of them may have been.
-    pub(crate) async fn apply_all(&self, log: &dyn LogFiles) -> io::Result<Replayed> {
-        let (mut replayed, mut last) = (Replayed::default(), None::<LogId>);
-        if let Some(saved) = &self.saved {
+    pub(crate) async fn apply_all(&self, log: &dyn LogFiles) -> io::Result<ReplayedGroup> {
+        let (mut replayed, mut last) = (ReplayedGroup::default(), None::<LogId>);
+        if let Some(saved) = &self.saved_snapshot {
             replayed.state = (*saved.state).clone();
             replayed.members = nodes_of(saved.meta.last_membership.membership());
             last = saved.meta.last_log_id;
         }
-        while let Some(located) = self.entries.get(&last.map_or(0, |last| last.index() + 1)) {
+        while let Some(indexed) = self.entries.get(&last.map_or(0, |last| last.index() + 1)) {
             let bytes =
-                log.payload(located.slot, located.start as u64, (located.end - located.start) as u64).await?;
+                log.payload(indexed.slot, indexed.start as u64, (indexed.end - indexed.start) as u64).await?;
             let entry = wire::read_entry(&mut PayloadReader::new(bytes)).map_err(io::Error::other)?;
             match &entry.payload {
                 EntryPayload::Normal(command) => {
                     let bytes = command.value().iter().map(|piece| piece.len()).sum();
-                    replayed.state.apply(command, self.value_of(located.log_id.index(), bytes));
+                    replayed.state.apply(command, self.value_location(indexed.log_id.index(), bytes));
                 }
                 EntryPayload::Membership(membership) => replayed.members = nodes_of(membership),
                 EntryPayload::Blank => {}
             }
-            last = Some(located.log_id);
+            last = Some(indexed.log_id);
         }
         replayed.term = self.vote.map_or(0, |vote| vote.leader_id.term);
-        let newest = self.entries.last_key_value().map(|(_, located)| located.log_id);
+        let newest = self.entries.last_key_value().map(|(_, indexed)| indexed.log_id);
         for id in [last, newest, self.purged].into_iter().flatten() {
             replayed.term = replayed.term.max(**id.committed_leader_id());
             replayed.index = replayed.index.max(id.index());
@@ -77,11 +77,11 @@ impl Index {
 }
 
 /// Builds a record with a value's bytes for `slot` of the shared log. Returns the record and the value's location in it.
-pub(crate) fn value_record(group: u32, slot: Slot, value: &Value) -> (Value, Stored) {
-    let mut out = record(group, VALUES);
-    let piece = Piece { place: Place::Log { slot, at: out.len() as u64 }, bytes: value_bytes(value) as u64 };
+pub(crate) fn value_record(group: u32, slot: Slot, value: &Value) -> (Value, StoredValue) {
+    let mut out = record(group, RECORD_VALUES);
+    let piece = Piece { location: Location::Log { slot, offset: out.len() as u64 }, bytes: value_bytes(value) as u64 };
     value.iter().for_each(|bytes| out.shared(bytes));
-    (out.finish(), Stored::new([piece]))
+    (out.finish(), StoredValue::new([piece]))
 }
 
 /// Builds the records of a snapshot at `term` and `index` whose only member is `disk`. The snapshot purges the log, so no old membership is
@@ -97,15 +97,15 @@ pub(crate) fn snapshot_records(
     let membership = membership.expect("its only voter is a node");
     let meta =
         SnapshotMeta { last_log_id: Some(id), last_membership: StoredMembership::new(Some(id), membership) };
-    let (mut parts, mut records) = (state.parts(RECORD_BYTES), Vec::<Value>::new());
+    let (mut parts, mut records) = (state.encode_parts(RECORD_BYTES_MAX), Vec::<Value>::new());
     let last = parts.pop().expect("there is at least one");
     for part in parts {
-        let mut out = record(group, SNAPSHOT_PART);
+        let mut out = record(group, RECORD_SNAPSHOT_PART);
         out.u8(u8::from(!records.is_empty()));
         part.iter().for_each(|piece| out.shared(piece));
         records.push(out.finish());
     }
-    let mut out = record(group, if records.is_empty() { SNAPSHOT } else { SNAPSHOT_END });
+    let mut out = record(group, if records.is_empty() { RECORD_SNAPSHOT } else { RECORD_SNAPSHOT_END });
     out.u8(1);
     wire::write_vote(&mut out, &Vote::new_committed(term, disk));
     wire::write_log_id(&mut out, Some(&id));

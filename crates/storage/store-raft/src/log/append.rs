@@ -7,7 +7,7 @@ use klamm_model::Slot;
 use klamm_store::{Entry, EntryKind, Header, Value, Written, entry::crc32c, value_bytes};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Done, End, SharedLog, closed, writer::Job};
+use super::{DurableCallback, LogEnd, SharedLog, closed, writer::Job};
 
 /// Reserved capacity in the writer's queue for one entry, and for the roll that may precede it. An append with a permit does not wait, so
 /// the caller may hold a lock.
@@ -34,12 +34,12 @@ impl SharedLog {
 
 impl AppendPermit<'_> {
     /// Appends an entry, and returns its slot.
-    pub(crate) fn append(self, payload: Value, done: Done) -> Slot {
+    pub(crate) fn append(self, payload: Value, done: DurableCallback) -> Slot {
         self.append_signalling(payload, Vec::new(), done)
     }
 
     /// Like [`Self::append`], but also signals `written` when the entry is written, before its sync.
-    pub(crate) fn append_signalling(self, payload: Value, written: Vec<Written>, done: Done) -> Slot {
+    pub(crate) fn append_signalling(self, payload: Value, written: Vec<Written>, done: DurableCallback) -> Slot {
         let (log, mut permits) = (self.log, self.jobs.into_iter());
         let mut enqueue = |job: Job| {
             permits.next().expect("two were reserved").send(job);
@@ -72,7 +72,7 @@ impl AppendPermit<'_> {
     }
 }
 
-impl End {
+impl LogEnd {
     /// Starts a new file at the next slot, and returns that slot.
     fn start_file(&mut self) -> Slot {
         self.file_bytes = 0;

@@ -10,7 +10,7 @@ use klamm_model::Slot;
 use klamm_store::{AppendError, Entry, Journal, SegmentError, ShardStore, Written};
 use tokio::{sync::mpsc, time::sleep};
 
-use super::Done;
+use super::DurableCallback;
 
 /// The most writes and rolls that are in flight at a time.
 const IN_FLIGHT_MAX: usize = 64;
@@ -19,13 +19,13 @@ const DISK_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 
 pub(super) enum Job {
     /// Writes an entry. `written` is signalled after the write, and `done` is called after the sync.
-    Append { entry: Entry, written: Vec<Written>, done: Done },
+    Append { entry: Entry, written: Vec<Written>, done: DurableCallback },
     /// Starts a new file at this slot.
     Roll(Slot),
 }
 
 enum Completion {
-    Appended(Slot, Result<(), AppendError>, Done),
+    Appended(Slot, Result<(), AppendError>, DurableCallback),
     Rolled(Result<(), SegmentError>),
 }
 
@@ -76,7 +76,7 @@ async fn write_with_retries(
     journal: Arc<dyn Journal>,
     entry: Entry,
     mut written: Vec<Written>,
-    done: Done,
+    done: DurableCallback,
 ) -> Completion {
     let mut logged_error = None;
     loop {
@@ -126,7 +126,7 @@ fn report(completion: Completion, durable: &watch::Sender<Slot>) -> ControlFlow<
         }
         // The current file keeps growing until the next roll.
         Completion::Rolled(Err(error)) => {
-            tracing::warn!(%error, "the log of the replicas goes on in the same file");
+            tracing::warn!(%error, "can't roll the log of the replicas; continuing in the same file");
         }
         Completion::Rolled(Ok(())) => {}
     }

@@ -13,7 +13,7 @@ use openraft::{
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{AppendResult, BYTES_MAX, Call, REQUESTS_MAX, Request, Response, Transport, replicate};
+use super::{AppendResult, WINDOW_BYTES_MAX, Call, WINDOW_REQUESTS_MAX, Request, Response, Transport, replicate};
 use crate::{
     command::{Command, ValueName},
     types::{Entry, LogId, Types, Vote},
@@ -29,10 +29,10 @@ struct Follower {
     calls: Mutex<Vec<Option<oneshot::Sender<AppendEntriesResponse<Types>>>>>,
 }
 
-struct Sent(bool, oneshot::Receiver<AppendEntriesResponse<Types>>);
+struct MockCall(bool, oneshot::Receiver<AppendEntriesResponse<Types>>);
 
 #[async_trait]
-impl Call for Sent {
+impl Call for MockCall {
     fn is_ordered(&self) -> bool {
         self.0
     }
@@ -47,7 +47,7 @@ impl Transport for Follower {
     async fn send(&self, _: &Request, _: Duration) -> Result<Box<dyn Call>, RPCError<Types>> {
         let (sender, response) = oneshot::channel();
         self.calls.lock().push(Some(sender));
-        let call: Box<dyn Call> = Box::new(Sent(!self.reorders, response));
+        let call: Box<dyn Call> = Box::new(MockCall(!self.reorders, response));
         Ok(call)
     }
 
@@ -112,7 +112,7 @@ async fn acknowledged(stream: &mut BoxStream<'_, AppendResult>) -> Option<LogId>
 
 #[tokio::test(start_paused = true)]
 async fn the_window_is_bounded() {
-    for (reorders, bytes, window) in [(false, 1, REQUESTS_MAX), (false, BYTES_MAX / 2, 2), (true, 1, 1)] {
+    for (reorders, bytes, window) in [(false, 1, WINDOW_REQUESTS_MAX), (false, WINDOW_BYTES_MAX / 2, 2), (true, 1, 1)] {
         let follower = Follower { reorders, ..Follower::default() };
         let (_input, mut stream) = follower.stream((1..7).map(|index| append(index, bytes)).collect());
         assert!(is_waiting(&mut stream));
@@ -125,7 +125,7 @@ async fn the_window_is_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_without_entries_do_not_replace_each_other_for_ever() {
+async fn empty_requests_do_not_replace_each_other_forever() {
     let follower = Follower { is_log_sent: true, ..Follower::default() };
     let (_input, mut stream) = follower.stream(vec![commit(1); 100]);
     assert!(is_waiting(&mut stream));
@@ -157,7 +157,7 @@ async fn the_first_request_reports_its_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_index_goes_with_the_next_entries() {
+async fn commit_index_piggybacks_on_the_next_entries() {
     let follower = Follower { is_log_sent: true, ..Follower::default() };
     let (_input, mut stream) = follower.stream(vec![commit(1), commit(1), append(2, 1), commit(2)]);
     assert!(is_waiting(&mut stream));

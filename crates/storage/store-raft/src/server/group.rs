@@ -26,7 +26,7 @@ use crate::{
     wire::Manifest,
 };
 
-type Handled<T> = Result<T, ReplicaError>;
+type HandlerResult<T> = Result<T, ReplicaError>;
 
 /// Handles a call to a group, after its group header has been read.
 pub(super) async fn dispatch(
@@ -34,7 +34,7 @@ pub(super) async fn dispatch(
     group: Arc<Group>,
     number: u16,
     input: PayloadReader,
-) -> Handled<Bytes> {
+) -> HandlerResult<Bytes> {
     let (node, group) = (&node, &group);
     let kind = Kind::from_number(number).ok_or(UnknownKind(number))?;
     if matches!(kind, Kind::RequestVote | Kind::TransferLeader) {
@@ -64,12 +64,12 @@ pub(super) async fn dispatch(
     }
 }
 
-async fn vote(group: &Group, request: VoteRequest<Types>) -> Handled<VoteResponse<Types>> {
+async fn vote(group: &Group, request: VoteRequest<Types>) -> HandlerResult<VoteResponse<Types>> {
     check_may_vote(group, &request)?;
     group.raft.vote(request).await.map_err(ReplicaError::raft)
 }
 
-async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> Handled<VoteResponse<Types>> {
+async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> HandlerResult<VoteResponse<Types>> {
     check_may_vote(group, &request)?;
     let mut response = group.raft.pre_vote(request).await.map_err(ReplicaError::raft)?;
     response.vote_granted &= group.machine.log.index.lock().pace.may_grant();
@@ -78,45 +78,45 @@ async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> Handled<VoteRes
 
 /// Checks that this replica may vote. A replica that was deleted votes only after it has received entries again, and only for a log at
 /// least as long as the one that it had.
-fn check_may_vote(group: &Group, request: &VoteRequest<Types>) -> Handled<()> {
+fn check_may_vote(group: &Group, request: &VoteRequest<Types>) -> HandlerResult<()> {
     let index = group.machine.log.index.lock();
-    if index.is_blank || request.last_log_id < index.forgotten_end {
+    if index.is_blank || request.last_log_id < index.last_log_id_before_deletion {
         return Err(ReplicaError::BlankReplica);
     }
     Ok(())
 }
 
-async fn transfer_leader(group: &Group, request: TransferLeaderRequest<Types>) -> Handled<()> {
+async fn transfer_leader(group: &Group, request: TransferLeaderRequest<Types>) -> HandlerResult<()> {
     let response = group.raft.handle_transfer_leader(request).await;
     response.map_err(ReplicaError::raft)?.map_err(ReplicaError::raft)
 }
 
-async fn install_snapshot(node: &Weak<Node>, group: &Group, input: PayloadReader) -> Handled<Bytes> {
+async fn install_snapshot(node: &Weak<Node>, group: &Group, input: PayloadReader) -> HandlerResult<Bytes> {
     let request = InstallSnapshot::decode_request(input).map_err(SnapshotError::BadRequest)?;
     let node = node.upgrade().ok_or_else(closed)?;
-    Ok(InstallSnapshot::encode_response(&group.install(&node, request).await?))
+    Ok(InstallSnapshot::encode_response(&group.install_snapshot(&node, request).await?))
 }
 
-async fn fetch_value(group: &Group, request: ValueRange) -> Handled<Raw> {
+async fn fetch_value(group: &Group, request: ValueRange) -> HandlerResult<Raw> {
     let ValueRange { name, start, bytes } = request;
     let range = start..start + bytes.min(PART_BYTES);
     if let Some(value) = group.read(&name, range.clone()).await? {
         return Ok(Raw(flatten(value)));
     }
     // The value was deleted after the snapshot was taken, so read it through the snapshot.
-    let saved = group.machine.log.index.lock().saved.clone();
+    let saved = group.machine.log.index.lock().saved_snapshot.clone();
     let stored = saved.and_then(|saved| saved.state.values.get(&name).cloned());
     let stored = stored.ok_or(ReplicaError::ValueGone)?.slice(range);
-    Ok(Raw(flatten(group.machine.disk.read(&stored).await?)))
+    Ok(Raw(flatten(group.machine.storage.read(&stored).await?)))
 }
 
-async fn fetch_values(group: &Group, names: Vec<ValueName>) -> Handled<Repeated<Bytes>> {
-    let saved = group.machine.log.index.lock().saved.clone();
+async fn fetch_values(group: &Group, names: Vec<ValueName>) -> HandlerResult<Repeated<Bytes>> {
+    let saved = group.machine.log.index.lock().saved_snapshot.clone();
     let (mut values, mut payloads) = (Vec::with_capacity(names.len()), BTreeMap::new());
     for name in names {
         let in_snapshot = || saved.as_ref().and_then(|saved| saved.state.values.get(&name).cloned());
         let stored = group.find(&name).or_else(in_snapshot).ok_or(ReplicaError::BatchValueGone)?;
-        let read = group.machine.disk.read_with(&stored, &mut payloads).await;
+        let read = group.machine.storage.read_with_cache(&stored, &mut payloads).await;
         let value = match read {
             Ok(value) => value,
             // The value may have been relocated meanwhile.
@@ -132,7 +132,7 @@ async fn fetch_values(group: &Group, names: Vec<ValueName>) -> Handled<Repeated<
 }
 
 /// Transfers leadership to a disk, unless its replica lags: a group accepts no writes until its new leader has caught up.
-async fn grant_leadership(group: &Group, to: u64) -> Handled<()> {
+async fn grant_leadership(group: &Group, to: u64) -> HandlerResult<()> {
     let lags = group.voters().into_iter().flatten().any(|(disk, replica)| disk == to && !replica.is_in_sync);
     if !lags {
         group.raft.trigger().transfer_leader(to).await.map_err(ReplicaError::raft)?;
@@ -140,7 +140,7 @@ async fn grant_leadership(group: &Group, to: u64) -> Handled<()> {
     Ok(())
 }
 
-async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> Handled<Routed<String>> {
+async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> HandlerResult<Routed<String>> {
     if !group.is_leader() {
         return Ok(Routed::Redirect(group.raft.current_leader().await));
     }
@@ -155,7 +155,7 @@ async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> Handled<Rout
     }
 }
 
-async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> Handled<Routed<Option<Value>>> {
+async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> HandlerResult<Routed<Option<Value>>> {
     let ValueRange { name, start, bytes } = request;
     group.ensure_linearizable().await?;
     let end = start.saturating_add(bytes.min(PART_BYTES));
@@ -166,12 +166,12 @@ async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> Handled<R
     Ok(Routed::Done(group.read_or_repair(&node, &name, range).await?))
 }
 
-async fn list(group: &Group, start: ValueName, end: ValueName) -> Handled<Routed<Manifest>> {
+async fn list(group: &Group, start: ValueName, end: ValueName) -> HandlerResult<Routed<Manifest>> {
     group.ensure_linearizable().await?;
     Ok(Routed::Done(group.list(start..end)))
 }
 
-async fn members(group: &Group) -> Handled<Routed<Vec<u64>>> {
+async fn members(group: &Group) -> HandlerResult<Routed<Vec<u64>>> {
     if !group.is_leader() {
         return Ok(Routed::Redirect(group.raft.current_leader().await));
     }

@@ -21,19 +21,19 @@ use openraft::RaftSnapshotBuilder as _;
 use super::group;
 use crate::{
     command::ValueName,
-    files::Files,
-    machine::{Disk, Machine},
-    pieces::{PIECE_BYTES, Piece, Place, Stored},
+    files::ValueFiles,
+    machine::{ValueStorage, Machine},
+    pieces::{ENCODED_PIECE_BYTES, Piece, Location, StoredValue},
 };
 
 const BATCH_BYTES: usize = 100;
 const PARTITIONS: usize = 4;
 
 /// A journal that counts its reads, each of which loads and verifies complete entries.
-struct Counted(Arc<dyn Journal>, Arc<AtomicUsize>);
+struct CountingJournal(Arc<dyn Journal>, Arc<AtomicUsize>);
 
 #[async_trait]
-impl Journal for Counted {
+impl Journal for CountingJournal {
     async fn append(&self, entry: Entry, written: Written) -> Result<(), AppendError> {
         self.0.append(entry, written).await
     }
@@ -75,44 +75,44 @@ impl Replica {
     /// partition.
     async fn with_batches(count: usize) -> Self {
         let (folder, entry_reads) = (TempDir::fast(), Arc::new(AtomicUsize::new(0)));
-        let over = |journal| Arc::new(Counted(journal, Arc::clone(&entry_reads))) as _;
-        let (store, log) = group(folder.path(), 1, over).await;
-        let files = Files::open(&Env::os(), &folder.path().join("values")).await.expect("it opens");
+        let wrap = |journal| Arc::new(CountingJournal(journal, Arc::clone(&entry_reads))) as _;
+        let (store, log) = group(folder.path(), 1, wrap).await;
+        let files = ValueFiles::open(&Env::os(), &folder.path().join("values")).await.expect("it opens");
         let batch = |number: usize| Bytes::from((number as u32).to_be_bytes().repeat(BATCH_BYTES / 4));
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for half in [0..count / 2, count / 2..count] {
             let values = half.map(|number| vec![batch(number)]).collect();
-            places.extend(log.put_values(values).await.expect("they are written"));
+            locations.extend(log.put_values(values).await.expect("they are written"));
             log.log.roll();
         }
         log.put_values(Vec::new()).await.expect("the third file begins");
         let mut order: Vec<usize> = (0..count).collect();
         order.sort_by_key(|number| number % PARTITIONS);
-        let pieces = order.iter().map(|number| Piece { place: places[*number], bytes: BATCH_BYTES as u64 });
-        let disk = Disk {
+        let pieces = order.iter().map(|number| Piece { location: locations[*number], bytes: BATCH_BYTES as u64 });
+        let disk = ValueStorage {
             log: Arc::clone(&log.log),
             files,
             tables: Arc::default(),
-            leaving: Arc::default(),
-            deleting: Arc::default(),
+            relocation: Arc::default(),
+            deletion_lock: Arc::default(),
         };
         let machine = Machine::new(log, disk);
-        machine.applied.lock().state.values.insert(segment(), Stored::new(pieces));
+        machine.applied.lock().state.values.insert(segment(), StoredValue::new(pieces));
         let expected = flatten(order.into_iter().map(batch).collect());
         Self { machine, expected, entry_reads, _store: store, folder }
     }
 
-    fn stored(&self) -> Stored {
+    fn stored(&self) -> StoredValue {
         self.machine.applied.lock().state.values[&segment()].clone()
     }
 
     /// Retires the log's oldest file as a kept file, as garbage collection does. Returns its first slot.
     async fn keep_file(&mut self, level: FormatLevel) -> Slot {
-        let log = Arc::clone(&self.machine.disk.log);
+        let log = Arc::clone(&self.machine.storage.log);
         let (slots, _) = log.files().remove(0);
-        let positions = log.keep(slots.clone()).await.expect("it is sealed");
+        let positions = log.keep_file(slots.clone()).await.expect("it is sealed");
         {
-            let mut leaving = self.machine.disk.leaving.lock();
+            let mut leaving = self.machine.storage.relocation.lock();
             leaving.positions.extend(positions.into_iter().map(|(slot, at)| (slot, (slots.start, at))));
             leaving.horizon = slots.end;
             leaving.format_level = level;
@@ -133,7 +133,7 @@ impl Replica {
 
     /// Checks the segment's bytes by reading it completely, and in ranges that split batches.
     async fn check_bytes(&self) {
-        let (disk, stored, end) = (&self.machine.disk, self.stored(), self.expected.len() as u64);
+        let (disk, stored, end) = (&self.machine.storage, self.stored(), self.expected.len() as u64);
         assert!(flatten(disk.read(&stored).await.expect("it is read")) == self.expected);
         let ranges = [end - 1..end, 50..end - 50, 7..7, 0..100];
         let read = disk.read_ranges(&stored, &ranges).await.expect("they are read");
@@ -152,7 +152,7 @@ async fn batches_are_read_without_their_entries_and_without_a_copy() {
     let before = replica.entry_reads.load(Ordering::Relaxed);
     // The first batches of two partitions are adjacent in the log.
     let ranges: [Range<u64>; 2] = [0..100, 1000..1100];
-    let read = replica.machine.disk.read_ranges(&replica.stored(), &ranges).await.expect("they are read");
+    let read = replica.machine.storage.read_ranges(&replica.stored(), &ranges).await.expect("they are read");
     assert_eq!(read, [vec![replica.expected.slice(..100)], vec![replica.expected.slice(1000..1100)]]);
     assert_eq!(read[0][0].as_ptr_range().end, read[1][0].as_ptr(), "they share the buffer of one read");
     assert_eq!(replica.entry_reads.load(Ordering::Relaxed), before);
@@ -171,7 +171,7 @@ async fn a_segment_of_small_batches_is_written_once_and_has_few_pieces() {
 
     let second = replica.keep_file(FormatLevel::PIECE_TABLES).await;
     // Two pages, each with a count and a CRC.
-    let table_bytes = COUNT * PIECE_BYTES + 2 * 8;
+    let table_bytes = COUNT * ENCODED_PIECE_BYTES + 2 * 8;
     assert_eq!((replica.stored().pieces().len(), replica.value_file_bytes().await), (2, table_bytes));
     let half = (COUNT / 2 * BATCH_BYTES) as u64;
     let usage = replica.machine.applied.lock().state.values.usage().clone();
@@ -180,9 +180,9 @@ async fn a_segment_of_small_batches_is_written_once_and_has_few_pieces() {
     replica.check_bytes().await;
 
     // Emptying one kept file copies its live bytes, and leaves the other kept file alone.
-    replica.machine.disk.leaving.lock().files.insert(first);
+    replica.machine.storage.relocation.lock().files.insert(first);
     replica.machine.build_snapshot().await.expect("it is saved");
-    replica.machine.disk.log.delete(first).await.expect("it is deleted");
+    replica.machine.storage.log.delete(first).await.expect("it is deleted");
     let usage = replica.machine.applied.lock().state.values.usage().clone();
     assert_eq!(*usage.kept.by_key(), BTreeMap::from([(second, half)]));
     let copied = replica.value_file_bytes().await - table_bytes;
@@ -194,7 +194,7 @@ async fn a_segment_of_small_batches_is_written_once_and_has_few_pieces() {
 async fn format_level_1_has_no_piece_tables() {
     let mut replica = Replica::with_batches(100).await;
     replica.keep_file(FormatLevel::FIRST).await;
-    assert!(matches!(replica.stored().pieces(), [Piece { place: Place::File { .. }, .. }]));
+    assert!(matches!(replica.stored().pieces(), [Piece { location: Location::File { .. }, .. }]));
     assert_eq!(replica.value_file_bytes().await, 100 * BATCH_BYTES);
     replica.check_bytes().await;
 }
@@ -204,18 +204,18 @@ async fn a_lost_piece_table_does_not_keep_other_values_in_the_log() {
     let mut replica = Replica::with_batches(100).await;
     let first = replica.keep_file(FormatLevel::PIECE_TABLES).await;
     replica.keep_file(FormatLevel::PIECE_TABLES).await;
-    let (disk, before) = (replica.machine.disk.clone(), replica.stored());
+    let (disk, before) = (replica.machine.storage.clone(), replica.stored());
     disk.files.keep_only(&BTreeSet::new()).await.expect("the table is deleted");
     assert!(disk.read(&before).await.is_err());
 
     let later = ValueName::Blob("shard-0001/segments/b".into());
-    let places =
+    let locations =
         replica.machine.log.put_values(vec![vec![Bytes::from("later")]]).await.expect("it is written");
-    let stored = Stored::new([Piece { place: places[0], bytes: 5 }]);
+    let stored = StoredValue::new([Piece { location: locations[0], bytes: 5 }]);
     replica.machine.applied.lock().state.values.insert(later.clone(), stored);
-    disk.leaving.lock().horizon = disk.log.durable();
-    disk.leaving.lock().files.insert(first);
+    disk.relocation.lock().horizon = disk.log.durable();
+    disk.relocation.lock().files.insert(first);
     let state = replica.machine.build_snapshot().await.expect("it is saved").snapshot;
-    assert_eq!((state.needs(), &state.values[&segment()]), (None, &before));
+    assert_eq!((state.first_needed_slot(), &state.values[&segment()]), (None, &before));
     assert_eq!(flatten(disk.read(&state.values[&later]).await.expect("it is read")), "later");
 }

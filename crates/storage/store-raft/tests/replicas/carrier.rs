@@ -13,19 +13,19 @@ use klamm_store::{
 };
 use tokio::sync::Mutex;
 
-use super::Three;
+use super::TestCluster;
 
 /// The number of scenarios that share one cluster. A cluster is slow to start, but each of its shards costs time for as long as it runs.
 const SHARDS_MAX: u32 = 10;
 
 /// The test harness, which gives each scenario a new shard in a shared cluster.
 struct Replicated {
-    three: Arc<Mutex<Three>>,
+    three: Arc<Mutex<TestCluster>>,
     shard: ShardId,
     handles: AtomicU32,
 }
 
-static CLUSTER: Mutex<Option<(Arc<Mutex<Three>>, u32)>> = Mutex::const_new(None);
+static CLUSTER: Mutex<Option<(Arc<Mutex<TestCluster>>, u32)>> = Mutex::const_new(None);
 
 #[async_trait]
 impl Harness for Replicated {
@@ -37,7 +37,7 @@ impl Harness for Replicated {
     async fn fresh() -> Self {
         let mut cluster = CLUSTER.lock().await;
         if cluster.as_ref().is_none_or(|(_, shards)| *shards == SHARDS_MAX) {
-            *cluster = Some((Arc::new(Mutex::new(Three::new().await)), 0));
+            *cluster = Some((Arc::new(Mutex::new(TestCluster::new().await)), 0));
         }
         let (three, shards) = cluster.as_mut().expect("there is one");
         *shards += 1;
@@ -64,13 +64,13 @@ impl Harness for Replicated {
 }
 
 #[tokio::test]
-async fn the_journal_follows_the_rules() {
+async fn passes_the_journal_suite() {
     suite::journal::<Replicated>().await;
 }
 
 #[tokio::test]
-async fn named_values_are_there() {
-    let three = Three::new().await;
+async fn passes_the_blob_suite() {
+    let three = TestCluster::new().await;
     let next = AtomicU32::new(0);
     suite::blobs(|| async { three.backend(next.fetch_add(1, Ordering::Relaxed) as usize % 3).blobs() }).await;
 }

@@ -15,17 +15,17 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{DEADLINE, Three};
+use super::{DEADLINE, TestCluster};
 
 const SHARD: ShardId = ShardId(1);
 /// How long to wait for a signal. It is longer than a leader's lease.
 const WAIT: Duration = Duration::from_secs(1);
 
 /// A journal whose appends do not return while the write lock is held.
-pub(super) struct Gated(pub(super) Arc<dyn Journal>, pub(super) Arc<RwLock<()>>);
+pub(super) struct GatedJournal(pub(super) Arc<dyn Journal>, pub(super) Arc<RwLock<()>>);
 
 #[async_trait]
-impl Journal for Gated {
+impl Journal for GatedJournal {
     async fn append(&self, entry: Entry, written: Written) -> Result<(), AppendError> {
         let appended = self.0.append(entry, written).await;
         drop(self.1.read().await);
@@ -88,7 +88,7 @@ async fn fires(signal: oneshot::Receiver<()>) -> bool {
     matches!(timeout(WAIT, signal).await, Ok(Ok(())))
 }
 
-impl Three {
+impl TestCluster {
     /// Puts entries through the first broker while the other brokers' disks are stalled. Returns which puts were signaled during the stall,
     /// and which succeeded in the end.
     async fn put_without_followers(&self, entries: &[Entry]) -> (Vec<bool>, Vec<bool>) {
@@ -127,7 +127,7 @@ impl Three {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_signals_written_before_the_commit() {
-    let three = &Three::new().await;
+    let three = &TestCluster::new().await;
     let scenario = |epoch| async move {
         let entries = [records(epoch, 1, 1), records(epoch, 2, 1), records(epoch, 4, 1)];
         let (signalled, _) = three.put_without_followers(&entries).await;
@@ -139,7 +139,7 @@ async fn a_leader_signals_written_before_the_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_owner_gets_no_written_signal() {
-    let three = &Three::new().await;
+    let three = &TestCluster::new().await;
     // The first entry of each round shows that the leader is signaling at all.
     let scenario = |epoch| async move {
         let entries = [records(epoch, 1, 1), takeover(epoch, 2), records(epoch, 2, 1), records(epoch, 3, 1)];
@@ -158,7 +158,7 @@ async fn a_replaced_owner_gets_no_written_signal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_quorum_stops_signalling_written() {
-    let mut three = Three::new().await;
+    let mut three = TestCluster::new().await;
     let running = &three;
     let scenario = |epoch| async move { running.put_without_followers(&[records(epoch, 1, 1)]).await.0[0] };
     running.repeat(scenario).await;

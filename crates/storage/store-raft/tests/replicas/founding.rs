@@ -6,18 +6,18 @@ use bytes::BufMut as _;
 use klamm_env::Env;
 use klamm_peer::{Limits, Member, PeerAddress, Peers, Secret, UNASSIGNED_ID};
 
-use crate::Three;
+use crate::TestCluster;
 
 const VOTE: u16 = 17;
 
-pub(crate) async fn disk_of(three: &Three, number: usize) -> u64 {
+pub(crate) async fn disk_of(three: &TestCluster, number: usize) -> u64 {
     let identity = Env::os().disk.read(&three.folders[number].path().join("identity")).await;
     u64::from_be_bytes(identity.expect("it has one")[1..9].try_into().expect("eight bytes"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_begins_although_its_first_candidate_is_lost() {
-    let mut three = Three::new().await;
+async fn group_bootstraps_although_its_first_candidate_is_lost() {
+    let mut three = TestCluster::new().await;
     for number in 0..3 {
         three.backend(number).blobs().get("shard-0000/a").await.expect("it is in the cluster");
     }

@@ -17,7 +17,7 @@ use klamm_testing::{TempDir, servers::free_port};
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
 
-use crate::early_ack::Gated;
+use crate::early_ack::GatedJournal;
 
 /// The size of a log file. It is small, so that garbage collection runs during the tests.
 const FILE_BYTES: u64 = 1 << 20;
@@ -48,7 +48,7 @@ async fn retried<T, E: Display, F: Future<Output = Result<T, E>>>(call: impl Fn(
 
 async fn log(folder: &Path) -> Opened {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk::default());
-    let fatal = Arc::new(|why| panic!("{why}"));
+    let fatal = Arc::new(|reason| panic!("{reason}"));
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
     FileStore::open(disk, &folder.join("log"), LOG_SHARD, options, fatal).await.expect("the log opens")
 }
@@ -61,17 +61,17 @@ struct Broker {
 }
 
 /// A test cluster of three brokers.
-struct Three {
+struct TestCluster {
     folders: [TempDir; 3],
     addresses: Vec<String>,
     brokers: [Option<Broker>; 3],
     /// The fatal errors that brokers have reported.
-    ended: Arc<Mutex<Vec<String>>>,
+    fatal_errors: Arc<Mutex<Vec<String>>>,
     /// One lock for each broker. Holding it for writing stalls that broker's disk.
     gates: [Arc<RwLock<()>>; 3],
 }
 
-impl Three {
+impl TestCluster {
     async fn new() -> Self {
         let folders = [(); 3].map(|()| TempDir::fast());
         let (mut addresses, mut listeners) = (Vec::new(), Vec::new());
@@ -84,7 +84,7 @@ impl Three {
             folders,
             addresses,
             brokers: [None, None, None],
-            ended: Arc::default(),
+            fatal_errors: Arc::default(),
             gates: Default::default(),
         };
         for (number, listener) in listeners.into_iter().enumerate() {
@@ -96,12 +96,12 @@ impl Three {
     async fn start(&mut self, number: usize, listener: Box<dyn Listener>) {
         let folder = self.folders[number].path();
         let opened = log(folder).await;
-        let ended = Arc::clone(&self.ended);
+        let fatal_errors = Arc::clone(&self.fatal_errors);
         let settings = Settings {
             address: self.addresses[number].clone(),
             seeds: self.addresses.clone(),
-            expects: 3,
-            number: Some(number as i32 + 1),
+            expected_brokers: 3,
+            broker_id: Some(number as i32 + 1),
             rack: String::new(),
             secret: "a secret".to_owned(),
             file_bytes: FILE_BYTES,
@@ -113,10 +113,10 @@ impl Three {
             scrub_rate: u64::MAX,
             entries_memory: klamm_env::MemoryPool::new(usize::MAX),
             copies_max: 1,
-            ended: Box::new(move |why| ended.lock().push(why)),
+            on_fatal: Box::new(move |reason| fatal_errors.lock().push(reason)),
         };
         let log = Arc::clone(&opened.store.journal);
-        let journal = Arc::new(Gated(Arc::clone(&log), Arc::clone(&self.gates[number])));
+        let journal = Arc::new(GatedJournal(Arc::clone(&log), Arc::clone(&self.gates[number])));
         let store = ShardStore { journal, ..opened.store };
         let backend = open(Env::os(), folder, store, listener, settings).await;
         let (backend, files) = (backend.expect("it opens"), opened.files);
@@ -161,8 +161,8 @@ impl Three {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_that_all_move_find_each_other() {
-    let mut three = Three::new().await;
+async fn brokers_find_each_other_after_all_addresses_change() {
+    let mut three = TestCluster::new().await;
     three.backend(0).blobs().put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
     three.move_all().await;
     let blobs = three.backend(1).blobs();
@@ -171,12 +171,12 @@ async fn brokers_that_all_move_find_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_whose_raft_has_failed_ends_its_broker() {
-    let three = Three::new().await;
+async fn failed_raft_replica_stops_its_broker() {
+    let three = TestCluster::new().await;
     let blobs = three.backend(0).blobs();
     blobs.put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
     three.backend(2).blobs().get("shard-0000/a").await.expect("it is read");
-    assert!(three.ended.lock().is_empty());
+    assert!(three.fatal_errors.lock().is_empty());
     // Another writer takes the log over, so the replica's next append fails permanently.
     let claim = Claim {
         shard: LOG_SHARD,
@@ -189,7 +189,7 @@ async fn a_replica_whose_raft_has_failed_ends_its_broker() {
     acquire(&*three.brokers[2].as_ref().expect("it runs").log, claim).await.expect("it is taken");
     blobs.put("shard-0000/b", vec!["after".into()]).await.expect("two replicas are enough");
     let reported = async {
-        while !three.ended.lock().iter().any(|why| why.starts_with("replica of shard 0")) {
+        while !three.fatal_errors.lock().iter().any(|reason| reason.starts_with("replica of shard 0")) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -198,7 +198,7 @@ async fn a_replica_whose_raft_has_failed_ends_its_broker() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_group_replaces_a_dead_leader() {
-    let mut three = Three::new().await;
+    let mut three = TestCluster::new().await;
     let blobs = three.backend(0).blobs();
     retried(|| blobs.put("shard-0000/a", vec!["before".into()])).await;
     drop(blobs);

@@ -8,11 +8,11 @@ use klamm_store_raft::Operator;
 use klamm_testing::TempDir;
 use tokio::time::{sleep, timeout};
 
-use crate::{DEADLINE, Three, founding::disk_of, retried};
+use crate::{DEADLINE, TestCluster, founding::disk_of, retried};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
-    let mut three = Three::new().await;
+    let mut three = TestCluster::new().await;
     for number in 0..3 {
         let blobs = three.backend(number).blobs();
         retried(|| blobs.get("shard-0000/a")).await;
@@ -45,8 +45,8 @@ async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
 /// `klamm cluster replace-disk` waits until the new disk is listed, and then relies on `is_settled` to report that another disk may be
 /// removed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_not_settled_by_what_held_before_a_change() {
-    let mut three = Three::new().await;
+async fn settlement_ignores_results_from_before_a_change() {
+    let mut three = TestCluster::new().await;
     // A group is bootstrapped by its first write.
     let blobs = three.backend(0).blobs();
     retried(|| blobs.put("shard-0000/a", vec!["a".into()])).await;

@@ -8,11 +8,11 @@ use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, Key, Name, Written, flatten};
 use tokio::time::{sleep, timeout};
 
-use super::{DEADLINE, Three, retried};
+use super::{DEADLINE, TestCluster, retried};
 
 const BLOB_BYTES: usize = 256 << 10;
 
-impl Three {
+impl TestCluster {
     /// Returns the size of a broker's value files, which hold the bytes that it rewrote or copied for a snapshot.
     async fn value_file_bytes(&self, number: usize) -> u64 {
         let (disk, folder) = (Env::os().disk, self.folders[number].path().join("values"));
@@ -53,7 +53,7 @@ impl Three {
 /// broker. A put that coincides with a leader change is proposed again and may find its own entry, which is then read back.
 async fn put_entry(driver: &dyn Driver, name: Name, entry: Bytes) -> Result<Bytes, String> {
     let Err(error) = driver.put(name, vec![entry.clone()], Written::ignore()).await else { return Ok(entry) };
-    let found = driver.get(name).await.map_err(|why| why.to_string())?;
+    let found = driver.get(name).await.map_err(|reason| reason.to_string())?;
     let found = flatten(found.ok_or_else(|| error.to_string())?);
     assert!(found == entry, "{name:?} has other bytes");
     Ok(found)
@@ -61,7 +61,7 @@ async fn put_entry(driver: &dyn Driver, name: Name, entry: Bytes) -> Result<Byte
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_was_briefly_away_catches_up_from_the_log() {
-    let mut three = Three::new().await;
+    let mut three = TestCluster::new().await;
     for number in 0..14 {
         three.put_everywhere(number).await;
     }
@@ -83,20 +83,20 @@ async fn a_follower_that_was_briefly_away_catches_up_from_the_log() {
 async fn a_sealed_segment_is_not_written_again_and_survives_a_restart() {
     const SEGMENT: &str = "shard-0001/segments/a";
     const BATCH_BYTES: usize = 12_000;
-    const BATCHES_AN_ENTRY: usize = 10;
-    let mut three = Three::new().await;
+    const BATCHES_PER_ENTRY: usize = 10;
+    let mut three = TestCluster::new().await;
     let driver = three.backend(0).driver(ShardId(1));
     let (mut names, mut entries) = (Vec::new(), Vec::new());
     for slot in 0..12_u64 {
         let name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(slot) });
         let entry: Bytes =
-            (0..BATCHES_AN_ENTRY * BATCH_BYTES).map(|at| (at % 251) as u8 ^ slot as u8).collect();
+            (0..BATCHES_PER_ENTRY * BATCH_BYTES).map(|at| (at % 251) as u8 ^ slot as u8).collect();
         entries.push(retried(|| put_entry(&*driver, name, entry.clone())).await);
         names.push(name);
     }
     // Each entry has one batch of each partition.
     let mut batches = Vec::new();
-    for at in (0..BATCHES_AN_ENTRY).map(|partition| partition * BATCH_BYTES) {
+    for at in (0..BATCHES_PER_ENTRY).map(|partition| partition * BATCH_BYTES) {
         batches.extend(entries.iter().map(|entry| entry.slice(at..at + BATCH_BYTES)));
     }
     let expected = flatten(batches.clone());
