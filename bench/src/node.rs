@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use klamm_broker::{
     AllowClients, Answer, Broker, BrokerConfig, GroupShard, Listeners, LogConfig, Logins, PartitionShard,
-    Parts, Session, Tunables,
+    LocalShards, Session, Tunables,
 };
 use klamm_cluster::{Cluster, Command, ShardRole};
 use klamm_env::Env;
@@ -55,7 +55,7 @@ pub async fn partition_shard(env: &Env, id: ShardId, store: &ShardStore) -> Part
     PartitionShard { shard, view, replication: None }
 }
 
-async fn group_shard(env: &Env, id: ShardId, parts: &Parts) -> GroupShard {
+async fn group_shard(env: &Env, id: ShardId, parts: &LocalShards) -> GroupShard {
     let (image, view) = Image::new();
     let shard = Shard::start(env.clone(), MemoryStore::open(id), shard_config(id), view);
     shard.ready().await.expect("memory serves");
@@ -97,7 +97,7 @@ pub async fn node(partitions: i32) -> Node {
         })
         .await
         .expect("the cluster begins");
-    let (parts, mut stores) = (Parts::new(Arc::clone(&image)), BTreeMap::new());
+    let (parts, mut stores) = (LocalShards::new(Arc::clone(&image)), BTreeMap::new());
     parts.set_cluster(Some(cluster));
     for (id, known) in image.load().shards() {
         match known.role {
@@ -130,7 +130,7 @@ pub fn observer(cluster: Arc<Cluster>) -> Node {
         Tunables::default(),
         Env::os(),
         Arc::new(AllowClients),
-        Parts::new(image),
+        LocalShards::new(image),
     );
     Node { broker: Arc::new(broker), stores: BTreeMap::new() }
 }

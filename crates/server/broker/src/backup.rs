@@ -129,7 +129,7 @@ impl Caller {
     /// Refuses a call of a restore unless the cluster is restoring that backup.
     fn require_restoring(&self, backup: &str) -> Result<(), Failure> {
         self.require(Operation::Alter, Resource::Cluster)?;
-        let image = self.broker.parts.image.load();
+        let image = self.broker.local_shards.image.load();
         if image.restoring_backup() == Some(backup) {
             Ok(())
         } else if image.restored_backup() == Some(backup) {

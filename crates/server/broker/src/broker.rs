@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
-    Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, Parts, TableStore,
+    Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, LocalShards, TableStore,
     Tunables,
     auth::sessions::LocalSessions,
     cluster::{
@@ -84,7 +84,7 @@ pub struct Broker {
     pub reload_asked: Notify,
     pub(crate) env: Env,
     pub(crate) authorizer: Arc<dyn Authorizer>,
-    pub(crate) parts: Parts,
+    pub(crate) local_shards: LocalShards,
     pub(crate) producer_ids: Arc<ProducerIds>,
     /// Validates the batches that expand most, one at a time.
     pub(crate) serial_lane: SerialLane,
@@ -145,9 +145,9 @@ impl Broker {
         tunables: Tunables,
         env: Env,
         authorizer: Arc<dyn Authorizer>,
-        parts: Parts,
+        local_shards: LocalShards,
     ) -> Self {
-        parts.set_tunables(tunables);
+        local_shards.set_tunables(tunables);
         Self {
             loggers: Loggers::default(),
             reload_asked: Notify::new(),
@@ -178,7 +178,7 @@ impl Broker {
             config,
             env,
             authorizer,
-            parts,
+            local_shards,
             producer_ids: Arc::default(),
             duties: ArcSwapOption::empty(),
             followers: Followers::default(),
@@ -194,7 +194,7 @@ impl Broker {
     #[klamm_env::boxed]
     pub async fn lead(&self) {
         let (parts, ids, clock) =
-            (self.parts.clone(), Arc::clone(&self.producer_ids), Arc::clone(&self.env.clock));
+            (self.local_shards.clone(), Arc::clone(&self.producer_ids), Arc::clone(&self.env.clock));
         let outbox = Outbox::start(parts.clone(), ids, clock).await;
         let mover = Mover::start(parts, self.env.clone(), outbox.waker(), self.config.id);
         self.duties.store(Some(Arc::new(Duties { outbox, mover })));
@@ -239,17 +239,17 @@ impl Broker {
 
     /// How many topics there are.
     pub fn topic_count(&self) -> usize {
-        self.parts.image.load().topic_count()
+        self.local_shards.image.load().topic_count()
     }
 
     /// How many partitions all topics have.
     pub fn partition_count(&self) -> usize {
-        self.parts.image.load().topics().map(|topic| topic.partitions.len()).sum()
+        self.local_shards.image.load().topics().map(|topic| topic.partitions.len()).sum()
     }
 
     /// How many groups of any type this broker coordinates.
     pub fn group_count(&self) -> usize {
-        self.parts.groups().values().map(|groups| groups.image().groups.count()).sum()
+        self.local_shards.groups().values().map(|groups| groups.image().groups.count()).sum()
     }
 
     /// Logs how many lines about requests were left out until now, if any. To be called now and then.
@@ -260,11 +260,11 @@ impl Broker {
 
     /// The shard of a group.
     pub(crate) fn groups_of(&self, group: &str) -> Result<GroupShard, ErrorCode> {
-        let shard = self.parts.shard_of_group(group).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        if self.parts.is_cut_off() {
+        let shard = self.local_shards.shard_of_group(group).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+        if self.local_shards.is_cut_off() {
             return Err(ErrorCode::NOT_COORDINATOR);
         }
-        let groups = self.parts.groups().get(&shard).cloned();
+        let groups = self.local_shards.groups().get(&shard).cloned();
         // One that was replaced still has its last state, until it is stopped.
         groups.filter(|groups| groups.shard.state() != ShardState::Replaced).ok_or(ErrorCode::NOT_COORDINATOR)
     }
@@ -285,7 +285,7 @@ impl Broker {
     ) -> Vec<Result<Option<ClassicGroupDescription>, ErrorCode>> {
         let mut by_shard = BTreeMap::<_, Vec<usize>>::new();
         for (number, name) in names.iter().enumerate() {
-            by_shard.entry(self.parts.shard_of_group(name)).or_default().push(number);
+            by_shard.entry(self.local_shards.shard_of_group(name)).or_default().push(number);
         }
         let mut all: Vec<_> = names.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
         for numbers in by_shard.into_values() {
@@ -303,7 +303,7 @@ impl Broker {
 
     /// A stored or derived topic, by its id if it has one on the wire, else by its name.
     pub(crate) fn topic(&self, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         if id == Uuid::ZERO {
             return offsets_topic::topic_named(&image, name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         }
@@ -318,10 +318,10 @@ impl Broker {
         let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
         let shard_id = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.shard;
         // Clients retry until the restore has ended.
-        if self.parts.image.load().restoring_topic(topic.id).is_some() {
+        if self.local_shards.image.load().restoring_topic(topic.id).is_some() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        let shard = self.parts.shard(shard_id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let shard = self.local_shards.shard(shard_id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         Ok(Located { id: PartitionId { topic: topic.id, index }, shard_id, shard })
     }
 }

@@ -19,7 +19,7 @@ use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::{Parts, groups::coordinators::Coordinators, transactions};
+use crate::{LocalShards, groups::coordinators::Coordinators, transactions};
 
 pub(crate) use errors::code;
 
@@ -54,7 +54,7 @@ impl GroupShard {
         shard: Shard<Coordinators>,
         image: Arc<Image<Coordinators>>,
         config: GroupConfig,
-        parts: &Parts,
+        parts: &LocalShards,
     ) -> Self {
         let (asked, requests) = mpsc::channel(QUEUE_MAX);
         let ended = Arc::<Notify>::default();

@@ -86,12 +86,12 @@ impl Host {
 
     /// The cluster's state.
     pub fn image(&self) -> Arc<Cluster> {
-        self.0.parts.image.load()
+        self.0.local_shards.image.load()
     }
 
     /// Reports each change of the cluster's state.
     pub fn changes(&self) -> watch::Receiver<()> {
-        self.0.parts.image.changes()
+        self.0.local_shards.image.changes()
     }
 }
 
@@ -107,7 +107,7 @@ impl Broker {
 
     /// Refuses a client's change of a mirrored topic.
     pub(crate) fn require_writable(&self, topic: &Topic) -> Result<(), (ErrorCode, String)> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let Some(mirror) = image.mirror_of(topic) else { return Ok(()) };
         let name = &topic.name;
         let why = format!(

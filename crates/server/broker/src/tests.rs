@@ -32,7 +32,7 @@ use klamm_shard::{Image, Partitions, Shard, ShardConfig};
 use klamm_store::{ShardStore, memory::MemoryStore};
 
 use crate::{
-    Answer, Authorizer, Broker, BrokerConfig, GroupShard, Listeners, Logins, PartitionShard, Parts, Session,
+    Answer, Authorizer, Broker, BrokerConfig, GroupShard, Listeners, Logins, PartitionShard, LocalShards, Session,
     Tunables,
 };
 
@@ -48,11 +48,11 @@ impl Stores {
     }
 
     /// Starts all shards. Those of topics in memory begin with nothing.
-    async fn start(&mut self) -> Parts {
+    async fn start(&mut self) -> LocalShards {
         self.start_in(Env::os()).await
     }
 
-    async fn start_in(&mut self, env: Env) -> Parts {
+    async fn start_in(&mut self, env: Env) -> LocalShards {
         let config = |shard, epoch_above| ShardConfig {
             shard,
             broker: 1,
@@ -75,7 +75,7 @@ impl Stores {
             })
             .await
             .unwrap();
-        let parts = Parts::new(Arc::clone(&image));
+        let parts = LocalShards::new(Arc::clone(&image));
         parts.set_cluster(Some(cluster));
         for (id, known) in image.load().shards() {
             let in_memory = known.role == ShardRole::Partitions(StorageClass::Memory);
@@ -98,7 +98,7 @@ impl Stores {
     }
 }
 
-async fn broker(parts: Parts, authorizer: Arc<dyn Authorizer>) -> Arc<Broker> {
+async fn broker(parts: LocalShards, authorizer: Arc<dyn Authorizer>) -> Arc<Broker> {
     let config = BrokerConfig {
         id: 1,
         rack: None,

@@ -116,7 +116,7 @@ impl Broker {
 
     async fn join_here(&self, id: &str, joining: Joining) -> Result<u64, ErrorCode> {
         // This broker may hear of a new topic later than others. At the end of the transaction it would take the partition for a deleted one.
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         if joining.participants.partitions.iter().any(|partition| image.partition(*partition).is_none()) {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
@@ -128,10 +128,10 @@ impl Broker {
 
     /// Has partitions or groups take part in a transaction, or makes sure that they do. Gives the transaction's number.
     pub(crate) async fn join_transaction(&self, id: &str, joining: Joining) -> Result<u64, ErrorCode> {
-        let shard = self.parts.shard_of_group(id).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        let others = self.parts.others().filter(|_| !self.parts.serves(shard));
+        let shard = self.local_shards.shard_of_group(id).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+        let others = self.local_shards.peers().filter(|_| !self.local_shards.serves(shard));
         let Some(others) = others else { return self.join_here(id, joining).await };
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let (owner, _) = image.owner(shard).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         let request = (id.to_owned(), joining);
         match others.call_or_relay(JoinTransaction, &image, owner, &request, CALL_MAX).await {

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{Broker, Parts};
+use klamm_broker::{Broker, LocalShards};
 use klamm_cluster::Registration;
 use klamm_env::Env;
 use klamm_model::{BrokerId, ShardId};
@@ -34,7 +34,7 @@ pub(crate) struct Common {
     pub(crate) stores: Arc<dyn Stores>,
     pub(crate) settings: Settings,
     pub(crate) registration: Registration,
-    pub(crate) parts: Parts,
+    pub(crate) parts: LocalShards,
     pub(crate) broker: Arc<Broker>,
     pub(crate) host: Host,
     pub(crate) peers: Arc<Peers>,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use klamm_broker::{GroupShard, PartitionShard, Parts};
+use klamm_broker::{GroupShard, PartitionShard, LocalShards};
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, StorageClass, planted};
@@ -53,7 +53,7 @@ pub(crate) struct Host {
     env: Env,
     stores: Arc<dyn Stores>,
     settings: Settings,
-    parts: Parts,
+    parts: LocalShards,
     state: Mutex<State>,
     /// Since when a shard waits for its store; the longest wait.
     waits_since: parking_lot::Mutex<Option<Duration>>,
@@ -130,7 +130,7 @@ impl Host {
         env: Env,
         stores: Arc<dyn Stores>,
         settings: Settings,
-        parts: Parts,
+        parts: LocalShards,
     ) -> Self {
         let (state, waits_since, ready, recent_writes) = Default::default();
         Self { id, env, stores, settings, parts, state, waits_since, ready, recent_writes }

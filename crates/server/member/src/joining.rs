@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_broker::Parts;
+use klamm_broker::LocalShards;
 use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken, Registration, Reply};
 use klamm_env::{Backoff, Env, Listener};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
@@ -100,7 +100,7 @@ pub struct Joined {
     /// Its id.
     pub id: BrokerId,
     /// What it will serve.
-    pub parts: Parts,
+    pub parts: LocalShards,
     pub(crate) env: Env,
     pub(crate) stores: Arc<dyn Stores>,
     pub(crate) settings: Settings,
@@ -159,7 +159,7 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
     };
     let secret = image.load().secret().unwrap_or_default();
     let me = Peer { id: registration.id, secret: Secret::new(secret), limits: Limits::default() };
-    let (id, parts) = (registration.id, Parts::new(image));
+    let (id, parts) = (registration.id, LocalShards::new(image));
     Ok(Joined { id, parts, env, stores, settings, registration, listener, me, role })
 }
 

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use klamm_broker::{Broker, KINDS_FROM, Others};
+use klamm_broker::{Broker, KINDS_FROM, PeerClient};
 use klamm_cluster::{BrokerStatus, Cluster, Command};
 use klamm_env::{Backoff, ClusterTime};
 use klamm_machine::PayloadReader;
@@ -210,7 +210,7 @@ impl Member {
         let host = Host::new(id, env.clone(), Arc::clone(&stores), settings.clone(), parts.clone());
         if listener.is_some() {
             // Large bodies do not hold heartbeats up.
-            parts.set_others(Others::new(Arc::new(Peers::new(env.clone(), me.clone()))));
+            parts.set_peers(PeerClient::new(Arc::new(Peers::new(env.clone(), me.clone()))));
         }
         // A folder has one owner, and no copies.
         let metadata = match stores.are_shared() {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{Broker, ConfigType, CopyRate, CopyRates, LogConfig, Parts, SetBy, Setting, Tunables};
+use klamm_broker::{Broker, ConfigType, CopyRate, CopyRates, LogConfig, LocalShards, SetBy, Setting, Tunables};
 use klamm_cluster::{ConfigOwner, balancing::Policy, topic_config::Configs};
 use klamm_model::BrokerId;
 use klamm_net::Server;
@@ -36,7 +36,7 @@ struct Tuned {
     id: BrokerId,
     /// With what the broker started, or what was read since.
     started: Mutex<Config>,
-    parts: Parts,
+    parts: LocalShards,
     broker: Weak<Broker>,
     server: Weak<Server>,
     stores: Weak<Stores>,
@@ -52,7 +52,7 @@ struct ByClients {
 }
 
 impl ByClients {
-    fn of(parts: &Parts, id: BrokerId) -> Self {
+    fn of(parts: &LocalShards, id: BrokerId) -> Self {
         let image = parts.image.load();
         let of = |id: BrokerId| image.configs_of(&ConfigOwner::Broker(id));
         let ids = image.brokers().map(|broker| broker.registration.id).chain([id]);
@@ -103,7 +103,7 @@ impl ByClients {
 
 impl Tuning {
     /// What holds at the start.
-    pub(crate) fn tunables(started: &Config, id: BrokerId, parts: &Parts) -> Tunables {
+    pub(crate) fn tunables(started: &Config, id: BrokerId, parts: &LocalShards) -> Tunables {
         let (config, by_clients) = ByClients::of(parts, id).over(started);
         tunables(started, &config, id, &by_clients)
     }
@@ -112,7 +112,7 @@ impl Tuning {
     pub(crate) fn start(
         started: Config,
         id: BrokerId,
-        parts: Parts,
+        parts: LocalShards,
         broker: &Arc<Broker>,
         server: &Arc<Server>,
         stores: &Arc<Stores>,

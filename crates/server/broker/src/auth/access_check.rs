@@ -75,7 +75,7 @@ impl Broker {
             let reason = Reason::NoAuthorizer;
             return Ok(Decision { allowed, reason, host, roles: Vec::new(), rules: Vec::new() });
         }
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let subject = principal.subject(&image, &host);
         let is_unruled = image.acls().decide(subject, operation, kind, name) == Verdict::NoAcls;
         let rules = image.acls().applicable(subject, operation, kind, name);

@@ -104,7 +104,7 @@ impl Broker {
         if changes.is_empty() {
             return Ok(());
         }
-        let asked = async { self.parts.cluster()?.ask(Command::AlterSecurity(changes)).await };
+        let asked = async { self.local_shards.cluster()?.ask(Command::AlterSecurity(changes)).await };
         match asked.await.map_err(|error| errors::of_shard(&error))? {
             Reply::Done => Ok(()),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
@@ -117,7 +117,7 @@ impl Broker {
         if users.is_empty() {
             return;
         }
-        let Ok(cluster) = self.parts.cluster() else { return };
+        let Ok(cluster) = self.local_shards.cluster() else { return };
         let new = |(user, password): &(String, String), mechanism| {
             let salt = self.env.entropy.bytes16().to_vec();
             let credential = Credential::from_password(mechanism, password, salt);

@@ -191,7 +191,7 @@ impl Broker {
     /// or the password was changed or deleted.
     pub fn reauthenticate(&self, earlier: &Identity) -> Option<Identity> {
         if let Verified::Password(mechanism, credential) = &earlier.verified
-            && self.parts.image.load().credential(earlier.principal.name(), *mechanism) != Some(credential)
+            && self.local_shards.image.load().credential(earlier.principal.name(), *mechanism) != Some(credential)
         {
             return None;
         }

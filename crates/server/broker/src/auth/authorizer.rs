@@ -7,7 +7,7 @@ use klamm_security::{CLUSTER, ResourceType, Verdict};
 
 pub use klamm_security::Operation;
 
-use crate::{Broker, Parts, Principal};
+use crate::{Broker, LocalShards, Principal};
 
 /// What an operation is asked of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl Authorizer for AllowClients {
 
 /// Goes by the cluster's access control lists.
 pub struct ByAcls {
-    parts: Parts,
+    local_shards: LocalShards,
     super_users: BTreeSet<String>,
     allows_unruled: bool,
 }
@@ -91,8 +91,8 @@ pub struct ByAcls {
 impl ByAcls {
     /// `super_users` may do everything. `allows_unruled` says whether everyone may do everything to what no rule is about
     /// (`allow.everyone.if.no.acl.found`).
-    pub fn new(parts: Parts, super_users: BTreeSet<String>, allows_unruled: bool) -> Self {
-        Self { parts, super_users, allows_unruled }
+    pub fn new(local_shards: LocalShards, super_users: BTreeSet<String>, allows_unruled: bool) -> Self {
+        Self { local_shards, super_users, allows_unruled }
     }
 }
 
@@ -107,7 +107,7 @@ impl Authorizer for ByAcls {
         if self.super_users.contains(principal.as_str()) || *principal == Principal::program() {
             return true;
         }
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let host = from.to_canonical().to_string();
         let subject = principal.subject(&image, &host);
         if self.super_users.iter().any(|super_user| subject.is(super_user)) {

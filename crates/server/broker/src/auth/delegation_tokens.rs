@@ -16,20 +16,20 @@ pub(crate) const EXPIRY_MS: i64 = 86_400_000;
 const REQUESTER_SINCE: i16 = 3;
 
 /// The kind and the name of a principal, as they are told.
-pub(crate) fn parts(principal: &str) -> (Str<'static>, Str<'static>) {
+pub(crate) fn split_principal(principal: &str) -> (Str<'static>, Str<'static>) {
     let (kind, name) = principal.split_once(':').unwrap_or(("User", principal));
     (kind.to_owned().into(), name.to_owned().into())
 }
 
-/// [`parts`] of who made a token, for versions that tell it.
+/// [`split_principal`] of who made a token, for versions that tell it.
 pub(crate) fn requester(incoming: &Incoming, principal: &str) -> (Str<'static>, Str<'static>) {
-    if incoming.version < REQUESTER_SINCE { Default::default() } else { parts(principal) }
+    if incoming.version < REQUESTER_SINCE { Default::default() } else { split_principal(principal) }
 }
 
 impl Broker {
     /// The cluster's secret, from which passwords of tokens are made.
     pub(crate) fn token_secret(&self) -> [u8; 32] {
-        self.parts.image.load().secret().unwrap_or_default()
+        self.local_shards.image.load().secret().unwrap_or_default()
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn find(incoming: &Incoming, hmac: &[u8]) -> Result<Arc<DelegationTok
     if !incoming.principal.may_have_tokens() {
         return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     }
-    let (image, secret) = (incoming.broker.parts.image.load(), incoming.broker.token_secret());
+    let (image, secret) = (incoming.broker.local_shards.image.load(), incoming.broker.token_secret());
     let token = image.tokens().find(|token| token.hmac(&secret) == hmac);
     let token = token.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)?;
     if !token.is_owner_or_renewer(incoming.principal.as_str()) {

@@ -47,7 +47,7 @@ impl RoleAdmin<'_> {
         let memberships = members.iter().map(|member| Membership::new(role, member));
         let mut memberships = memberships.collect::<Result<BTreeSet<_>, _>>().map_err(invalid_name)?;
         self.require_controller().await?;
-        let image = self.broker.parts.image.load();
+        let image = self.broker.local_shards.image.load();
         image
             .format_level()
             .require(FormatLevel::ROLES, "a role")
@@ -69,7 +69,7 @@ impl RoleAdmin<'_> {
     pub(super) async fn delete(&self, name: &str) -> Result<(), Failure> {
         let role = role_principal(name).map_err(invalid_name)?;
         self.require_controller().await?;
-        let image = self.broker.parts.image.load();
+        let image = self.broker.local_shards.image.load();
         let members = image.roles().iter().filter(|membership| membership.role == role);
         let acls = image.acls().iter().filter(|acl| acl.principal == role).cloned();
         let mut changes: Vec<_> =
@@ -91,7 +91,7 @@ impl RoleAdmin<'_> {
     /// A deposed controller must not judge from its stale image that nothing has to change.
     async fn require_controller(&self) -> Result<(), Failure> {
         self.broker.require_authorizer()?;
-        let proven = async { self.broker.parts.cluster()?.proven().await };
+        let proven = async { self.broker.local_shards.cluster()?.proven().await };
         proven
             .await
             .map(drop)
@@ -103,7 +103,7 @@ impl Broker {
     /// All roles that have members or ACLs, by name.
     pub(super) fn list_roles(&self) -> Result<Vec<Role>, Failure> {
         self.require_authorizer()?;
-        let (image, mut roles) = (self.parts.image.load(), BTreeMap::<String, Role>::new());
+        let (image, mut roles) = (self.local_shards.image.load(), BTreeMap::<String, Role>::new());
         for Membership { role, member } in image.roles().iter() {
             roles.entry(role).or_default().members.push(member);
         }
@@ -119,7 +119,7 @@ impl Broker {
 
     /// The names of the roles that a principal or one of its groups is a member of.
     pub fn roles_of(&self, principal: &Principal) -> Vec<String> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let roles = principal.subject(&image, "").role_principals();
         roles.into_iter().filter_map(|role| role.strip_prefix(ROLE_PREFIX)).map(str::to_owned).collect()
     }
@@ -127,7 +127,7 @@ impl Broker {
     /// Makes changes at the controller, and waits until the other brokers go by them.
     pub(super) async fn secure_everywhere(&self, changes: Vec<SecurityChange>) -> Result<(), Failure> {
         let unavailable = |error| Failure::Unavailable(format!("the change may not have been made: {error}"));
-        let cluster = self.parts.cluster().map_err(unavailable)?;
+        let cluster = self.local_shards.cluster().map_err(unavailable)?;
         match cluster.ask(Command::AlterSecurity(changes)).await.map_err(unavailable)? {
             Reply::Done => {
                 self.followers.have(cluster.durable()).await;

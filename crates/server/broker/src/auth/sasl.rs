@@ -222,7 +222,7 @@ impl State {
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
             ))
         };
-        let image = broker.parts.image.load();
+        let image = broker.local_shards.image.load();
         match std::mem::replace(&mut self.exchange, Exchange::None) {
             Exchange::None | Exchange::Failed => Err(Refused::State("SaslAuthenticate is not expected now")),
             Exchange::Chosen(Sasl::Plain) => {
@@ -303,7 +303,7 @@ impl Broker {
     /// A broker of an earlier release would drop the groups of a forwarded request, and their denials with them.
     pub(crate) fn principal_of(&self, bearer: &Bearer) -> Result<Principal, LevelTooLow> {
         if !bearer.groups.is_empty() {
-            let level = self.parts.image.load().format_level();
+            let level = self.local_shards.image.load().format_level();
             level.require(FormatLevel::ROLES, "a token with groups")?;
         }
         Ok(Principal::user(&bearer.user).in_groups(bearer.groups.iter().map(String::as_str)))
@@ -316,7 +316,7 @@ impl Broker {
         password: &str,
         mechanisms: &[Mechanism],
     ) -> Option<(Mechanism, Arc<Credential>)> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let known = |mechanism| Some((mechanism, image.credential(user, mechanism)?));
         let Some((mechanism, credential)) = mechanisms.iter().copied().find_map(known) else {
             // Whoever measures the time does not learn which users there are.

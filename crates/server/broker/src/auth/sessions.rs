@@ -115,7 +115,7 @@ impl Broker {
         let binding = self.binding(&identity.verified, &principal);
         let expires_ms = id.issued_ms + lifetime_ms.min(LIFETIME_MS_MAX);
         let claims = Claims { id, expires_ms, method, principal }.encode();
-        let signature = session::sign(&self.session_key(&self.parts.image.load()), &binding, &claims);
+        let signature = session::sign(&self.session_key(&self.local_shards.image.load()), &binding, &claims);
         Some(BASE64_URL_SAFE_NO_PAD.encode([signature, claims].concat()))
     }
 
@@ -150,7 +150,7 @@ impl Broker {
         if is_new {
             audit::logged_out(self, &principal, address);
         }
-        if !shares_sessions(&self.parts.image.load()) {
+        if !shares_sessions(&self.local_shards.image.load()) {
             return Ok(());
         }
         let change =
@@ -164,10 +164,10 @@ impl Broker {
     }
 
     async fn share_logout(&self, change: &SecurityChange) -> Option<()> {
-        if self.parts.cluster().is_ok() {
+        if self.local_shards.cluster().is_ok() {
             return self.secure_everywhere(vec![change.clone()]).await.ok();
         }
-        let (image, others) = (self.parts.image.load(), self.parts.others()?);
+        let (image, others) = (self.local_shards.image.load(), self.local_shards.peers()?);
         others.call(EndSession, &image, image.controller()?, change, LOGOUT_TIMEOUT).await.ok()
     }
 
@@ -183,7 +183,7 @@ impl Broker {
     fn verify_session(&self, session: &str) -> Option<(Claims, Verified)> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(session).ok()?;
         let (signature, signed) = bytes.split_at_checked(SIGNATURE_BYTES)?;
-        let (claims, image) = (Claims::decode(signed).ok()?, self.parts.image.load());
+        let (claims, image) = (Claims::decode(signed).ok()?, self.local_shards.image.load());
         let verified = self.current_proof(&claims, &image)?;
         let binding = self.binding(&verified, &claims.principal);
         let is_valid = claims.expires_ms > self.env.clock.wall_ms()

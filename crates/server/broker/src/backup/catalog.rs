@@ -8,7 +8,7 @@ use super::{Caller, registry};
 use crate::{Broker, LogConfig, Operation, Resource};
 
 pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let live = image.brokers().filter(|known| known.is_live());
     let mut brokers: Vec<_> = live.map(|known| known.registration.id).collect();
     if brokers.is_empty() {
@@ -29,8 +29,8 @@ pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
 
 pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Result<api::Catalog, Failure> {
     let broker = &caller.broker;
-    broker.parts.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
-    let (image, tunables) = (broker.parts.image.load(), broker.tunables());
+    broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
+    let (image, tunables) = (broker.local_shards.image.load(), broker.tunables());
     if let Some(backup) = image.restoring_backup() {
         return Err(Failure::fatal(format!(
             "the restore of backup {backup} into this cluster is unfinished"

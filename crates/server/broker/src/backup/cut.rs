@@ -41,7 +41,7 @@ pub(super) async fn release(broker: &Broker, request: api::Release) -> Result<ap
         return Err(Failure::retriable(format!("the cut took longer than {} s", LEASE.as_secs())));
     }
     // Another broker may have taken a shard over, and decided commits there.
-    let (epochs, shards) = (epochs(broker), broker.parts.groups());
+    let (epochs, shards) = (epochs(broker), broker.local_shards.groups());
     let mut proofs = Vec::new();
     for id in epochs.keys() {
         let groups = shards.get(&ShardId(*id));
@@ -58,7 +58,7 @@ pub(super) async fn release(broker: &Broker, request: api::Release) -> Result<ap
 /// The shards of groups that serve here.
 fn epochs(broker: &Broker) -> BTreeMap<u32, u32> {
     let mut epochs = BTreeMap::new();
-    for (id, groups) in broker.parts.groups().iter() {
+    for (id, groups) in broker.local_shards.groups().iter() {
         if let ShardState::Serving(epoch) = groups.shard.state() {
             epochs.insert(id.0, epoch.0);
         }
@@ -68,7 +68,7 @@ fn epochs(broker: &Broker) -> BTreeMap<u32, u32> {
 
 async fn drain(broker: &Broker, epochs: &BTreeMap<u32, u32>) -> Result<(), ShardError> {
     broker.commit_gate.drained().await;
-    let shards = broker.parts.groups();
+    let shards = broker.local_shards.groups();
     let mut drains = Vec::new();
     for id in epochs.keys() {
         drains.push(drain_shard(shards.get(&ShardId(*id)).ok_or(ShardError::NotServing)?));
@@ -92,7 +92,7 @@ fn has_unfinished_commit(groups: &GroupShard) -> bool {
 
 pub(super) fn groups(caller: &Caller, request: api::ReadGroups) -> Result<api::Groups, Failure> {
     let mut groups = Vec::new();
-    for shard in caller.broker.parts.groups().values() {
+    for shard in caller.broker.local_shards.groups().values() {
         if !matches!(shard.shard.state(), ShardState::Serving(_)) {
             continue;
         }
@@ -137,15 +137,15 @@ pub(super) fn groups(caller: &Caller, request: api::ReadGroups) -> Result<api::G
 }
 
 fn has_group_configs(broker: &Broker) -> bool {
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     image.config_owners().any(|(owner, _)| matches!(owner, ConfigOwner::Group(_)))
 }
 
 /// Leaves out partitions whose shard can't prove that it is served here.
 pub(super) async fn ends(broker: &Broker) -> api::Ends {
-    let (image, mut shards) = (broker.parts.image.load(), Vec::new());
+    let (image, mut shards) = (broker.local_shards.image.load(), Vec::new());
     for (id, known) in image.shards() {
-        shards.extend(broker.parts.shard(id).filter(|_| known.partitions > 0).map(|shard| (id, shard)));
+        shards.extend(broker.local_shards.shard(id).filter(|_| known.partitions > 0).map(|shard| (id, shard)));
     }
     // The proof also makes durable what was acknowledged with acks=1.
     let mut proofs = Vec::new();

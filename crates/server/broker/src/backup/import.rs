@@ -28,13 +28,13 @@ pub(super) async fn batches(
 ) -> Result<api::Position, Failure> {
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
     caller.require(Operation::Alter, Resource::Cluster)?;
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let (topic, place) = image.topic(id.topic).zip(image.partition(id)).ok_or_else(not_leader)?;
     if image.restoring_topic(id.topic) != Some(request.backup.as_str()) {
         caller.require_restoring(&request.backup)?;
     }
     caller.require(Operation::Write, Resource::Topic(topic.name.as_str()))?;
-    let shard = broker.parts.shard(place.shard).ok_or_else(not_leader)?;
+    let shard = broker.local_shards.shard(place.shard).ok_or_else(not_leader)?;
     let mut batches =
         in_epoch_zero(&payload).map_err(|error| Failure::fatal(format!("a bad batch: {error}")))?;
     if request.start < 0 {
@@ -165,7 +165,7 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
         share_groups::import(&caller.broker, &name, &share_topics).await?;
         return Ok(name);
     }
-    let (image, mut offsets) = (caller.broker.parts.image.load(), Vec::new());
+    let (image, mut offsets) = (caller.broker.local_shards.image.load(), Vec::new());
     for one in wanted {
         let topic = image.topic_named(&one.topic).filter(|topic| topic.has_partition(one.partition));
         let topic =

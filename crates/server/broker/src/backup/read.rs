@@ -15,7 +15,7 @@ const READS_MAX: usize = 128;
 
 pub(super) async fn read(caller: &Caller, request: api::Read) -> Result<(api::Batches, Vec<Bytes>), Failure> {
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
-    let topic = broker.parts.image.load().topic(id.topic).cloned();
+    let topic = broker.local_shards.image.load().topic(id.topic).cloned();
     let Some(topic) = topic else {
         return Ok((api::Batches { is_deleted: true, ..api::Batches::default() }, Vec::new()));
     };

@@ -24,8 +24,8 @@ pub(super) async fn export(
     request: api::ExportRegistry,
 ) -> Result<(api::RegistryPieces, Vec<Bytes>), Failure> {
     let broker = &caller.broker;
-    broker.parts.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
-    let image = broker.parts.image.load();
+    broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
+    let image = broker.local_shards.image.load();
     if !is_used(&image) {
         return Ok(Default::default());
     }

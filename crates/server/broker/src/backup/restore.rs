@@ -29,10 +29,10 @@ const ID_BYTES_MAX: usize = 64;
 
 pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
-    broker.parts.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
+    broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
     check_rights(caller, &request)?;
     check_contents(broker, &request)?;
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let is_resumed = image.restoring_backup() == Some(request.backup.as_str());
     if is_resumed {
         check_retention(broker, &image, &request.catalog)?;
@@ -54,11 +54,11 @@ pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::N
     }
 
     submit(broker, vec![Command::set_restoring(Some(&request.backup))]).await?;
-    if !is_resumed && client_topic(broker, &broker.parts.image.load()).is_some() {
+    if !is_resumed && client_topic(broker, &broker.local_shards.image.load()).is_some() {
         submit(broker, vec![Command::set_restoring(None)]).await?;
         return Err(not_empty("a topic that a client has just created"));
     }
-    if !is_resumed && request.has_registry && registry::is_used(&broker.parts.image.load()) {
+    if !is_resumed && request.has_registry && registry::is_used(&broker.local_shards.image.load()) {
         submit(broker, vec![Command::set_restoring(None)]).await?;
         return Err(not_empty("a schema that a client has just registered"));
     }
@@ -100,7 +100,7 @@ fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> 
         share_groups::check_level(broker)?;
     }
     if request.has_registry {
-        registry::check_level(&broker.parts.image.load())?;
+        registry::check_level(&broker.local_shards.image.load())?;
     }
     for topic in &request.catalog.topics {
         plan(broker, topic)?;
@@ -114,7 +114,7 @@ fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> 
             topic.name
         )));
     }
-    let level = broker.parts.image.load().format_level();
+    let level = broker.local_shards.image.load().format_level();
     security(&request.catalog.security)?
         .iter()
         .try_for_each(|change| change.check_level(level))
@@ -226,7 +226,7 @@ fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (
 async fn skip_producer_ids(broker: &Broker, next: ProducerId) -> Result<(), Failure> {
     // Only a reservation shows where a new cluster's ids begin.
     submit(broker, vec![Command::ReserveProducerIds { count: 1 }]).await?;
-    let count = next.saturating_sub(broker.parts.image.load().next_producer_id());
+    let count = next.saturating_sub(broker.local_shards.image.load().next_producer_id());
     if count > 0 {
         submit(broker, vec![Command::ReserveProducerIds { count }]).await?;
     }
@@ -239,12 +239,12 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
     let broker = &caller.broker;
     let (new, notes) = plan(broker, &request.topic)?;
     let (id, name) = (new.id, new.name.clone());
-    if broker.parts.image.load().topic(id).is_some_and(|known| known.name != name) {
+    if broker.local_shards.image.load().topic(id).is_some_and(|known| known.name != name) {
         return Err(Failure::fatal(format!("another topic has the id of {name}")));
     }
     match broker.create_topic(new).await {
         Ok(()) => caller.audit("topic restored", name.as_str()),
-        Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) if broker.parts.image.load().topic(id).is_some() => {}
+        Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) if broker.local_shards.image.load().topic(id).is_some() => {}
         Err((ErrorCode::REQUEST_TIMED_OUT, why)) => return Err(Failure::retriable(why)),
         Err((_, why)) => return Err(Failure::fatal(why)),
     }
@@ -254,7 +254,7 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
 
 /// Lets partitions reach these ends. Only a partition in memory has a limit to its offsets.
 pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) -> Result<(), Failure> {
-    let (image, mut reserve) = (broker.parts.image.load(), Vec::new());
+    let (image, mut reserve) = (broker.local_shards.image.load(), Vec::new());
     for (index, end) in (0..).zip(ends) {
         let (partition, end) = (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_RESERVED));
         if image.partition(partition).is_some_and(|place| place.reserved_end < end) {
@@ -270,7 +270,7 @@ pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) 
 /// A topic as this cluster can have it, and notes about what differs.
 pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
     let (name, default) = (&topic.name, broker.config.storage_class);
-    let (image, mut configs, mut notes) = (broker.parts.image.load(), topic.configs.clone(), Vec::new());
+    let (image, mut configs, mut notes) = (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
     let has_class =
         |class: &str| StorageClass::parse(class).and_then(|class| image.shard_for(class)).is_some();
     if let Some(class) = topic.configs.get(STORAGE_CLASS).filter(|class| !has_class(class)) {
@@ -292,7 +292,7 @@ pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec
 
 pub(super) async fn finish(caller: &Caller, request: api::Finish) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     if image.restoring_backup().is_none() && image.restored_backup() == Some(request.backup.as_str()) {
         return Ok(api::Notes::default());
     }
@@ -348,7 +348,7 @@ fn security(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, Failure> {
 
 /// Changes shard 0, and waits until the other brokers know.
 pub(super) async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<(), Failure> {
-    let cluster = broker.parts.cluster().map_err(Failure::retriable)?;
+    let cluster = broker.local_shards.cluster().map_err(Failure::retriable)?;
     for reply in cluster.submit(commands, Ack::Durable).await.map_err(Failure::retriable)? {
         match reply {
             Reply::Done | Reply::ProducerIds(_) | Reply::Configured(Ok(())) => {}

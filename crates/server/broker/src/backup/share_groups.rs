@@ -36,7 +36,7 @@ fn export_window(index: i32, window: &Window) -> api::SharePartition {
 
 /// Refuses a cluster that can't store share groups. Without its offsets, a group would skip the records that wait for it.
 pub(super) fn check_level(broker: &Broker) -> Result<(), Failure> {
-    let level = broker.parts.image.load().format_level();
+    let level = broker.local_shards.image.load().format_level();
     level.require(FormatLevel::SHARE_GROUPS, "a backup with share groups").map_err(Failure::fatal)
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTop
 }
 
 fn positions(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<Vec<Position>, Failure> {
-    let (image, mut all) = (broker.parts.image.load(), Vec::new());
+    let (image, mut all) = (broker.local_shards.image.load(), Vec::new());
     for topic in topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: topic_id(&topic.topic_id)?, index: partition.index };

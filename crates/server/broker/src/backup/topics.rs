@@ -60,12 +60,12 @@ pub(super) async fn create(
 
 /// Makes sure that this broker's metadata is the newest.
 async fn require_controller(broker: &Broker) -> Result<(), Failure> {
-    broker.parts.cluster().map_err(Failure::retriable)?.proven().await.map(drop).map_err(Failure::retriable)
+    broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map(drop).map_err(Failure::retriable)
 }
 
 /// The topic that an earlier run of this restore has created. Any other topic of that name is an error.
 fn earlier_topic(broker: &Broker, request: &api::CreateClosedTopic) -> Result<Option<TopicId>, Failure> {
-    let (image, name) = (broker.parts.image.load(), &request.topic.name);
+    let (image, name) = (broker.local_shards.image.load(), &request.topic.name);
     let Some(topic) = image.topic_named(name) else { return Ok(None) };
     match image.restoring_topic(topic.id) {
         Some(restore) if restore == request.restore => Ok(Some(topic.id)),
@@ -98,7 +98,7 @@ pub(super) async fn open(caller: &Caller, request: api::OpenTopics) -> Result<ap
     let broker = &caller.broker;
     caller.require(Operation::Alter, Resource::Cluster)?;
     require_controller(broker).await?;
-    let (image, mut ids, mut names) = (broker.parts.image.load(), Vec::new(), Vec::new());
+    let (image, mut ids, mut names) = (broker.local_shards.image.load(), Vec::new(), Vec::new());
     for id in &request.ids {
         let topic = image
             .topic(topic_id(id)?)

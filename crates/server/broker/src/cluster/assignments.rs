@@ -39,17 +39,17 @@ impl Broker {
         lists: Vec<Vec<BrokerId>>,
     ) -> Result<Assignment, ShardError> {
         // A single broker leads all partitions, and spreads them over its shards.
-        if self.parts.others().is_none() {
+        if self.local_shards.peers().is_none() {
             return Ok(Assignment { shards: vec![None; lists.len()], lists, pins: BTreeMap::new() });
         }
         self.fill_pool(pool).await?;
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let leaders: Vec<_> = lists.iter().map(|list| image.leader_among(list)).collect();
         let distinct: BTreeSet<BrokerId> = leaders.iter().flatten().copied().collect();
         let found = image.shards_of_leaders(pool, &distinct);
         let lacking: Vec<_> = distinct.iter().copied().filter(|leader| !found.contains_key(leader)).collect();
         self.add_homed_shards(pool, lacking).await?;
-        let chosen = self.parts.image.load().shards_of_leaders(pool, &distinct);
+        let chosen = self.local_shards.image.load().shards_of_leaders(pool, &distinct);
         let shards = leaders.into_iter().map(|leader| chosen.get(&leader?).copied()).collect();
         let pins = chosen.into_iter().map(|(leader, shard)| (shard, leader)).collect();
         Ok(Assignment { lists, shards, pins })
@@ -74,7 +74,7 @@ impl Broker {
     /// fails, so it reports no error.
     pub(crate) async fn pin_leaders(&self, topic: TopicId, first: i32, assignment: Assignment) {
         let Assignment { lists, pins, .. } = assignment;
-        let (Some(_), Ok(cluster)) = (self.parts.others(), self.parts.cluster()) else { return };
+        let (Some(_), Ok(cluster)) = (self.local_shards.peers(), self.local_shards.cluster()) else { return };
         let orders: Vec<_> = (first..).map(|index| PartitionId { topic, index }).zip(lists).collect();
         let mut commands = vec![Command::PinShards(pins.clone().into_iter().collect())];
         commands.extend(orders.chunks(ORDERED_AT_ONCE).map(|some| Command::OrderReplicas(some.to_vec())));
@@ -86,7 +86,7 @@ impl Broker {
 
     /// Waits a few seconds at most until shards are served by the brokers that they were pinned to.
     pub(crate) async fn await_pins(&self, pins: &BTreeMap<ShardId, BrokerId>) {
-        let image = &self.parts.image;
+        let image = &self.local_shards.image;
         let is_pending = || {
             let image = image.load();
             pins.iter().any(|(shard, to)| {

@@ -7,7 +7,7 @@ use klamm_partition::{Command, Fork, Move, Reply, Step};
 use klamm_peer::PeerError;
 use klamm_shard::{Ack, ShardError};
 
-use crate::{Parts, groups::coordinators::ask_groups};
+use crate::{LocalShards, groups::coordinators::ask_groups};
 
 /// Partitions that one command creates: its record fits into what shards keep for such on a full disk.
 const CREATED_AT_ONCE: usize = 1000;
@@ -36,7 +36,7 @@ impl EffectError {
     }
 }
 
-impl Parts {
+impl LocalShards {
     /// Carries an effect out. Producers with ids below `forgotten_below` may have written to another topic of the name that a
     /// new one has.
     pub(crate) async fn carry_out(

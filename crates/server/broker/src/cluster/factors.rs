@@ -13,7 +13,7 @@ use crate::Broker;
 impl Broker {
     /// Whether the topics of a storage class choose their number of replicas.
     pub(crate) fn obeys_factors(&self, class: StorageClass) -> bool {
-        class.has_replicas() && self.parts.image.load().format_level() >= FormatLevel::REPLICATION_FACTORS
+        class.has_replicas() && self.local_shards.image.load().format_level() >= FormatLevel::REPLICATION_FACTORS
     }
 
     /// Gives a new topic the factor that a request names; else the one in its configurations, or the default.
@@ -68,7 +68,7 @@ impl Broker {
 
     /// Adds the shards that a pool lacks. Effects on them wait until they are served.
     pub(crate) async fn fill_pool(&self, pool: Pool) -> Result<(), ShardError> {
-        let brokers = self.parts.image.load().brokers_without_shard(pool);
+        let brokers = self.local_shards.image.load().brokers_without_shard(pool);
         self.add_homed_shards(pool, brokers).await
     }
 
@@ -77,7 +77,7 @@ impl Broker {
             return Ok(());
         }
         let commands: Vec<_> = homes.into_iter().map(|home| Command::EnsureHomedShard(pool, home)).collect();
-        let cluster = self.parts.cluster()?;
+        let cluster = self.local_shards.cluster()?;
         cluster.submit(commands, Ack::Durable).await.map(drop)
     }
 }

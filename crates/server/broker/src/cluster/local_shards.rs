@@ -16,7 +16,7 @@ use klamm_partition::Partitions as PartitionMachine;
 use klamm_records::crc32c;
 use klamm_shard::{Image, Partitions, Replication, Shard, ShardError};
 
-use crate::{GroupShard, Others, Tunables};
+use crate::{GroupShard, PeerClient, Tunables};
 
 /// No broker has this id.
 const NOBODY: BrokerId = -1;
@@ -34,7 +34,7 @@ pub struct PartitionShard {
 
 /// The shards of a broker, all serving, and what it knows of the cluster. Cheap to clone.
 #[derive(Clone)]
-pub struct Parts {
+pub struct LocalShards {
     /// The cluster's state.
     pub image: Arc<Image<Cluster>>,
     served: Arc<Served>,
@@ -47,11 +47,11 @@ struct Served {
     groups: ArcSwap<BTreeMap<ShardId, GroupShard>>,
     /// Shards whose replica on this broker has not caught up since the start.
     catching_up: ArcSwap<BTreeMap<ShardId, ()>>,
-    others: ArcSwapOption<Others>,
+    peers: ArcSwapOption<PeerClient>,
     tunables: ArcSwapOption<Tunables>,
     /// Whether this broker has not heard of the controller for so long that others may have its shards.
     is_cut_off: AtomicBool,
-    /// See [`Parts::set_unfenced_until`].
+    /// See [`LocalShards::set_unfenced_until`].
     unfenced_until: parking_lot::Mutex<Option<Duration>>,
     /// A broker that has ended, though the cluster's state does not say so yet; -1 for none.
     lost: AtomicI32,
@@ -69,7 +69,7 @@ fn change<T: Clone>(map: &ArcSwap<BTreeMap<ShardId, T>>, id: ShardId, value: Opt
     });
 }
 
-impl Parts {
+impl LocalShards {
     /// No shards yet.
     pub fn new(image: Arc<Image<Cluster>>) -> Self {
         let served = Served { lost: AtomicI32::new(NOBODY), ..Served::default() };
@@ -99,13 +99,13 @@ impl Parts {
     }
 
     /// The other brokers; None if there can't be any.
-    pub fn others(&self) -> Option<Others> {
-        self.served.others.load().as_deref().cloned()
+    pub fn peers(&self) -> Option<PeerClient> {
+        self.served.peers.load().as_deref().cloned()
     }
 
     /// There are other brokers.
-    pub fn set_others(&self, others: Others) {
-        self.served.others.store(Some(Arc::new(others)));
+    pub fn set_peers(&self, others: PeerClient) {
+        self.served.peers.store(Some(Arc::new(others)));
     }
 
     /// Whether what is served here may be old: this broker has not heard of the controller for some time.

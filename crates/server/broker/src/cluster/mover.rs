@@ -25,7 +25,7 @@ use klamm_shard::{Image, Shard, ShardError};
 use tokio::{sync::Notify, task::JoinHandle};
 
 use self::{error::MoveError, partition::move_partition, throttles::Throttles};
-use crate::Parts;
+use crate::LocalShards;
 
 /// Partitions that are copied at the same time.
 const AT_ONCE: usize = 16;
@@ -41,11 +41,11 @@ pub(crate) struct Mover {
 
 impl Mover {
     /// Starts the task. It calls `settled` whenever a partition has moved, so that its old shard forgets it.
-    pub(crate) fn start(parts: Parts, env: Env, settled: Arc<Notify>, controller: BrokerId) -> Self {
+    pub(crate) fn start(local_shards: LocalShards, env: Env, settled: Arc<Notify>, controller: BrokerId) -> Self {
         let wake = Arc::new(Notify::new());
         let mover = Running {
-            throttles: Arc::new(Throttles::new(parts.clone(), Arc::clone(&env.clock), controller)),
-            parts,
+            throttles: Arc::new(Throttles::new(local_shards.clone(), Arc::clone(&env.clock), controller)),
+            local_shards,
             env,
             settled,
             under_way: BTreeSet::new(),
@@ -93,7 +93,7 @@ struct Progress {
 }
 
 struct Running {
-    parts: Parts,
+    local_shards: LocalShards,
     throttles: Arc<Throttles>,
     env: Env,
     settled: Arc<Notify>,
@@ -110,8 +110,8 @@ impl Running {
         // It outlasts wake-ups, which may come more often.
         let mut retry = pin!(Fuse::terminated());
         loop {
-            let placed = match self.parts.cluster() {
-                Ok(cluster) => place(&cluster, &self.parts.image).await,
+            let placed = match self.local_shards.cluster() {
+                Ok(cluster) => place(&cluster, &self.local_shards.image).await,
                 Err(error) => Err(error),
             };
             if placed == Ok(true) {
@@ -133,7 +133,7 @@ impl Running {
     }
 
     fn begin(&mut self, moves: &mut FuturesUnordered<BoxFuture<'static, Moved>>) {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         for (id, _) in image.moves() {
             if moves.len() >= AT_ONCE {
                 break;
@@ -143,7 +143,7 @@ impl Running {
             }
             self.announce(&image, id.topic);
             self.under_way.insert(id);
-            let (parts, env, throttles) = (self.parts.clone(), self.env.clone(), Arc::clone(&self.throttles));
+            let (parts, env, throttles) = (self.local_shards.clone(), self.env.clone(), Arc::clone(&self.throttles));
             moves.push(async move { (id, move_partition(&parts, &env, &throttles, id).await) }.boxed());
         }
     }
@@ -161,7 +161,7 @@ impl Running {
 
     fn done(&mut self, id: PartitionId, result: Result<u64, MoveError>) {
         self.under_way.remove(&id);
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let name = image.topic(id.topic).map(|topic| topic.name.as_str());
         match result {
             Ok(bytes) => {

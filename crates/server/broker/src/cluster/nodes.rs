@@ -81,7 +81,7 @@ impl<'a> Hints<'a> {
     /// another. A client that is told the new leader goes there at once; else it would ask, and wait longer each time.
     pub(crate) async fn settle(&self, errors: impl Iterator<Item = (ErrorCode, &str, Uuid, i32)>) {
         let broker = &self.incoming.broker;
-        if broker.parts.others().is_none() {
+        if broker.local_shards.peers().is_none() {
             return;
         }
         let shard = |(_, name, id, index): (_, &str, _, i32)| {
@@ -93,10 +93,10 @@ impl<'a> Hints<'a> {
             return;
         }
         let is_led = |shard: &ShardId| {
-            let owner = broker.parts.image.load().owner(*shard);
-            broker.parts.serves(*shard) || owner.is_some_and(|(owner, _)| owner != broker.config.id)
+            let owner = broker.local_shards.image.load().owner(*shard);
+            broker.local_shards.serves(*shard) || owner.is_some_and(|(owner, _)| owner != broker.config.id)
         };
-        let mut changes = broker.parts.image.changes();
+        let mut changes = broker.local_shards.image.changes();
         let settled = async { while !shards.iter().all(is_led) && changes.changed().await.is_ok() {} };
         let _ = self.incoming.wait_for(timeout(LEADERLESS_MAX, settled)).await;
     }
@@ -110,7 +110,7 @@ impl<'a> Hints<'a> {
         index: i32,
     ) -> Option<(i32, i32)> {
         let broker = &self.incoming.broker;
-        if !LOST.contains(&error) || broker.parts.others().is_none() {
+        if !LOST.contains(&error) || broker.local_shards.peers().is_none() {
             return None;
         }
         let topic = broker.topic(name, topic).ok()?;
@@ -136,7 +136,7 @@ impl<'a> Hints<'a> {
 impl Broker {
     /// All live brokers. The only one is told by the address that the client reached.
     pub(crate) fn nodes(&self, endpoint: &Endpoint) -> Vec<Node> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let live: Vec<_> = image.brokers().filter(|broker| broker.is_live()).collect();
         if live.iter().all(|broker| broker.registration.id == self.config.id) {
             let (host, port) = endpoint.address();
@@ -147,7 +147,7 @@ impl Broker {
 
     /// The brokers that are known, but not live.
     pub(crate) fn fenced(&self, endpoint: &Endpoint) -> Vec<Node> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         image
             .brokers()
             .filter(|broker| !broker.is_live())
@@ -157,15 +157,15 @@ impl Broker {
 
     /// The controller, as this broker knows it.
     pub(crate) fn controller_id(&self) -> BrokerId {
-        self.parts.image.load().controller().unwrap_or(self.config.id)
+        self.local_shards.image.load().controller().unwrap_or(self.config.id)
     }
 
     /// The broker that serves a shard of groups.
     pub(crate) fn coordinator(&self, shard: ShardId) -> Option<BrokerId> {
-        if self.parts.groups().contains_key(&shard) {
+        if self.local_shards.groups().contains_key(&shard) {
             return Some(self.config.id);
         }
-        let (owner, _) = self.parts.image.load().owner(shard)?;
+        let (owner, _) = self.local_shards.image.load().owner(shard)?;
         (owner != self.config.id).then_some(owner)
     }
 
@@ -183,7 +183,7 @@ impl Broker {
 
     /// How many replicas Metadata lists for a topic that was created, or would list for one that was only validated.
     pub(crate) fn replica_count(&self, new: &NewTopic) -> i16 {
-        let (image, id) = (self.parts.image.load(), PartitionId { topic: new.id, index: 0 });
+        let (image, id) = (self.local_shards.image.load(), PartitionId { topic: new.id, index: 0 });
         let pool = new.pool();
         // A fork may still be in its source's pool.
         let own = image.partition(id).map(|place| place.shard);
@@ -197,20 +197,20 @@ impl Broker {
 
     /// Who leads a partition.
     pub(crate) fn led(&self, id: PartitionId, place: &TopicPartition) -> Led {
-        let image = self.parts.image.load();
-        let here = self.parts.shard(place.shard).and_then(|shard| match shard.shard.state() {
+        let image = self.local_shards.image.load();
+        let here = self.local_shards.shard(place.shard).and_then(|shard| match shard.shard.state() {
             ShardState::Serving(epoch) => {
                 shard.view.get(id).map(|view| (self.config.id, view.leader_epoch(epoch)))
             }
             _ => None,
         });
-        let coordinated = || match self.parts.groups().get(&place.shard)?.shard.state() {
+        let coordinated = || match self.local_shards.groups().get(&place.shard)?.shard.state() {
             ShardState::Serving(epoch) => Some((self.config.id, epoch)),
             _ => None,
         };
         let elsewhere = || {
             let (owner, epoch) = image.owner(place.shard)?;
-            let is_there = owner != self.config.id && !self.parts.is_lost(owner);
+            let is_there = owner != self.config.id && !self.local_shards.is_lost(owner);
             is_there.then(|| (owner, Epoch(epoch.0 + image.epoch_lead(id))))
         };
         let leader = here.or_else(coordinated).or_else(elsewhere);

@@ -18,7 +18,7 @@ use klamm_shard::{Ack, ShardError, ShardState};
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
-    Broker, Parts,
+    Broker, LocalShards,
     cluster::effects::{EffectError, creations, taken},
     produce::producer_ids::ProducerIds,
 };
@@ -92,12 +92,12 @@ impl Progress {
 
 impl Outbox {
     /// Starts the task; returns when each effect that stands there was tried once.
-    pub(crate) async fn start(parts: Parts, producer_ids: Arc<ProducerIds>, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) async fn start(local_shards: LocalShards, producer_ids: Arc<ProducerIds>, clock: Arc<dyn Clock>) -> Self {
         let (tell, progress) = watch::channel(Progress::default());
         let wake = Arc::new(Notify::new());
-        let next_producer_id_at_start = parts.image.load().next_producer_id();
+        let next_producer_id_at_start = local_shards.image.load().next_producer_id();
         let marker_sender = MarkerSender {
-            parts,
+            local_shards,
             producer_ids,
             next_producer_id_at_start,
             revived: BTreeMap::new(),
@@ -144,7 +144,7 @@ impl Drop for Outbox {
 /// Delivers. Invariant: a topic in memory that was there before this process gets nothing before it is revived, so that its
 /// partitions do not begin at offsets that were used.
 struct MarkerSender {
-    parts: Parts,
+    local_shards: LocalShards,
     producer_ids: Arc<ProducerIds>,
     /// Producers with ids below this one began before this process did.
     next_producer_id_at_start: ProducerId,
@@ -185,7 +185,7 @@ impl MarkerSender {
         {
             tracing::warn!(%error, "topics in memory are not served yet; trying again");
         }
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let (mut held, mut stuck, mut done) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         // Topics with an effect that failed. What is held by one that merely waits waits, too.
         let mut failed = BTreeSet::new();
@@ -208,7 +208,7 @@ impl MarkerSender {
                         if matches!(error, EffectError::Late) {
                             stuck.insert(effect.shard);
                         }
-                        is_moving = self.parts.others().is_some() && error.is_passing();
+                        is_moving = self.local_shards.peers().is_some() && error.is_passing();
                         // Logged once; the delivery is tried again for as long as it takes.
                         if !is_moving && !self.progress.borrow().failed.contains(&sequence) {
                             let topic = image.topic(effect.topic).map(|topic| topic.name.as_str());
@@ -241,7 +241,7 @@ impl MarkerSender {
         }
         if !done.is_empty() {
             // Nobody waits for the records: what they close is done. What is not closed is closed after another round.
-            if let Ok(cluster) = self.parts.cluster() {
+            if let Ok(cluster) = self.local_shards.cluster() {
                 tokio::spawn(async move { cluster.submit(done, Ack::Durable).await });
             }
         }
@@ -262,13 +262,13 @@ impl MarkerSender {
             }
         }
         let forgotten_below = self.forgotten_below(image).await;
-        if !self.parts.serves(effect.shard)
-            && let Some(others) = self.parts.others()
+        if !self.local_shards.serves(effect.shard)
+            && let Some(others) = self.local_shards.peers()
         {
             let (owner, _) = image.owner(effect.shard).ok_or(EffectError::NoOwner)?;
             return Ok(others.carry_out(image, owner, number, effect, forgotten_below).await?);
         }
-        self.parts.carry_out(number, effect, forgotten_below).await
+        self.local_shards.carry_out(number, effect, forgotten_below).await
     }
 
     /// Producers with ids below this one may have written to another topic of the name that a new one has.
@@ -286,7 +286,7 @@ impl MarkerSender {
 
     /// The epoch in which a shard is served now.
     fn epoch(&self, image: &Cluster, shard: ShardId) -> Option<Epoch> {
-        match self.parts.shard(shard).map(|shard| shard.shard.state()) {
+        match self.local_shards.shard(shard).map(|shard| shard.shard.state()) {
             Some(ShardState::Serving(epoch)) => Some(epoch),
             Some(_) => None,
             None => image.owner(shard).map(|(_, epoch)| epoch),
@@ -296,7 +296,7 @@ impl MarkerSender {
     /// Topics in memory begin again when their shard did, at offsets that were never used. What a full disk does not let us
     /// reserve is not lent: such a partition takes no records until there is space.
     async fn revive_memory(&mut self) -> Result<(), EffectError> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         for (shard, known) in
             image.shards().filter(|(shard, _)| self.is_memory(&image, *shard)).collect::<Vec<_>>()
         {
@@ -339,15 +339,15 @@ impl MarkerSender {
         if reserve.is_empty() {
             return Ok(());
         }
-        let replies = self.parts.cluster()?.submit(reserve, Ack::Durable).await?;
+        let replies = self.local_shards.cluster()?.submit(reserve, Ack::Durable).await?;
         for (reply, (_, start, end)) in replies.into_iter().zip(&mut partitions) {
             *end = if reply == Reply::Full { *start } else { *end };
         }
-        if self.parts.serves(shard) {
-            return self.parts.tell(shard, creations(topic.id, &partitions, forgotten_below)).await;
+        if self.local_shards.serves(shard) {
+            return self.local_shards.tell(shard, creations(topic.id, &partitions, forgotten_below)).await;
         }
         let (owner, _) = image.owner(shard).ok_or(EffectError::NoOwner)?;
-        let others = self.parts.others().ok_or(EffectError::NoOwner)?;
+        let others = self.local_shards.peers().ok_or(EffectError::NoOwner)?;
         let effect = Effect { shard, topic: topic.id, kind: EffectKind::Create(partitions) };
         Ok(others.carry_out(image, owner, 0, &effect, forgotten_below).await?)
     }
@@ -362,7 +362,7 @@ impl Broker {
     ) -> Result<Reply, ShardError> {
         let broker = Arc::clone(self);
         let change = tokio::spawn(async move {
-            let (cluster, duties) = (broker.parts.cluster()?, broker.duties()?);
+            let (cluster, duties) = (broker.local_shards.cluster()?, broker.duties()?);
             let reply = match cluster.ask(command).await {
                 Ok(reply) => reply,
                 Err(error) => {
@@ -374,7 +374,7 @@ impl Broker {
                     return Err(error);
                 }
             };
-            duties.outbox.settled(&broker.parts.image.load(), topic).await?;
+            duties.outbox.settled(&broker.local_shards.image.load(), topic).await?;
             broker.followers.have(cluster.durable()).await;
             Ok(reply)
         });
@@ -382,7 +382,7 @@ impl Broker {
     }
 }
 
-impl Parts {
+impl LocalShards {
     /// Has the cluster reserve more offsets of a partition in memory. Gives their end.
     pub(crate) async fn reserve_block(&self, id: PartitionId) -> Result<Offset, EffectError> {
         let known = self.image.load().partition(id).ok_or(ShardError::NotServing)?;
@@ -397,7 +397,7 @@ impl Parts {
     pub(crate) async fn reserve_offsets(&self, id: PartitionId) -> Result<(), EffectError> {
         let image = self.image.load();
         let Some(known) = image.partition(id) else { return Ok(()) };
-        let end = match self.others().filter(|_| self.cluster().is_err()) {
+        let end = match self.peers().filter(|_| self.cluster().is_err()) {
             Some(others) => others.reserve_offsets(&image, id).await?,
             None => self.reserve_block(id).await?,
         };

@@ -22,9 +22,9 @@ const DUPLICATE_DELAY_MAX_MS: u64 = 20_000;
 
 /// The other brokers.
 #[derive(Clone)]
-pub struct Others(Arc<Peers>);
+pub struct PeerClient(Arc<Peers>);
 
-impl Others {
+impl PeerClient {
     /// Calls by these peers.
     pub fn new(peers: Arc<Peers>) -> Self {
         Self(peers)
@@ -173,7 +173,7 @@ impl Broker {
     }
 
     async fn dispatch_call(self: &Arc<Self>, kind: Kind, input: PayloadReader) -> Result<Bytes, Refusal> {
-        let parts = &self.parts;
+        let parts = &self.local_shards;
         match kind {
             Kind::ForwardToController if parts.cluster().is_err() => Err(RoutingError::NotController.into()),
             // The two calls have the same messages.
@@ -243,7 +243,7 @@ impl Broker {
 
     async fn answer_effect(&self, request: (u64, ProducerId, Effect)) -> Result<(), Refusal> {
         let (number, forgotten_below, effect) = request;
-        Ok(self.parts.carry_out(number, &effect, forgotten_below).await?)
+        Ok(self.local_shards.carry_out(number, &effect, forgotten_below).await?)
     }
 
     async fn answer_producer_ids(&self) -> Result<ProducerId, Refusal> {
@@ -251,12 +251,12 @@ impl Broker {
     }
 
     async fn answer_offsets(&self, id: PartitionId) -> Result<Offset, Refusal> {
-        Ok(self.parts.reserve_block(id).await?)
+        Ok(self.local_shards.reserve_block(id).await?)
     }
 
     async fn answer_relay(&self, (to, kind, body): (BrokerId, u32, Bytes)) -> Result<Raw, Refusal> {
-        let others = self.parts.others().ok_or(RoutingError::NoPeers)?;
+        let others = self.local_shards.peers().ok_or(RoutingError::NoPeers)?;
         let kind = u16::try_from(kind).map_err(|_| RoutingError::InvalidKind)?;
-        Ok(Raw(others.send(&self.parts.image.load(), to, kind, body, CALL_MAX).await?))
+        Ok(Raw(others.send(&self.local_shards.image.load(), to, kind, body, CALL_MAX).await?))
     }
 }

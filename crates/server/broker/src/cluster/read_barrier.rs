@@ -30,9 +30,9 @@ impl Freshness {
     /// # Errors
     /// If they may be another's.
     pub(crate) async fn prove(&self, broker: &Broker) -> Result<(), ShardError> {
-        let parts = &broker.parts;
+        let parts = &broker.local_shards;
         let Ok(cluster) = parts.cluster() else { return prove_by_shards(broker).await };
-        if parts.others().is_none() {
+        if parts.peers().is_none() {
             return Ok(());
         }
         if !is_alone(broker) {
@@ -54,7 +54,7 @@ impl Freshness {
     /// # Errors
     /// If it may be another's.
     pub(crate) async fn prove_metadata(&self, broker: &Broker) -> Result<(), ShardError> {
-        let (cluster, clock) = (broker.parts.cluster()?, &broker.env.clock);
+        let (cluster, clock) = (broker.local_shards.cluster()?, &broker.env.clock);
         let called = clock.monotonic();
         let valid_for = if is_alone(broker) { PROVEN } else { PROVEN_AMONG_OTHERS };
         let mut proven = self.0.lock().await;
@@ -68,12 +68,12 @@ impl Freshness {
 }
 
 fn is_alone(broker: &Broker) -> bool {
-    broker.parts.image.load().brokers().filter(|broker| broker.is_live()).count() < 2
+    broker.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count() < 2
 }
 
 /// The handlers refuse the requests of a broker that is cut off.
 async fn prove_by_shards(broker: &Broker) -> Result<(), ShardError> {
-    let parts = &broker.parts;
+    let parts = &broker.local_shards;
     if parts.is_cut_off() || !parts.may_be_fenced(broker.env.clock.monotonic()) {
         return Ok(());
     }

@@ -66,7 +66,7 @@ impl Broker {
         }
         let configs =
             topic_config::check(&configs).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
-        let allowed = self.parts.image.load().check_config_levels(&Configs::new(), &configs);
+        let allowed = self.local_shards.image.load().check_config_levels(&Configs::new(), &configs);
         allowed.map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let class = topic_configs::storage_class(&configs, class);
         let id = TopicId(self.env.entropy.bytes16());
@@ -92,7 +92,7 @@ impl Broker {
 
     /// The ids of all brokers. As in Kafka, fenced ones count: topics are created during a rolling restart, too.
     fn registered_brokers(&self) -> Vec<BrokerId> {
-        let ids: Vec<_> = self.parts.image.load().brokers().map(|broker| broker.registration.id).collect();
+        let ids: Vec<_> = self.local_shards.image.load().brokers().map(|broker| broker.registration.id).collect();
         if ids.is_empty() { vec![self.config.id] } else { ids }
     }
 
@@ -120,7 +120,7 @@ impl Broker {
         if !offsets_topic::is_reserved(name.as_str()) && self.audit.topic() != Some(name) {
             return Ok(());
         }
-        Err(match offsets_topic::topic_named(&self.parts.image.load(), name.as_str()) {
+        Err(match offsets_topic::topic_named(&self.local_shards.image.load(), name.as_str()) {
             Some(_) => not_created(name, &CreateError::Exists),
             None => (ErrorCode::INVALID_REQUEST, format!("Creation of internal topic {name} is prohibited.")),
         })
@@ -128,7 +128,7 @@ impl Broker {
 
     /// Whether the name is free now. Another client may take it before this one creates the topic.
     pub(crate) fn check_name(&self, name: &TopicName) -> Result<(), TopicError> {
-        self.parts.image.load().check_name(name).map_err(|error| not_created(name, &error))
+        self.local_shards.image.load().check_name(name).map_err(|error| not_created(name, &error))
     }
 
     /// Creates a topic. When this returns, its partitions accept batches.

@@ -115,7 +115,7 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
         }
         BROKER if name.is_empty() => Ok(Target::Owner(ConfigOwner::Brokers)),
         BROKER => {
-            let known = name.parse().ok().filter(|id| broker.parts.image.load().broker(*id).is_some());
+            let known = name.parse().ok().filter(|id| broker.local_shards.image.load().broker(*id).is_some());
             match known {
                 Some(id) => Ok(Target::Owner(ConfigOwner::Broker(id))),
                 None => broker
@@ -156,7 +156,7 @@ pub(crate) fn check_value(
 pub(crate) fn of_group(incoming: &Incoming, group: &str, change: ConfigsChange) -> Result<Change, Refusal> {
     let change = incoming.broker.check_group_change(group, change)?;
     let owner = ConfigOwner::Group(group.to_owned());
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let after = image
         .configs_after(&owner, &change)
         .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
@@ -171,7 +171,7 @@ pub(crate) fn drain_asked(
     name: &str,
     value: Option<&str>,
 ) -> Option<Result<Change, Refusal>> {
-    if kind != BROKER || incoming.broker.parts.others().is_none() {
+    if kind != BROKER || incoming.broker.local_shards.peers().is_none() {
         return None;
     }
     if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) {
@@ -186,7 +186,7 @@ pub(crate) fn drain_asked(
 }
 
 async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Refusal> {
-    let parts = &incoming.broker.parts;
+    let parts = &incoming.broker.local_shards;
     let image = parts.image.load();
     let Some(broker) = image.broker(id).filter(|broker| broker.is_live()) else {
         return Err((ErrorCode::BROKER_NOT_AVAILABLE, format!("broker {id} is not live")));
@@ -207,8 +207,8 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
 async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChange) -> Result<(), Refusal> {
     let broker = &incoming.broker;
     let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
-    let cluster = broker.parts.cluster().map_err(failed)?;
-    let before = broker.parts.image.load().configs_of(&owner);
+    let cluster = broker.local_shards.cluster().map_err(failed)?;
+    let before = broker.local_shards.image.load().configs_of(&owner);
     match cluster.ask(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
         Reply::Configured(Ok(())) => {
             match &owner {
@@ -234,7 +234,7 @@ async fn apply(
     crate::offsets_topic::require_stored(topic.id, "configured")?;
     let broker = &incoming.broker;
     if let Err(refusal) = broker.require_writable(topic)
-        && let Ok((after, _)) = broker.parts.image.load().topic_configs_after(topic.id, &change)
+        && let Ok((after, _)) = broker.local_shards.image.load().topic_configs_after(topic.id, &change)
     {
         // The mirror would undo a change of Kafka's keys.
         let is_kafkas = |(name, _): &(&String, &String)| !name.starts_with("klamm.");
@@ -243,16 +243,16 @@ async fn apply(
         }
     }
     let result = if validate_only {
-        broker.parts.image.load().topic_configs_after(topic.id, &change).map(drop)
+        broker.local_shards.image.load().topic_configs_after(topic.id, &change).map(drop)
     } else {
         let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
-        let cluster = broker.parts.cluster().map_err(failed)?;
+        let cluster = broker.local_shards.cluster().map_err(failed)?;
         match cluster.ask(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
             Reply::Configured(result) => {
                 if result.is_ok() {
                     audit::configs_changed(incoming, topic);
                     // The storage class may be another one. If this fails, the mover does it later.
-                    let _ = mover::place(&cluster, &broker.parts.image).await;
+                    let _ = mover::place(&cluster, &broker.local_shards.image).await;
                     broker.deliver();
                     broker.followers.have(cluster.durable()).await;
                 }

@@ -53,11 +53,11 @@ impl Broker {
             && let Some(row) = rows.iter_mut().find(is_default_factor)
         {
             // Tools pass this value to CreateTopics, where 1 would give their topics a single replica.
-            let brokers = self.parts.image.load().brokers().count();
+            let brokers = self.local_shards.image.load().brokers().count();
             row.value = Some(brokers.clamp(1, ShardId::REPLICAS_DEFAULT).to_string());
             row.synonyms = vec![(row.name, row.value.clone(), row.source)];
         }
-        if self.parts.others().is_some() {
+        if self.local_shards.peers().is_some() {
             let value = Some(self.shards_served().join(","));
             rows.push(Row {
                 name: "klamm.broker.shards",
@@ -77,7 +77,7 @@ impl Broker {
 
     /// What clients set for all brokers.
     pub(crate) fn rows_of_all(&self) -> Vec<Row> {
-        let of_all = self.parts.image.load().configs_of(&ConfigOwner::Brokers);
+        let of_all = self.local_shards.image.load().configs_of(&ConfigOwner::Brokers);
         let tunables = self.tunables();
         let row = |(name, value): (&String, &String)| {
             let setting = tunables.settings.iter().find(|setting| setting.name == *name)?;
@@ -94,11 +94,11 @@ impl Broker {
 
     /// The shards that are served here, with what they hold and how much of it.
     fn shards_served(&self) -> Vec<String> {
-        let image = self.parts.image.load();
-        let cluster = self.parts.cluster().ok().map(|_| format!("0:metadata:{}", image.topic_count()));
-        let groups = self.parts.groups();
+        let image = self.local_shards.image.load();
+        let cluster = self.local_shards.cluster().ok().map(|_| format!("0:metadata:{}", image.topic_count()));
+        let groups = self.local_shards.groups();
         let held =
-            image.shards().filter(|(id, _)| self.parts.serves(*id)).map(|(id, shard)| match shard.role {
+            image.shards().filter(|(id, _)| self.local_shards.serves(*id)).map(|(id, shard)| match shard.role {
                 ShardRole::Partitions(class) => format!("{id}:{}:{}", class.name(), shard.partitions),
                 ShardRole::Groups => {
                     let count = groups.get(&id).map_or(0, |groups| groups.image().groups.count());

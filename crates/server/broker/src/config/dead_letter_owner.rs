@@ -67,7 +67,7 @@ fn owner_after(
         let why = "Copying records into dead letters needs the right Read on the group.".to_owned();
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, why));
     }
-    let level = incoming.broker.parts.image.load().format_level();
+    let level = incoming.broker.local_shards.image.load().format_level();
     let is_recorded = incoming.broker.authorizer.has_acls() && level >= FormatLevel::DEAD_LETTER_OWNERS;
     Ok(is_recorded.then(|| format!("{} {}", incoming.peer.ip(), incoming.principal.to_text())))
 }

@@ -90,11 +90,11 @@ impl Default for CopyRate {
 impl Broker {
     /// What holds now.
     pub fn tunables(&self) -> Arc<Tunables> {
-        self.parts.tunables().unwrap_or_default()
+        self.local_shards.tunables().unwrap_or_default()
     }
 
     /// Something else holds from now on.
     pub fn tune(&self, tunables: Tunables) {
-        self.parts.set_tunables(tunables);
+        self.local_shards.set_tunables(tunables);
     }
 }

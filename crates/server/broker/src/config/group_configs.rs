@@ -108,7 +108,7 @@ impl Broker {
         }
         canonicalize(&mut change).map_err(invalid)?;
         let owner = ConfigOwner::Group(group.to_owned());
-        let after = self.parts.image.load().configs_after(&owner, &change).map_err(invalid)?;
+        let after = self.local_shards.image.load().configs_after(&owner, &change).map_err(invalid)?;
         check_limits(&GroupValues { own: Arc::new(after), tunables: self.tunables() }).map_err(invalid)?;
         Ok(change)
     }

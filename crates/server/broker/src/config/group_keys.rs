@@ -158,7 +158,7 @@ impl GroupValues {
 
 impl Broker {
     pub(crate) fn group_values(&self, group: &str) -> GroupValues {
-        let own = self.parts.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
+        let own = self.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
         GroupValues { own, tunables: self.tunables() }
     }
 }

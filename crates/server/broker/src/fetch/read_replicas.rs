@@ -195,7 +195,7 @@ impl ReplicaTask {
     }
 
     fn can_follow(&self) -> bool {
-        let parts = &self.broker.parts;
+        let parts = &self.broker.local_shards;
         !parts.serves(self.shard) && can_follow(&parts.image.load(), self.shard, self.broker.config.id)
     }
 
@@ -208,7 +208,7 @@ impl ReplicaTask {
         let mut replica = self.load().await?;
         tracing::info!(shard = shard.0, "read replica started");
         while replicas.is_in_use(shard, self.now())? && self.can_follow() {
-            let is_serving = !self.broker.parts.is_cut_off() && replicas.serving(shard, self.now()).is_some();
+            let is_serving = !self.broker.local_shards.is_cut_off() && replicas.serving(shard, self.now()).is_some();
             let Some(end) = self.poll(replica.next(), is_serving).await else {
                 sleep(POLL_BACKOFF.initial()).await;
                 continue;
@@ -224,7 +224,7 @@ impl ReplicaTask {
             replicas.publish(shard, &replica, lease_end);
             // Only now: the fetches that this wakes find the new replica.
             drop(overtaken);
-            if self.broker.parts.is_cut_off() {
+            if self.broker.local_shards.is_cut_off() {
                 sleep(POLL_BACKOFF.initial()).await;
             }
         }
@@ -232,7 +232,7 @@ impl ReplicaTask {
     }
 
     async fn load(&self) -> Result<ReadReplica, ReplicaError> {
-        let class = self.broker.parts.image.load().class_of(self.shard).ok_or(ReplicaError::NoStore)?;
+        let class = self.broker.local_shards.image.load().class_of(self.shard).ok_or(ReplicaError::NoStore)?;
         let mut tries = 1;
         loop {
             let store = self.stores.open(self.shard, class).ok_or(ReplicaError::NoStore)?;
@@ -246,7 +246,7 @@ impl ReplicaTask {
 
     /// The end of what is durable; None if no owner responds.
     async fn poll(&self, next: Slot, is_serving: bool) -> Option<Slot> {
-        let (image, others) = (self.broker.parts.image.load(), self.broker.parts.others()?);
+        let (image, others) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
         let (owner, _) = image.owner(self.shard)?;
         let poll = Poll { shard: self.shard, follower: self.broker.config.id, next, is_serving };
         others.call(PollDurable, &image, owner, &poll, CALL_MAX).await.ok().map(|durable| durable.0)

@@ -95,8 +95,8 @@ impl Broker {
     /// The broker in another rack that serves a shard of this one. If there is none yet, one is asked to start.
     pub(crate) fn preferred_replica(self: &Arc<Self>, shard: ShardId, rack: &str) -> Option<BrokerId> {
         let (image, selector, now) =
-            (self.parts.image.load(), &self.replica_selector, self.env.clock.monotonic());
-        let others = self.parts.others()?;
+            (self.local_shards.image.load(), &self.replica_selector, self.env.clock.monotonic());
+        let others = self.local_shards.peers()?;
         if let Err(error) =
             image.format_level().require(FormatLevel::FOLLOWER_FETCH, "replica.selector.class")
         {
@@ -108,7 +108,7 @@ impl Broker {
         let in_rack = image.brokers().filter(|broker| broker.registration.rack.as_deref() == Some(rack));
         let candidates: Vec<BrokerId> = in_rack
             .map(|broker| broker.registration.id)
-            .filter(|id| *id != self.config.id && !self.parts.is_lost(*id) && can_follow(&image, shard, *id))
+            .filter(|id| *id != self.config.id && !self.local_shards.is_lost(*id) && can_follow(&image, shard, *id))
             .collect();
         if let Some(follower) = selector.serving(shard, &candidates, now) {
             return Some(follower);
@@ -130,12 +130,12 @@ impl Broker {
 
     /// Answers a read replica once there is an entry that it lacks, or after [`POLL_WAIT`].
     pub(crate) async fn answer_poll(&self, poll: Poll) -> Result<Durable, Refusal> {
-        let shard = self.parts.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
+        let shard = self.local_shards.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
         self.replica_selector.report(&poll, self.env.clock.monotonic());
         if poll.is_serving {
             let _ = timeout(POLL_WAIT, shard.durable_beyond(poll.next)).await;
         }
-        if self.parts.is_cut_off() || !matches!(shard.state(), ShardState::Serving(_)) {
+        if self.local_shards.is_cut_off() || !matches!(shard.state(), ShardState::Serving(_)) {
             return Err(NotOwner(poll.shard).into());
         }
         Ok(Durable(shard.durable()))

@@ -42,7 +42,7 @@ impl Patterns {
         regex: &Arc<str>,
     ) -> Result<(Pattern, TopicNames), regex::Error> {
         let all =
-            self.matching(&*incoming.broker.env.clock, incoming.broker.parts.image.load(), regex).await?;
+            self.matching(&*incoming.broker.env.clock, incoming.broker.local_shards.image.load(), regex).await?;
         let may = |name: &&Arc<str>| incoming.may(Operation::Describe, Resource::Topic(name));
         let regex = Arc::clone(regex);
         if all.iter().all(|name| may(&name)) {

@@ -153,7 +153,7 @@ async fn find(
     }
     let located = incoming.broker.locate(Arc::clone(topic), asked.partition_index)?;
     check_version(incoming, asked)?;
-    if incoming.broker.parts.is_cut_off() {
+    if incoming.broker.local_shards.is_cut_off() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let (view, epoch) = located.leading_view(asked.current_leader_epoch)?;

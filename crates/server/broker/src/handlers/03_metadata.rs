@@ -39,7 +39,7 @@ pub(crate) async fn handle<'a>(
     let wanted = request.topics.filter(|topics| incoming.version > 0 || !topics.is_empty());
     let topics = match wanted {
         None => {
-            let image = broker.parts.image.load();
+            let image = broker.local_shards.image.load();
             let may =
                 |topic: &&Arc<Topic>| incoming.may(Operation::Describe, Resource::Topic(topic.name.as_str()));
             let derived = offsets_topic::derived(&image);
@@ -79,7 +79,7 @@ pub(crate) async fn handle<'a>(
         rack: node.rack.map(Into::into),
     };
     let brokers = broker.departed.and(broker.nodes(&incoming.endpoint), broker.env.clock.monotonic());
-    let cluster_id = broker.parts.image.load().id().map(|id| Uuid(id).to_string().into());
+    let cluster_id = broker.local_shards.image.load().id().map(|id| Uuid(id).to_string().into());
     Ok(MetadataResponse {
         brokers: brokers.into_iter().map(node).collect(),
         cluster_id,

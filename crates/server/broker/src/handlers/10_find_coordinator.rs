@@ -69,7 +69,7 @@ fn find<'a>(incoming: &Incoming, key: Str<'a>, kind: i8) -> Coordinator<'a> {
         return Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() };
     }
     let broker = &incoming.broker;
-    let owner = broker.parts.shard_of_group(&key).and_then(|shard| broker.coordinator(shard));
+    let owner = broker.local_shards.shard_of_group(&key).and_then(|shard| broker.coordinator(shard));
     let node = owner.and_then(|id| broker.nodes(&incoming.endpoint).into_iter().find(|node| node.id == id));
     match node {
         Some(Node { id, host, port, .. }) => {

@@ -26,7 +26,7 @@ pub(crate) async fn handle<'a>(
     let states = filter(&request.states_filter, GroupState::parse);
     let types = filter(&request.types_filter, GroupType::parse);
     let mut listed = Vec::new();
-    for groups in incoming.broker.parts.groups().values() {
+    for groups in incoming.broker.local_shards.groups().values() {
         match groups.list(states.clone(), types.clone()).await {
             Ok(some) => listed.extend(some),
             Err(error_code) => return Ok(ListGroupsResponse { error_code, ..Default::default() }),

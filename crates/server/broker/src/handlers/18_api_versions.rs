@@ -77,7 +77,7 @@ fn check_identity(broker: &Broker, cluster_id: Option<&str>, node_id: i32) -> Re
         (None, ANY_NODE) => Ok(()),
         (None, _) | (Some(_), ANY_NODE) => Err(ErrorCode::INVALID_REQUEST),
         (Some(_), _) => {
-            let own = broker.parts.image.load().id().map(|id| Uuid(id).to_string());
+            let own = broker.local_shards.image.load().id().map(|id| Uuid(id).to_string());
             let is_expected = own.as_deref() == cluster_id && node_id == broker.id();
             if is_expected { Ok(()) } else { Err(ErrorCode::REBOOTSTRAP_REQUIRED) }
         }
@@ -85,7 +85,7 @@ fn check_identity(broker: &Broker, cluster_id: Option<&str>, node_id: i32) -> Re
 }
 
 fn supported<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let own = image.broker(incoming.broker.id()).map(|own| own.registration.format_levels());
     let (min, max) = own.unwrap_or(FormatLevel::FIRST..=FormatLevel::NEWEST).into_inner();
     let mut features = vec![SupportedFeatureKey {
@@ -106,7 +106,7 @@ fn supported<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
 
 /// As in Kafka, a feature at level 0 is left out.
 fn finalized<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
-    let format_level = broker.parts.image.load().format_level();
+    let format_level = broker.local_shards.image.load().format_level();
     let levels = [
         (FormatLevel::FEATURE, format_level.0),
         (GROUP_VERSION.name, broker.group_version()),
@@ -146,7 +146,7 @@ const LEVEL_0_SINCE: i16 = 4;
 impl Broker {
     /// The finalized level of a feature.
     pub(crate) fn feature_level(&self, feature: Feature) -> i16 {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         if image.format_level() < feature.needs {
             return 0;
         }

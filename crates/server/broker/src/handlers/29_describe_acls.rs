@@ -44,7 +44,7 @@ fn describe<'a>(
         permission: request.permission_type,
     };
     let filter = told.filter()?;
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let mut resources: Vec<DescribeAclsResource<'a>> = Vec::new();
     for acl in image.acls().iter().filter(|acl| filter.matches(acl)) {
         let (resource_type, pattern_type) = (acl.resource.code(), acl.pattern.code());

@@ -54,7 +54,7 @@ async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Ve
         permission: filter.permission_type,
     };
     let filter = told.filter()?;
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let gone: Vec<Acl> = image.acls().iter().filter(|acl| filter.matches(acl)).cloned().collect();
     let changes = gone.iter().cloned().map(SecurityChange::RemoveAcl).collect();
     incoming.broker.secure(changes).await.map_err(coded)?;

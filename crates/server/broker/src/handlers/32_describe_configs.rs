@@ -125,7 +125,7 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
         GROUP => Ok(broker.group_rows(name)),
         CLIENT_METRICS => {
             let owner = ConfigOwner::ClientMetrics(name.to_owned());
-            Ok(telemetry::rows(&broker.parts.image.load().configs_of(&owner)))
+            Ok(telemetry::rows(&broker.local_shards.image.load().configs_of(&owner)))
         }
         _ => Err((ErrorCode::INVALID_REQUEST, errors::MALFORMED.to_owned())),
     }

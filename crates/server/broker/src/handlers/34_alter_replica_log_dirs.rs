@@ -53,7 +53,7 @@ fn check(broker: &Broker, topic: &str, index: i32, class: StorageClass, dir: &st
         ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::REPLICA_NOT_AVAILABLE,
         other => other,
     })?;
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let shard = image.move_of(located.id).map_or(located.shard_id, |moving| moving.to);
     if has_shard(broker, &image, class, dir, shard) { Ok(()) } else { Err(ErrorCode::POLICY_VIOLATION) }
 }

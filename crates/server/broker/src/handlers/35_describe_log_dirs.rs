@@ -38,7 +38,7 @@ pub(crate) async fn handle<'a>(
         }
         asked
     });
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let mut results = Vec::new();
     for (class, name) in &broker.config.log_dirs {
         let topics = topics(broker, &image, *class, name, asked.as_ref());
@@ -100,7 +100,7 @@ fn topics<'a>(
                 continue;
             }
             let id = PartitionId { topic: topic.id, index };
-            let view = |shard: ShardId| broker.parts.shard(shard)?.view.get(id);
+            let view = |shard: ShardId| broker.local_shards.shard(shard)?.view.get(id);
             // In a cluster, the broker that leads a partition tells of it.
             let Some(present) = view(partition.shard) else { continue };
             let told = |bytes: u64, offset_lag: i64, is_future_key| DescribeLogDirsPartition {

@@ -68,7 +68,7 @@ async fn grow(
     let assigned = asked.assignments.as_ref().map(Vec::len);
     let refused = |error| not_grown(&topic.name, asked.count, error);
     // Checked here too, because Kafka reports a wrong number of partitions before a wrong assignment.
-    broker.parts.image.load().check_add_partitions(topic.id, asked.count, assigned).map_err(refused)?;
+    broker.local_shards.image.load().check_add_partitions(topic.id, asked.count, assigned).map_err(refused)?;
     for assignment in asked.assignments.iter().flatten() {
         broker.check_assignment(&assignment.broker_ids)?;
         broker.check_list_length(&topic, &assignment.broker_ids, &[])?;

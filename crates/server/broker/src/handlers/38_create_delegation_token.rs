@@ -8,7 +8,7 @@ use klamm_security::DelegationToken;
 use crate::{
     auth::{
         authorizer::{Operation, Resource},
-        delegation_tokens::{self, EXPIRY_MS, LIFETIME_MAX_MS, parts},
+        delegation_tokens::{self, EXPIRY_MS, LIFETIME_MAX_MS, split_principal},
     },
     observability::audit,
     request::context::{Incoming, Stop},
@@ -20,7 +20,7 @@ const RENEWERS_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 1000;
 
 fn is_too_much(incoming: &Incoming, request: &CreateDelegationTokenRequest<'_>) -> bool {
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let own = image.tokens().filter(|token| token.requester == incoming.principal.as_str()).count();
     own >= TOKENS_MAX
         || request.renewers.len() > RENEWERS_MAX
@@ -70,7 +70,7 @@ pub(crate) async fn handle<'a>(
     let refused = match refused {
         Some(code) => Some(code),
         None => {
-            let image = broker.parts.image.load();
+            let image = broker.local_shards.image.load();
             let expired = image.tokens().filter(|token| token.expires_ms < issued_ms);
             let mut changes: Vec<_> =
                 expired.map(|token| SecurityChange::RemoveToken(token.id.clone())).collect();
@@ -88,7 +88,7 @@ pub(crate) async fn handle<'a>(
             (token.id, token.issued_ms, token.expires_ms, token.max_expires_ms) = (String::new(), -1, -1, -1);
         }
     }
-    let (principal_type, principal_name) = parts(&token.owner);
+    let (principal_type, principal_name) = split_principal(&token.owner);
     let (token_requester_principal_type, token_requester_principal_name) =
         delegation_tokens::requester(incoming, &token.requester);
     Ok(CreateDelegationTokenResponse {

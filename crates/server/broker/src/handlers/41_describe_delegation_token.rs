@@ -9,7 +9,7 @@ use klamm_security::DelegationToken;
 use crate::{
     auth::{
         authorizer::{Operation, Resource},
-        delegation_tokens::{parts, requester},
+        delegation_tokens::{split_principal, requester},
     },
     request::context::{Incoming, Stop},
 };
@@ -28,7 +28,7 @@ pub(crate) async fn handle<'a>(
             .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name))
             .collect::<Vec<_>>()
     });
-    let (image, secret) = (incoming.broker.parts.image.load(), incoming.broker.token_secret());
+    let (image, secret) = (incoming.broker.local_shards.image.load(), incoming.broker.token_secret());
     let may_see = |token: &DelegationToken| {
         token.is_owner_or_renewer(incoming.principal.as_str())
             || incoming.may(Operation::Describe, Resource::Token(&token.id))
@@ -38,11 +38,11 @@ pub(crate) async fn handle<'a>(
         |token: &DelegationToken| owners.as_ref().is_none_or(|owners| owners.contains(&token.owner));
     let tokens = image.tokens().filter(|token| is_wanted(token) && may_see(token));
     let tokens = tokens.map(|token| {
-        let (principal_type, principal_name) = parts(&token.owner);
+        let (principal_type, principal_name) = split_principal(&token.owner);
         let (token_requester_principal_type, token_requester_principal_name) =
             requester(incoming, &token.requester);
         let renewer = |renewer: &String| {
-            let (principal_type, principal_name) = parts(renewer);
+            let (principal_type, principal_name) = split_principal(renewer);
             DescribedDelegationTokenRenewer { principal_type, principal_name }
         };
         DescribedDelegationToken {

@@ -74,7 +74,7 @@ fn elect(incoming: &Incoming, name: &str, index: i32, kind: i8) -> Told {
 
 fn without_leaders<'a>(incoming: &Incoming, kind: i8) -> Vec<ReplicaElectionResult<'a>> {
     let mut all = Vec::new();
-    for topic in incoming.broker.parts.image.load().topics() {
+    for topic in incoming.broker.local_shards.image.load().topics() {
         let results = (0..topic.partitions.len() as i32)
             .map(|index| (index, elect(incoming, topic.name.as_str(), index, kind)))
             .filter(|(_, (code, _))| *code != ErrorCode::ELECTION_NOT_NEEDED);

@@ -41,7 +41,7 @@ pub(crate) async fn handle<'a>(
         response.error_message = Some(response.error_code.text().into());
         return Ok(response);
     }
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let transfers = image.transferable_shards(&leaders(incoming, &image, &request.topics));
     let mut seats = Seats::new(&image, &transfers);
     for topic in request.topics {
@@ -161,7 +161,7 @@ fn place(
     asked: &ReassignablePartition,
 ) -> Result<(i32, ShardId), TopicError> {
     let (broker, index) = (&incoming.broker, asked.partition_index);
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let now = topic.partitions[index as usize].shard;
     let Some(replicas) = &asked.replicas else {
         // It is to stay.
@@ -173,7 +173,7 @@ fn place(
     offsets_topic::require_stored(topic.id, "reassigned")?;
     check_list(incoming, &image, topic, index, replicas)?;
     let (leader, class) = (replicas[0], topic.class);
-    if broker.parts.others().is_none() || seats.owner(now) == Some(leader) {
+    if broker.local_shards.peers().is_none() || seats.owner(now) == Some(leader) {
         return Ok((index, now));
     }
     let shard = seats.take(topic.pool(), leader).ok_or_else(|| {
@@ -193,12 +193,12 @@ async fn apply(
     let broker = &incoming.broker;
     let partitions = placements.len();
     let mut commands = vec![Command::Reassign { topic: topic.id, placements }];
-    if broker.parts.others().is_some() {
+    if broker.local_shards.peers().is_some() {
         // After the moves have begun: an empty shard can't be pinned.
         commands.push(Command::PinShards(pins.into_iter().collect()));
         commands.push(Command::OrderReplicas(orders));
     }
-    let asked = async { broker.parts.cluster()?.submit(commands, Ack::Durable).await };
+    let asked = async { broker.local_shards.cluster()?.submit(commands, Ack::Durable).await };
     match asked.await {
         Ok(replies) if replies.iter().all(|reply| *reply == Reply::Done) => {
             audit::reassigned(incoming, topic, partitions);

@@ -24,7 +24,7 @@ pub(crate) async fn handle<'a>(
         let Some(topics) = &request.topics else { return true };
         topics.iter().any(|topic| topic.name == name && topic.partition_indexes.contains(&index))
     };
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     for (id, one) in image.reassignments() {
         let PartitionId { topic, index: partition_index } = id;
         let (Some(topic), Some(place)) = (image.topic(topic), image.partition(id)) else { continue };

@@ -39,7 +39,7 @@ pub(crate) async fn handle<'a>(
             ..Default::default()
         });
     }
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let wanted = |owner: &QuotaOwner| {
         let parts = [&owner.user, &owner.client, &owner.address].into_iter().flatten().count();
         request.components.iter().all(|component| matches(component, owner))

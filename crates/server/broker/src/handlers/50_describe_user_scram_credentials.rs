@@ -31,7 +31,7 @@ pub(crate) async fn handle<'a>(
             ..Default::default()
         });
     }
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let mut known = BTreeMap::<String, Vec<CredentialInfo>>::new();
     for (user, mechanism, credential) in image.credentials() {
         let iterations = credential.iterations.get() as i32;

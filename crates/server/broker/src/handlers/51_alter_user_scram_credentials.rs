@@ -25,7 +25,7 @@ pub(crate) async fn handle<'a>(
     request: AlterUserScramCredentialsRequest<'a>,
 ) -> Result<AlterUserScramCredentialsResponse<'a>, Stop> {
     let may = incoming.authorize(Operation::Alter, Resource::Cluster);
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let wanted = request.deletions.iter().map(|gone| (&gone.name, deletion(&image, gone)));
     let wanted = wanted.chain(request.upsertions.iter().map(|new| (&new.name, upsertion(new))));
     // All changes of a user are made, or none.
@@ -45,7 +45,7 @@ pub(crate) async fn handle<'a>(
     }
     let changes = users.values().flatten().flatten().cloned().collect();
     let failed = incoming.broker.secure(changes).await.err();
-    let after = incoming.broker.parts.image.load();
+    let after = incoming.broker.local_shards.image.load();
     let result = |(user, changes): (&str, Result<_, Refusal>)| {
         let refusal = changes.err().or_else(|| failed.map(coded));
         let has_password =

@@ -36,7 +36,7 @@ pub(crate) async fn handle<'a>(
     }
     let known = matches!(&request.topics[..], [topic] if topic.topic_name == METADATA
         && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
-    let cluster = broker.parts.cluster().ok();
+    let cluster = broker.local_shards.cluster().ok();
     let serving = cluster.and_then(|cluster| match cluster.state() {
         ShardState::Serving(epoch) if known => Some((cluster, epoch)),
         _ => None,
@@ -60,7 +60,7 @@ pub(crate) async fn handle<'a>(
         last_caught_up_timestamp: if is_in_sync { now_ms } else { -1 },
         ..Default::default()
     };
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let replicas = image.replicas(ShardId::CLUSTER);
     let in_sync: Vec<_> = image.in_sync(replicas).collect();
     let mut voters = vec![voter(id, true)];

@@ -80,7 +80,7 @@ fn check(
     if wanted < 0 {
         return refuse("A feature version cannot be less than 0.");
     }
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     if *feature == FormatLevel::FEATURE {
         let level = FormatLevel(wanted);
         if level > image.format_level() && kind != UPGRADE {
@@ -141,7 +141,7 @@ async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<
 
 async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
     let broker = &incoming.broker;
-    let cluster = broker.parts.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
+    let cluster = broker.local_shards.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
     let reply = cluster.ask(Command::RaiseFormatLevel(level)).await;
     match reply.map_err(|error| coded(errors::of_shard(&error)))? {
         Reply::FormatLevelRaised(Ok(())) => {
@@ -163,7 +163,7 @@ async fn set(incoming: &Incoming, feature: Feature, level: i16) -> Result<(), Re
         false => ConfigChange::Set(level.to_string()),
     };
     let change = ConfigsChange::Incremental(vec![(feature.name.to_owned(), change)]);
-    let cluster = broker.parts.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
+    let cluster = broker.local_shards.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
     let reply = cluster.ask(Command::Configure { owner: ConfigOwner::Features, change }).await;
     let Reply::Configured(Ok(())) = reply.map_err(|error| coded(errors::of_shard(&error)))? else {
         return Err(coded(ErrorCode::KAFKA_STORAGE_ERROR));

@@ -48,7 +48,7 @@ pub(crate) async fn handle<'a>(
     let fenced = fenced.into_iter().map(|node| told(node, true));
     Ok(DescribeClusterResponse {
         endpoint_type: BROKERS,
-        cluster_id: broker.parts.image.load().id().map(|id| Uuid(id).to_string()).unwrap_or_default().into(),
+        cluster_id: broker.local_shards.image.load().id().map(|id| Uuid(id).to_string()).unwrap_or_default().into(),
         controller_id: broker.controller_id(),
         brokers: live.chain(fenced).collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {

@@ -28,7 +28,7 @@ async fn unregister(incoming: &Incoming, id: i32) -> Result<(), (ErrorCode, Stri
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
-    let asked = async { incoming.broker.parts.cluster()?.ask(Command::Unregister(id)).await };
+    let asked = async { incoming.broker.local_shards.cluster()?.ask(Command::Unregister(id)).await };
     match asked.await.map_err(|error| coded(errors::of_shard(&error)))? {
         Reply::Unregistered(Ok(())) => {
             audit::broker_unregistered(incoming, id);

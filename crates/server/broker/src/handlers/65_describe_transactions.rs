@@ -39,7 +39,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<TransactionState<'a>, E
     }
     let state = incoming.broker.groups_of(id)?.image();
     let known = state.transactions.get(id).ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let mut topics: Vec<TopicData<'a>> = Vec::new();
     for partition in &known.participants.partitions {
         let Some(topic) = image.topic(partition.topic) else { continue };

@@ -27,7 +27,7 @@ pub(crate) async fn handle<'a>(
     request: ListTransactionsRequest<'a>,
 ) -> Result<ListTransactionsResponse<'a>, Stop> {
     let refuse = |error_code| Ok(ListTransactionsResponse { error_code, ..Default::default() });
-    if incoming.broker.parts.is_cut_off() {
+    if incoming.broker.local_shards.is_cut_off() {
         return refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
     let compile =
@@ -59,7 +59,7 @@ pub(crate) async fn handle<'a>(
             && (request.duration_filter < 0 || is_old)
     };
     let mut transaction_states = Vec::new();
-    for shard in incoming.broker.parts.groups().values() {
+    for shard in incoming.broker.local_shards.groups().values() {
         for (id, transaction) in shard.image().transactions.iter() {
             if is_wanted(transaction)
                 && incoming.may(Operation::Describe, Resource::TransactionalId(id.as_str()))

@@ -99,7 +99,7 @@ async fn heartbeat<'a>(
 
 /// Refuses the APIs of consumer groups in a cluster that does not have them.
 pub(crate) fn check_enabled(incoming: &Incoming) -> Result<(), Refusal> {
-    let level = incoming.broker.parts.image.load().format_level();
+    let level = incoming.broker.local_shards.image.load().format_level();
     let why = match level.require(FormatLevel::CONSUMER_GROUPS, "group.protocol=consumer") {
         Err(error) => error.to_string(),
         Ok(()) if incoming.broker.group_version() == 0 => {

@@ -101,7 +101,7 @@ fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMember) -> Me
 
 /// Deleted topics are left out.
 fn assignment<'a>(incoming: &Incoming, partitions: Vec<&PartitionId>) -> Assignment<'a> {
-    let cluster = incoming.broker.parts.image.load();
+    let cluster = incoming.broker.local_shards.image.load();
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|topic| {
         Some(TopicPartitions {
             topic_id: Uuid(topic[0].topic.0),

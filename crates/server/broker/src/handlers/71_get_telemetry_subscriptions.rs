@@ -23,7 +23,7 @@ pub(crate) async fn handle<'a>(
         known => known,
     };
     let client = client(incoming, instance);
-    let subscription = Subscription::of(&broker.parts.image.load(), &client);
+    let subscription = Subscription::of(&broker.local_shards.image.load(), &client);
     let needs_id = !subscription.metrics.is_empty() || !is_librdkafka(&client.software.0, &client.software.1);
     Ok(GetTelemetrySubscriptionsResponse {
         client_instance_id: if needs_id { instance } else { request.client_instance_id },

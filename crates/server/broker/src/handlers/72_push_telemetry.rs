@@ -23,7 +23,7 @@ fn push(incoming: &Incoming, request: &PushTelemetryRequest<'_>) -> Result<(), E
         return Err(ErrorCode::INVALID_REQUEST);
     }
     let client = client(incoming, instance);
-    let subscription = Subscription::of(&broker.parts.image.load(), &client);
+    let subscription = Subscription::of(&broker.local_shards.image.load(), &client);
     if request.subscription_id != subscription.id {
         return Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
     }

@@ -35,12 +35,12 @@ pub(crate) async fn handle<'a>(
     }
     let mut config_resources = Vec::new();
     if wanted.contains(&TOPIC) {
-        for topic in broker.parts.image.load().topics() {
+        for topic in broker.local_shards.image.load().topics() {
             let resource_name = topic.name.as_str().to_owned().into();
             config_resources.push(ConfigResource { resource_name, resource_type: TOPIC });
         }
     }
-    for (owner, _) in broker.parts.image.load().config_owners() {
+    for (owner, _) in broker.local_shards.image.load().config_owners() {
         let (resource_type, name) = match owner {
             ConfigOwner::ClientMetrics(name) => (CLIENT_METRICS, name),
             ConfigOwner::Group(id) => (GROUP, id),

@@ -27,7 +27,7 @@ pub(crate) async fn handle<'a>(
     request: DescribeTopicPartitionsRequest<'a>,
 ) -> Result<DescribeTopicPartitionsResponse<'a>, Stop> {
     let broker = &incoming.broker;
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let mut names: BTreeSet<String> = request.topics.iter().map(|topic| topic.name.to_string()).collect();
     let all = names.is_empty();
     let (mut first_topic, mut first_partition) = (String::new(), 0);

@@ -72,7 +72,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Ref
 fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ShareMember) -> Member<'a> {
     let text = |text: &str| -> Str<'a> { text.to_owned().into() };
     let (cluster, partitions) =
-        (incoming.broker.parts.image.load(), member.assigned.iter().collect::<Vec<_>>());
+        (incoming.broker.local_shards.image.load(), member.assigned.iter().collect::<Vec<_>>());
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|topic| {
         Some(TopicPartitions {
             topic_id: Uuid(topic[0].topic.0),

@@ -54,7 +54,7 @@ pub(crate) async fn handle<'a>(
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
     });
-    let (image, mut unknown) = (incoming.broker.parts.image.load(), Unknown::default());
+    let (image, mut unknown) = (incoming.broker.local_shards.image.load(), Unknown::default());
     let all = named(&request).map(|(id, _)| id).chain(session.fetched());
     all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.one())?;
     session.change(named(&request).map(|(id, _)| id), forgotten);

@@ -44,7 +44,7 @@ pub(crate) async fn handle<'a>(
             });
         }
     };
-    let (image, mut unknown, mut named) = (broker.parts.image.load(), Unknown::default(), Vec::new());
+    let (image, mut unknown, mut named) = (broker.local_shards.image.load(), Unknown::default(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: TopicId(topic.topic_id.0), index: partition.partition_index };

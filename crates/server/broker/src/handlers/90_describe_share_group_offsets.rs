@@ -80,7 +80,7 @@ async fn describe<'a>(
 
 /// The group's topics that the principal may see, with all their partitions.
 fn all<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'a>, Vec<i32>)> {
-    let cluster = incoming.broker.parts.image.load();
+    let cluster = incoming.broker.local_shards.image.load();
     let topics = group.topics().filter_map(|(id, _)| cluster.topic(id));
     let visible =
         topics.filter(|topic| incoming.may(Operation::Describe, Resource::Topic(topic.name.as_str())));

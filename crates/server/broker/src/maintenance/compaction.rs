@@ -53,7 +53,7 @@ impl Compaction {
         let mut schedules = self.schedules.lock().await;
         *schedules = self.broker.refresh_schedules(std::mem::take(&mut schedules));
         for (id, partitions) in schedules.iter_mut() {
-            let Some(shard) = self.broker.parts.shard(*id) else { continue };
+            let Some(shard) = self.broker.local_shards.shard(*id) else { continue };
             if !shard.shard.checkpoint().await {
                 tracing::warn!("the journal can't be sealed, so its newest records are not compacted");
             }
@@ -98,7 +98,7 @@ impl Broker {
             let mut schedules = schedules.lock().await;
             *schedules = self.refresh_schedules(std::mem::take(&mut schedules));
             for (id, partitions) in schedules.iter_mut() {
-                let Some(shard) = self.parts.shard(*id) else { continue };
+                let Some(shard) = self.local_shards.shard(*id) else { continue };
                 let due = self.due_for_compaction(&shard, partitions).await;
                 self.compact_shard(&shard, due, keys_max).await;
             }
@@ -106,7 +106,7 @@ impl Broker {
     }
 
     fn refresh_schedules(&self, mut old: Schedules) -> Schedules {
-        let (image, tunables, mut new) = (self.parts.image.load(), self.tunables(), Schedules::new());
+        let (image, tunables, mut new) = (self.local_shards.image.load(), self.tunables(), Schedules::new());
         for topic in image.topics() {
             let log = tunables.log.with(&topic.configs);
             if !log.cleanup_compact {
@@ -114,7 +114,7 @@ impl Broker {
             }
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let id = PartitionId { topic: topic.id, index };
-                let view = self.parts.shard(partition.shard).and_then(|shard| shard.view.get(id));
+                let view = self.local_shards.shard(partition.shard).and_then(|shard| shard.view.get(id));
                 let view = view.filter(|view| view.phase() == Phase::Serving && image.move_of(id).is_none());
                 let Some(view) = view else { continue };
                 let known = old.get_mut(&partition.shard).and_then(|partitions| partitions.remove(&id));
@@ -234,7 +234,7 @@ impl Broker {
             return None;
         }
         // A partition that moves may have copies of what is gone here.
-        reached.retain(|(id, _)| self.parts.image.load().move_of(*id).is_none());
+        reached.retain(|(id, _)| self.local_shards.image.load().move_of(*id).is_none());
         let commands = reached.iter().map(|&(partition, until)| Command::Compacted { partition, until });
         let commands = commands.collect();
         shard.shard.submit(commands, Ack::Durable).await.ok()?;

@@ -56,12 +56,12 @@ fn keep(log: &LogConfig, now_ms: Option<i64>) -> Option<Keep> {
 impl Broker {
     /// Whether a shard of this broker refuses records for lack of space.
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.parts.shards().values().any(|shard| shard.view.is_disk_full())
+        self.local_shards.shards().values().any(|shard| shard.view.is_disk_full())
     }
 
     /// A journal is sealed when it has grown, which it does not on a full disk. Only sealed records can be freed.
     async fn seal_deleted_if_full(&self) {
-        for (id, shard) in self.parts.shards().iter().filter(|(_, shard)| shard.view.is_disk_full()) {
+        for (id, shard) in self.local_shards.shards().iter().filter(|(_, shard)| shard.view.is_disk_full()) {
             if !shard.view.seal_deleted(&shard.shard).await {
                 tracing::debug!(shard = %id, "deleted records stay in the journal until the next round");
             }
@@ -71,10 +71,10 @@ impl Broker {
     /// Applies retention now, in one walk over all partitions.
     #[klamm_env::boxed]
     pub async fn retain(&self) {
-        let shards = self.parts.shards();
+        let shards = self.local_shards.shards();
         // Neighbouring partitions are in different shards.
         let mut by_shard = BTreeMap::<ShardId, Moves<'_>>::new();
-        let topics: Vec<Arc<Topic>> = self.parts.image.load().topics().cloned().collect();
+        let topics: Vec<Arc<Topic>> = self.local_shards.image.load().topics().cloned().collect();
         for topic in topics {
             // Its log starts follow the source's, which keeps whole segments beyond their time.
             if self.require_writable(&topic).is_err() {
@@ -91,7 +91,7 @@ impl Broker {
                 let id = PartitionId { topic: topic.id, index };
                 if let Some(to) = start_to_be(&shard.view, id, &keep).await {
                     let moves = by_shard.entry(partition.shard).or_insert_with(|| Moves {
-                        image: &self.parts.image,
+                        image: &self.local_shards.image,
                         shard,
                         commands: Vec::new(),
                     });

@@ -25,7 +25,7 @@ impl Scrub {
             let throttle = Throttle::new(Arc::clone(&broker.env.clock), rate);
             sleep(interval.min(FIRST_PASS_MAX)).await;
             loop {
-                let topics = Vec::from_iter(broker.parts.image.load().topics().cloned());
+                let topics = Vec::from_iter(broker.local_shards.image.load().topics().cloned());
                 for topic in topics {
                     for (index, _) in (0..).zip(&topic.partitions) {
                         broker.scrub(&topic, index, &throttle).await;
@@ -75,6 +75,6 @@ impl Broker {
     }
 
     fn class_of(&self, shard: klamm_model::ShardId) -> Option<StorageClass> {
-        self.parts.image.load().class_of(shard)
+        self.local_shards.image.load().class_of(shard)
     }
 }

@@ -35,7 +35,7 @@ impl Drop for Tiering {
 impl Broker {
     /// One walk over all shards.
     async fn tier(&self, lines: &LogLimit) {
-        let (image, now_ms) = (self.parts.image.load(), self.env.clock.steady_ms());
+        let (image, now_ms) = (self.local_shards.image.load(), self.env.clock.steady_ms());
         let Some(cluster) = image.id() else { return };
         // A topic that is gone keeps nothing.
         let keep = |id: PartitionId| {
@@ -43,7 +43,7 @@ impl Broker {
             let since_ms = log.local_retention_ms.map(|age| now_ms.saturating_sub(age));
             Some(Keep { since_ms, bytes: log.local_retention_bytes })
         };
-        for (id, shard) in self.parts.shards().iter() {
+        for (id, shard) in self.local_shards.shards().iter() {
             if let Err(error) = shard.view.tier(cluster, &keep).await
                 && lines.allows(self.env.clock.monotonic())
             {

@@ -140,7 +140,7 @@ impl Host {
         match reply {
             Some(Reply::Mirrored(Ok(_))) => Ok(()),
             Some(Reply::Mirrored(Err(MirrorError::Unreserved))) => {
-                let reserved = self.0.parts.reserve_offsets(partition).await;
+                let reserved = self.0.local_shards.reserve_offsets(partition).await;
                 Err(reserved
                     .map_or_else(|error| WriteError::Store(error.to_string()), |()| WriteError::Stale))
             }

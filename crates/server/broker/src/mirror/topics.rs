@@ -43,7 +43,7 @@ pub enum ChangeError {
 impl Host {
     /// Whether this broker is the controller.
     pub fn is_controller(&self) -> bool {
-        self.0.duties().is_ok() && !self.0.parts.is_cut_off()
+        self.0.duties().is_ok() && !self.0.local_shards.is_cut_off()
     }
 
     /// Whether this cluster enforces ACLs.
@@ -124,7 +124,7 @@ impl Host {
 
     /// Trims the metadata's journal, which still has the settings that were replaced or removed.
     pub async fn erase_old_settings(&self, mirror: &str) {
-        let is_erased = match self.0.parts.cluster() {
+        let is_erased = match self.0.local_shards.cluster() {
             Ok(cluster) => cluster.checkpoint().await,
             Err(_) => false,
         };
@@ -140,7 +140,7 @@ impl Host {
         if commands.is_empty() {
             return Ok(());
         }
-        let cluster = self.0.parts.cluster().map_err(|_| ChangeError::NotController)?;
+        let cluster = self.0.local_shards.cluster().map_err(|_| ChangeError::NotController)?;
         while !commands.is_empty() {
             let some = commands.drain(..commands.len().min(SUBMITTED_MAX)).collect();
             let replies = cluster.submit(some, Ack::Durable).await?;

@@ -68,20 +68,20 @@ pub(crate) fn reassigned(incoming: &Incoming, topic: &Topic, partitions: usize) 
 
 /// A topic has another configuration; `before` is the topic before the change.
 pub(crate) fn configs_changed(incoming: &Incoming, before: &Topic) {
-    let image = incoming.broker.parts.image.load();
+    let image = incoming.broker.local_shards.image.load();
     let configs = image.topic(before.id).and_then(|topic| changes(&before.configs, &topic.configs));
     audit!(incoming, "topic configuration changed", topic = display(&before.name), configs);
 }
 
 /// Brokers have another configuration.
 pub(crate) fn brokers_configured(incoming: &Incoming, owner: &ConfigOwner) {
-    let configs = incoming.broker.parts.image.load().configs_of(owner);
+    let configs = incoming.broker.local_shards.image.load().configs_of(owner);
     audit!(incoming, "broker configuration changed", of = debug(&owner), configs = debug(&configs));
 }
 
 /// A group has another configuration than `before`.
 pub(crate) fn group_configured(incoming: &Incoming, group: &str, before: &BTreeMap<String, String>) {
-    let after = incoming.broker.parts.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
+    let after = incoming.broker.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
     let configs = changes(before, &after);
     audit!(incoming, "group configuration changed", group, configs);
 }

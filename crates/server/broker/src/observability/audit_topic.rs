@@ -116,7 +116,7 @@ impl Broker {
     }
 
     async fn create_audit_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), WriteError> {
-        if self.parts.cluster().is_err() {
+        if self.local_shards.cluster().is_err() {
             return Err(WriteError::NotCreated);
         }
         let configs = Configs::from([

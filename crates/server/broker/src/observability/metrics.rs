@@ -119,11 +119,11 @@ impl Broker {
 
     /// The topics, by name.
     pub fn topic_figures(&self) -> Vec<TopicFigures> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let topic = |topic: &Arc<klamm_cluster::Topic>| {
             let partition = |(index, place): (i32, &klamm_cluster::TopicPartition)| {
                 let id = PartitionId { topic: topic.id, index };
-                let view = self.parts.shard(place.shard)?.view.get(id)?;
+                let view = self.local_shards.shard(place.shard)?.view.get(id)?;
                 let (marks, led) = (view.watermarks(), self.led(id, place));
                 Some(PartitionFigures {
                     index,
@@ -147,8 +147,8 @@ impl Broker {
 
     /// How the shards that are served here write: the metadata's if this broker is the controller, then the others.
     pub fn shard_figures(&self) -> Vec<(ShardId, Arc<Progress>)> {
-        let cluster = self.parts.cluster().ok().map(|cluster| (ShardId::CLUSTER, cluster.progress()));
-        let (partitions, groups) = (self.parts.shards(), self.parts.groups());
+        let cluster = self.local_shards.cluster().ok().map(|cluster| (ShardId::CLUSTER, cluster.progress()));
+        let (partitions, groups) = (self.local_shards.shards(), self.local_shards.groups());
         let partitions = partitions.iter().map(|(id, shard)| (*id, shard.shard.progress()));
         cluster
             .into_iter()
@@ -160,7 +160,7 @@ impl Broker {
     /// The classic groups and consumer groups, by shard and name.
     pub fn group_figures(&self) -> Vec<GroupFigures> {
         let mut all = Vec::new();
-        for shard in self.parts.groups().values() {
+        for shard in self.local_shards.groups().values() {
             let image = shard.image();
             for (name, group) in image.groups.iter() {
                 let offsets = image.groups.offsets(name.as_str()).map(|(topic, partition, committed)| {
@@ -194,7 +194,7 @@ impl Broker {
     /// The brokers that are live, and the controller.
     pub fn broker_figures(&self) -> (usize, BrokerId) {
         (
-            self.parts.image.load().brokers().filter(|broker| broker.is_live()).count().max(1),
+            self.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count().max(1),
             self.controller_id(),
         )
     }
@@ -202,21 +202,21 @@ impl Broker {
     /// What keeps this broker from its work; nothing if it does all of it.
     pub fn unready(&self) -> Vec<String> {
         let mut why = Vec::new();
-        if self.parts.is_cut_off() {
+        if self.local_shards.is_cut_off() {
             why.push("the controller gets no heartbeats from this broker".to_owned());
         }
-        let (image, groups) = (self.parts.image.load(), self.parts.groups());
+        let (image, groups) = (self.local_shards.image.load(), self.local_shards.groups());
         let is_served = |shard| {
             let serves_groups =
                 groups.get(&shard).is_some_and(|of| matches!(of.shard.state(), ShardState::Serving(_)));
-            self.parts.serves(shard) || serves_groups
+            self.local_shards.serves(shard) || serves_groups
         };
         let own = image.shards().filter(|(_, shard)| shard.owner == Some(self.config.id));
         why.extend(
             own.filter(|(id, _)| !is_served(*id)).map(|(id, _)| format!("shard {} is not served yet", id.0)),
         );
         why.extend(crate::request::restoring::unfinished(self));
-        let behind = self.parts.catching_up().into_iter();
+        let behind = self.local_shards.catching_up().into_iter();
         why.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
         why
     }

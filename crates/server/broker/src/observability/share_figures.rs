@@ -41,8 +41,8 @@ pub struct SharePartitionFigures {
 impl Broker {
     /// The share groups, by shard and name.
     pub fn share_group_figures(&self) -> Vec<ShareGroupFigures> {
-        let (cluster, mut all) = (self.parts.image.load(), Vec::new());
-        for shard in self.parts.groups().values() {
+        let (cluster, mut all) = (self.local_shards.image.load(), Vec::new());
+        for shard in self.local_shards.groups().values() {
             let image = shard.image();
             for (name, group) in image.groups.share_groups() {
                 all.push(ShareGroupFigures {
@@ -63,7 +63,7 @@ impl Broker {
             let Some(topic) = cluster.topic(topic_id) else { continue };
             for (index, window) in known.windows() {
                 let id = PartitionId { topic: topic_id, index };
-                let shard = cluster.partition(id).and_then(|place| self.parts.shard(place.shard));
+                let shard = cluster.partition(id).and_then(|place| self.local_shards.shard(place.shard));
                 let marks = shard.and_then(|shard| shard.view.get(id)).map(|view| view.watermarks());
                 all.push(SharePartitionFigures {
                     topic: topic.name.to_string(),

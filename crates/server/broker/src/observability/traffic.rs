@@ -83,7 +83,7 @@ impl Traffic {
 impl Broker {
     /// The traffic of the topics that had any. Deleted topics give their counters back here.
     pub fn traffic_figures(&self) -> Vec<TrafficFigures> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let topics = self.traffic.topics.rcu(|topics| {
             let mut topics = BTreeMap::clone(topics);
             topics.retain(|id, _| image.topic(*id).is_some());

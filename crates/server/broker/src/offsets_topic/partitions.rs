@@ -180,8 +180,8 @@ impl Broker {
     ) -> Result<DerivedPartition, ErrorCode> {
         let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
         let shard_id = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.shard;
-        let shard = self.parts.groups().get(&shard_id).cloned();
-        let shard = shard.filter(|_| !self.parts.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let shard = self.local_shards.groups().get(&shard_id).cloned();
+        let shard = shard.filter(|_| !self.local_shards.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let ShardState::Serving(epoch) = shard.shard.state() else {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };

@@ -166,7 +166,7 @@ impl<'r> Admission<'r> {
 
         let header = batch.header();
         let foreign_producer =
-            header.has_producer_id() && !broker.parts.image.load().has_issued_producer_id(header.producer_id);
+            header.has_producer_id() && !broker.local_shards.image.load().has_issued_producer_id(header.producer_id);
         // If a producer expired too early, its retries would be appended a second time.
         let producer_expiration_ms =
             if broker.env.clock.may_expire() { tunables.producer_expiration_ms } else { i64::MAX };
@@ -194,7 +194,7 @@ impl<'r> Admission<'r> {
         let broker = &incoming.broker;
         let (cache, clock) = (&broker.schemas, &*broker.env.clock);
         let now_ms = clock.wall_ms();
-        let image = log.validates(SchemaValidation::Id).then(|| broker.parts.image.load());
+        let image = log.validates(SchemaValidation::Id).then(|| broker.local_shards.image.load());
         let may_read = |subject: &str| {
             incoming.may(Operation::Describe, Resource::Topic(topic_of(names::split(subject).1)))
         };
@@ -243,7 +243,7 @@ fn deduplicate(topics: Vec<TopicProduceData<'_>>) -> Vec<TopicProduceData<'_>> {
 /// Applies `min.insync.replicas`, which is capped at the number of replicas as in Kafka. Returns the replicas that must hold a batch
 /// before the response is sent, or 0 if the majority that makes it durable is enough.
 fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> Result<usize, Refused> {
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
     let replicas = partition.map_or(&[][..], |partition| image.replicas(partition.shard));
     let required = broker.tunables().log.with(&topic.configs).replicas_min.min(replicas.len());

@@ -103,7 +103,7 @@ fn can_be_overtaken(incoming: &Incoming, shards: &BTreeMap<ShardId, ShardBatches
         let Command::Produce(produce) = command else { return false };
         let header = produce.batch.header();
         let is_first = header.has_producer_id() && (header.producer_epoch, header.base_sequence) == (0, 0);
-        is_first && header.producer_id < incoming.broker.parts.image.load().forgotten_below()
+        is_first && header.producer_id < incoming.broker.local_shards.image.load().forgotten_below()
     })
 }
 
@@ -120,7 +120,7 @@ fn enter_window<'r>(
 /// If the producer's window is full, asks the shards that it waits for to write without gathering further batches.
 fn expedite_stalled_shards(incoming: &Incoming, in_flight: &InFlight<'_>) {
     for id in in_flight.stalled_on() {
-        if let Some(served) = incoming.broker.parts.shards().get(&id) {
+        if let Some(served) = incoming.broker.local_shards.shards().get(&id) {
             served.shard.expedite();
         }
     }

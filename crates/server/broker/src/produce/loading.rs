@@ -22,13 +22,13 @@ pub(crate) async fn wait_for_loading_shards(
     let broker = &incoming.broker;
     let unserved = unserved_shards(broker, request);
     let is_loading = |id: &ShardId| {
-        let owner = broker.parts.image.load().shard(*id).and_then(|shard| shard.owner);
-        owner == Some(broker.id()) && !broker.parts.serves(*id)
+        let owner = broker.local_shards.image.load().shard(*id).and_then(|shard| shard.owner);
+        owner == Some(broker.id()) && !broker.local_shards.serves(*id)
     };
     if !unserved.iter().any(is_loading) || arrived < *incoming.produce_order.loading_cooldown_end.lock() {
         return;
     }
-    let mut changes = broker.parts.image.changes();
+    let mut changes = broker.local_shards.image.changes();
     let loaded = async { while unserved.iter().any(is_loading) && changes.changed().await.is_ok() {} };
     let deadline = arrived + LOADING_TIMEOUT.min(Duration::from_millis(request.timeout_ms.max(0) as u64) / 2);
     let left = deadline.saturating_sub(broker.env.clock.monotonic());
@@ -39,7 +39,7 @@ pub(crate) async fn wait_for_loading_shards(
 
 /// Returns the shards of the request's partitions that this broker does not serve.
 fn unserved_shards(broker: &Broker, request: &ProduceRequest<'_>) -> BTreeSet<ShardId> {
-    let served = broker.parts.shards();
+    let served = broker.local_shards.shards();
     let mut unserved = BTreeSet::<ShardId>::new();
     for data in &request.topic_data {
         let Ok(topic) = broker.topic(&data.name, data.topic_id) else { continue };

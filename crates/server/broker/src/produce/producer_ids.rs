@@ -30,9 +30,9 @@ impl Broker {
     pub(crate) async fn producer_id(&self) -> Result<ProducerId, ErrorCode> {
         let mut block = self.producer_ids.0.lock().await;
         if block.is_empty() {
-            let first = match (self.parts.cluster(), self.parts.others()) {
+            let first = match (self.local_shards.cluster(), self.local_shards.peers()) {
                 (Err(_), Some(others)) => {
-                    let image = self.parts.image.load();
+                    let image = self.local_shards.image.load();
                     others.producer_ids(&image).await.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?
                 }
                 _ => self.reserve_producer_ids().await?,
@@ -44,7 +44,7 @@ impl Broker {
 
     /// Has shard 0, which is served here, set a block aside: its first id.
     pub(crate) async fn reserve_producer_ids(&self) -> Result<ProducerId, ErrorCode> {
-        let cluster = self.parts.cluster().map_err(|error| errors::of_shard(&error))?;
+        let cluster = self.local_shards.cluster().map_err(|error| errors::of_shard(&error))?;
         let asked = cluster.ask(Command::ReserveProducerIds { count: BLOCK }).await;
         match asked.map_err(|error| errors::of_shard(&error))? {
             Reply::ProducerIds(first) => Ok(first),

@@ -26,10 +26,10 @@ pub(super) fn is_reservation_due(produced: &Produced) -> bool {
 pub(super) fn reserve_in_background(broker: &Arc<Broker>, id: PartitionId) {
     let broker = Arc::clone(broker);
     tokio::spawn(async move {
-        if let Err(error) = broker.parts.reserve_offsets(id).await
+        if let Err(error) = broker.local_shards.reserve_offsets(id).await
             && broker.unreserved_lines.allows(broker.env.clock.monotonic())
         {
-            let image = broker.parts.image.load();
+            let image = broker.local_shards.image.load();
             let topic = image.topic(id.topic).map(|topic| topic.name.as_str());
             tracing::warn!(target: LOG_TARGET, topic, partition = id.index, %error, "can't reserve offsets; the partition takes no records until it succeeds");
         }

@@ -68,7 +68,7 @@ impl Broker {
     /// Has the controller decide a command. Afterwards this broker's image has its change, or the state that refused it. So do the
     /// images of the other brokers, unless they are late.
     pub(crate) async fn submit_to_registry(&self, command: Command) -> Result<Outcome, HostError> {
-        let allowed = self.parts.image.load().check_registry_level();
+        let allowed = self.local_shards.image.load().check_registry_level();
         allowed.map_err(|error| HostError::Refused(error.to_string()))?;
         let decided =
             persist(|| self.try_submit(&command), "the change may have been made; try again").await?;
@@ -81,14 +81,14 @@ impl Broker {
     /// Waits until this broker's image has all changes of the registry that any broker has acknowledged.
     pub(crate) async fn catch_up_with_registry(&self) -> Result<(), HostError> {
         // Nobody else can have the metadata, and its image is published before a change is acknowledged.
-        if self.parts.others().is_none() {
+        if self.local_shards.peers().is_none() {
             return Ok(());
         }
         persist(|| self.try_catch_up(), "try again").await
     }
 
     async fn try_submit(&self, command: &Command) -> Result<Decided, AttemptError> {
-        if self.parts.cluster().is_ok() {
+        if self.local_shards.cluster().is_ok() {
             return self.decide_for_registry(command.clone()).await;
         }
         let decided = self.call_controller(SubmitToRegistry, command).await?;
@@ -99,12 +99,12 @@ impl Broker {
     }
 
     async fn try_catch_up(&self) -> Result<(), AttemptError> {
-        if self.parts.cluster().is_ok() {
+        if self.local_shards.cluster().is_ok() {
             return self.proven_revision().await.map(drop);
         }
         // The registry is empty, and the controller may not know the call. A raise of the level waits for all brokers that are in touch.
-        if self.parts.image.load().check_registry_level().is_err() {
-            return if self.parts.is_cut_off() { Err(AttemptError::CutOff) } else { Ok(()) };
+        if self.local_shards.image.load().check_registry_level().is_err() {
+            return if self.local_shards.is_cut_off() { Err(AttemptError::CutOff) } else { Ok(()) };
         }
         let revision = self.call_controller(GetRegistryRevision, &()).await?;
         self.await_revision(revision).await;
@@ -116,15 +116,15 @@ impl Broker {
         call: C,
         request: &C::Request,
     ) -> Result<C::Response, AttemptError> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let controller = image.controller().filter(|id| *id != self.id());
-        let (Some(others), Some(controller)) = (self.parts.others(), controller) else {
+        let (Some(others), Some(controller)) = (self.local_shards.peers(), controller) else {
             return Err(AttemptError::NoController);
         };
         // A controller that stands still may hold a call for long after it was replaced.
         let replaced = async {
-            let mut changes = self.parts.image.changes();
-            while self.parts.image.load().controller() == Some(controller) && changes.changed().await.is_ok()
+            let mut changes = self.local_shards.image.changes();
+            while self.local_shards.image.load().controller() == Some(controller) && changes.changed().await.is_ok()
             {
             }
         };
@@ -135,13 +135,13 @@ impl Broker {
     }
 
     async fn await_revision(&self, revision: u64) {
-        let mut changes = self.parts.image.changes();
-        while self.parts.image.load().registry().revision() < revision && changes.changed().await.is_ok() {}
+        let mut changes = self.local_shards.image.changes();
+        while self.local_shards.image.load().registry().revision() < revision && changes.changed().await.is_ok() {}
     }
 
     /// At the controller. The followers are waited for, so that any of them knows an id that a producer is about to use.
     async fn decide_for_registry(&self, command: Command) -> Result<Decided, AttemptError> {
-        let cluster = self.parts.cluster().map_err(|_| AttemptError::ControllerChanged)?;
+        let cluster = self.local_shards.cluster().map_err(|_| AttemptError::ControllerChanged)?;
         let reply = cluster.ask(klamm_cluster::Command::Registry(command)).await;
         Ok(match reply? {
             Reply::Registry { outcome, revision } => {
@@ -160,7 +160,7 @@ impl Broker {
     async fn proven_revision(&self) -> Result<u64, AttemptError> {
         let proven = self.freshness.prove_metadata(self).await;
         proven.map_err(AttemptError::Unproven)?;
-        Ok(self.parts.image.load().registry().revision())
+        Ok(self.local_shards.image.load().registry().revision())
     }
 
     /// Serves [`SubmitToRegistry`].

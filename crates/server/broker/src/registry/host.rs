@@ -103,7 +103,7 @@ fn right(action: Action, subject: Option<&str>) -> Option<(Operation, Resource<'
 #[async_trait]
 impl Host for Caller {
     fn registry(&self) -> Registry {
-        self.broker.parts.image.load().registry().clone()
+        self.broker.local_shards.image.load().registry().clone()
     }
 
     fn schemas(&self) -> &SchemaCache {
@@ -150,7 +150,7 @@ impl Host for Caller {
     }
 
     fn cluster_id(&self) -> Option<String> {
-        self.broker.parts.image.load().id().map(|id| Uuid(id).to_string())
+        self.broker.local_shards.image.load().id().map(|id| Uuid(id).to_string())
     }
 }
 

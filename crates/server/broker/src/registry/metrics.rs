@@ -35,7 +35,7 @@ pub struct RegistryMetrics {
 impl Broker {
     /// The figures of the schema registry.
     pub fn registry_metrics(&self) -> RegistryMetrics {
-        let counts = self.parts.image.load().registry().counts();
+        let counts = self.local_shards.image.load().registry().counts();
         let responses = STATUSES.zip(self.registry_responses.0.iter().map(|count| count.load(Relaxed)));
         RegistryMetrics {
             subjects: counts.subjects,

@@ -58,7 +58,7 @@ impl Inside {
         if address == INSIDE {
             return Some(self.broker.config.id);
         }
-        let image = self.broker.parts.image.load();
+        let image = self.broker.local_shards.image.load();
         let (wanted, wanted_port) = address.rsplit_once(':')?;
         let is_there = |known: &&Arc<klamm_cluster::Broker>| {
             let (host, port) = known.registration.address("");
@@ -71,7 +71,7 @@ impl Inside {
 
     /// Where other brokers and their clients find this one.
     fn own_address(&self) -> Option<(String, u16)> {
-        let image = self.broker.parts.image.load();
+        let image = self.broker.local_shards.image.load();
         let own = image.brokers().find(|known| known.registration.id == self.broker.config.id)?;
         let (host, port) = own.registration.address("");
         Some((host.to_owned(), port))
@@ -179,7 +179,7 @@ impl Caller {
     }
 
     async fn pass_on(&self, frame: Bytes) -> Answer {
-        let Some(others) = self.broker.parts.others() else {
+        let Some(others) = self.broker.local_shards.peers() else {
             return Answer::Close("there is no other broker".to_owned());
         };
         let request = Forwarded {
@@ -189,7 +189,7 @@ impl Caller {
             peer: self.from,
             frame,
         };
-        let answered = others.ask(&self.broker.parts.image.load(), self.to, &request).await;
+        let answered = others.ask(&self.broker.local_shards.image.load(), self.to, &request).await;
         answered.unwrap_or_else(|error| Answer::Close(error.to_string()))
     }
 }

@@ -94,7 +94,7 @@ pub(crate) fn canonical(address: &str) -> Option<String> {
 impl Broker {
     /// Whether an address may open one more connection now (KIP-612).
     pub fn may_connect(&self, address: IpAddr) -> bool {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         if image.quotas().is_empty() {
             return true;
         }

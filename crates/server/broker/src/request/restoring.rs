@@ -32,7 +32,7 @@ pub(crate) fn refusal(incoming: &Incoming) -> Option<String> {
 
 /// Says which restore is unfinished, if one is.
 pub(crate) fn unfinished(broker: &Broker) -> Option<String> {
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let backup = image.restoring_backup()?;
     Some(format!("the restore of backup {backup} is unfinished; if `klamm restore` has ended, run it again"))
 }

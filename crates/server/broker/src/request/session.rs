@@ -19,7 +19,7 @@ use klamm_shard::ShardError;
 use tracing::{Instrument as _, Span, field::Empty, trace_span};
 
 use crate::{
-    Broker, Listener, Others, Principal, Served,
+    Broker, Listener, PeerClient, Principal, Served,
     auth::{
         access_api,
         sasl::{FAILURE_DELAY, Login, Refused, Step},
@@ -86,17 +86,17 @@ const FRESH: [ApiKey; 4] = [
 ];
 
 /// The other brokers, if one of them has to answer.
-fn forwards(incoming: &Incoming) -> Option<Others> {
-    let parts = &incoming.broker.parts;
+fn forwards(incoming: &Incoming) -> Option<PeerClient> {
+    let parts = &incoming.broker.local_shards;
     let is_for_controller = FOR_CONTROLLER.contains(&incoming.api)
         || (incoming.api == ApiKey::Metadata && incoming.auto_creates_topics());
     let is_for_controller = is_for_controller
         && !(incoming.api == ApiKey::IncrementalAlterConfigs
             && handlers::incremental_alter_configs::is_about_loggers(incoming));
-    if !is_for_controller || parts.cluster().is_ok() { None } else { parts.others() }
+    if !is_for_controller || parts.cluster().is_ok() { None } else { parts.peers() }
 }
 
-async fn forward(incoming: &Incoming, others: &Others) -> Answered {
+async fn forward(incoming: &Incoming, others: &PeerClient) -> Answered {
     let request = Forwarded {
         principal: incoming.principal.clone(),
         listener: incoming.endpoint.listener.name.clone(),
@@ -104,7 +104,7 @@ async fn forward(incoming: &Incoming, others: &Others) -> Answered {
         peer: incoming.peer,
         frame: incoming.frame.clone(),
     };
-    match others.forward(&incoming.broker.parts.image.load(), &request).await {
+    match others.forward(&incoming.broker.local_shards.image.load(), &request).await {
         Ok(answer) => Answered { answer, error: ErrorCode::NONE },
         // Clients connect again and ask for the controller.
         Err(error) => {
@@ -117,7 +117,7 @@ async fn forward(incoming: &Incoming, others: &Others) -> Answered {
 async fn is_fresh(incoming: &Incoming) -> Result<(), ShardError> {
     let broker = &incoming.broker;
     let is_for_controller = FOR_CONTROLLER.contains(&incoming.api) && !planted(Bug::AnswerOldTopics);
-    if is_for_controller && broker.parts.is_cut_off() {
+    if is_for_controller && broker.local_shards.is_cut_off() {
         return Err(ShardError::NotServing);
     }
     if is_for_controller || FRESH.contains(&incoming.api) {

@@ -64,7 +64,7 @@ impl Drop for Meter<'_> {
 
 /// The account that a user's client is charged to, and its rate; None without a quota.
 fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -> Option<(Owner, f64)> {
-    let image = broker.parts.image.load();
+    let image = broker.local_shards.image.load();
     let user = image.quotas().account_name(quota, principal.name(), principal.subject(&image, ""), client);
     let found = image.quotas().find(quota, user, client)?;
     let part = |counts: bool, name: &str| if counts { name.to_owned() } else { String::new() };

@@ -38,13 +38,13 @@ pub(super) enum DeliveryError {
 impl Broker {
     /// Has the group's coordinator decide.
     pub(super) async fn deliver_shares(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
-        let shard = self.parts.shard_of_group(delivery.group.as_str());
+        let shard = self.local_shards.shard_of_group(delivery.group.as_str());
         let coordinator =
             shard.and_then(|shard| self.coordinator(shard)).ok_or(DeliveryError::NoCoordinator)?;
-        let Some(others) = self.parts.others().filter(|_| coordinator != self.id()) else {
+        let Some(others) = self.local_shards.peers().filter(|_| coordinator != self.id()) else {
             return self.deliver_here(delivery).await;
         };
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let replies = others.call_or_relay(DeliverShares, &image, coordinator, &delivery, CALL_MAX).await?;
         match replies.len() == delivery.partitions.len() {
             true => Ok(replies),
@@ -71,17 +71,17 @@ impl Broker {
 
     /// The offsets that partitions have. Those whose leaders don't respond are left out.
     pub(crate) async fn log_ranges(&self, ids: &[PartitionId]) -> BTreeMap<PartitionId, Range<Offset>> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let mut by_leader = BTreeMap::<BrokerId, Vec<PartitionId>>::new();
         for id in ids {
             let shard = image.partition(*id).map(|place| place.shard);
             let leader =
-                shard.filter(|shard| !self.parts.serves(*shard)).and_then(|shard| image.owner(shard));
+                shard.filter(|shard| !self.local_shards.serves(*shard)).and_then(|shard| image.owner(shard));
             by_leader.entry(leader.map_or(self.id(), |(leader, _)| leader)).or_default().push(*id);
         }
         let image = &image;
         let calls = by_leader.into_iter().map(|(leader, ids)| async move {
-            let Some(others) = self.parts.others().filter(|_| leader != self.id()) else {
+            let Some(others) = self.local_shards.peers().filter(|_| leader != self.id()) else {
                 return self.own_log_ranges(ids);
             };
             let response = others.call_or_relay(GetLogRanges, image, leader, &Repeated(ids), CALL_MAX).await;

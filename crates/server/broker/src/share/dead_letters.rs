@@ -234,7 +234,7 @@ impl Letters<'_> {
     ) -> Result<(), BatchError> {
         let payload = decompress(header.attributes.codec()?, &stored.payload(), DecompressCap::default())?;
         let Self { broker, destination, .. } = *self;
-        let (image, tunables) = (broker.parts.image.load(), broker.tunables());
+        let (image, tunables) = (broker.local_shards.image.load(), broker.tunables());
         let log = tunables.log.with(&destination.configs);
         let view = RegistryView {
             registry: image.registry(),

@@ -27,7 +27,7 @@ pub(crate) type Refusal = (ErrorCode, Option<String>);
 
 /// Refuses a request in a cluster without share groups, or of a principal that may not do this with the group.
 pub(crate) fn admit(incoming: &Incoming, operation: Operation, group: &str) -> Result<(), Refusal> {
-    let level = incoming.broker.parts.image.load().format_level();
+    let level = incoming.broker.local_shards.image.load().format_level();
     let unsupported = |why: String| (ErrorCode::UNSUPPORTED_VERSION, Some(why));
     level
         .require(FormatLevel::SHARE_GROUPS, "a share group")

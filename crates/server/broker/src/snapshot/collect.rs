@@ -92,7 +92,7 @@ impl Broker {
     }
 
     fn led_partitions(&self, sees: Sees<'_>) -> (Vec<ClassUsage>, Vec<TopicRanges>, Vec<String>) {
-        let (image, mut lost_records) = (self.parts.image.load(), Vec::new());
+        let (image, mut lost_records) = (self.local_shards.image.load(), Vec::new());
         let (mut classes, mut topics) = (BTreeMap::<_, (u64, u64)>::new(), Vec::new());
         for topic in image.topics() {
             let name = topic.name.as_str();
@@ -102,7 +102,7 @@ impl Broker {
             let mut ranges = TopicRanges { name: name.to_owned(), ..TopicRanges::default() };
             for (index, place) in (0..).zip(&topic.partitions) {
                 let id = PartitionId { topic: topic.id, index };
-                let Some(view) = self.parts.shard(place.shard).and_then(|shard| shard.view.get(id)) else {
+                let Some(view) = self.local_shards.shard(place.shard).and_then(|shard| shard.view.get(id)) else {
                     continue;
                 };
                 let marks = view.watermarks();

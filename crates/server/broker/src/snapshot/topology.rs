@@ -47,7 +47,7 @@ pub struct Member {
 impl Broker {
     /// The cluster as a caller may see it.
     pub fn topology(&self, principal: &Principal, from: IpAddr) -> Topology {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let id = image.id().map(|id| Uuid(id).to_string());
         let listener = self.host.get().map(|host| host().listener).unwrap_or_default();
         let mut topology = Topology { id, listener, controller: self.controller_id(), ..Topology::default() };
@@ -63,7 +63,7 @@ impl Broker {
             for (index, place) in (0..).zip(&topic.partitions) {
                 let (leader, lacks_replica) = *shards.entry(place.shard).or_insert_with(|| {
                     let led = self.led(PartitionId { topic: topic.id, index }, place);
-                    let here = self.parts.serves(place.shard).then_some(self.config.id);
+                    let here = self.local_shards.serves(place.shard).then_some(self.config.id);
                     (here.or(led.leader.map(|(leader, _)| leader)), led.in_sync.len() < led.replicas.len())
                 });
                 topology.under_replicated += usize::from(lacks_replica);

@@ -75,7 +75,7 @@ async fn offsets_of_a_deleted_topic_are_not_those_of_its_successor() {
         transaction: None,
         offsets: vec![offset(TopicId([9; 16]), 0, 500), offset(TOPIC, 1, 7)],
     };
-    let groups = broker.parts.groups().values().next().unwrap().clone();
+    let groups = broker.local_shards.groups().values().next().unwrap().clone();
     ask_groups(&groups.shard, Command { epoch: None, request }).await.unwrap();
     let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
     let all = OffsetFetchRequest { groups: vec![group], ..Default::default() };

@@ -9,24 +9,24 @@ const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
 
 struct Connection {
     session: Session,
-    parts: Parts,
+    local_shards: LocalShards,
     id: ShardId,
     shard: PartitionShard,
 }
 
 impl Connection {
     async fn open() -> Self {
-        let parts = Stores::default().start().await;
-        let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+        let local_shards = Stores::default().start().await;
+        let broker = broker(local_shards.clone(), Arc::new(AllowClients)).await;
         broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
-        let id = parts.image.load().topic(TOPIC).unwrap().partitions[0].shard;
+        let id = local_shards.image.load().topic(TOPIC).unwrap().partitions[0].shard;
         let address = SocketAddr::from(([127, 0, 0, 1], 9092));
         let session = Session::open(broker, Arc::default(), address, address);
-        Self { session, id, shard: parts.shard(id).unwrap(), parts }
+        Self { session, id, shard: local_shards.shard(id).unwrap(), local_shards }
     }
 
     fn serve(&self, is_served: bool) {
-        self.parts.set_shard(self.id, is_served.then_some(&self.shard));
+        self.local_shards.set_shard(self.id, is_served.then_some(&self.shard));
     }
 
     /// The offset that a batch gets.
@@ -65,7 +65,7 @@ async fn batches_behind_a_refused_one_are_retriable() {
 #[tokio::test(start_paused = true)]
 async fn requests_are_held_in_order_while_their_shard_loads() {
     let mut connection = Connection::open().await;
-    let cluster = connection.parts.cluster().unwrap();
+    let cluster = connection.local_shards.cluster().unwrap();
     cluster.ask(Command::Assign(vec![(connection.id, 1)])).await.unwrap();
     connection.serve(false);
     let mut first = connection.send(0);

@@ -8,7 +8,7 @@ use klamm_model::{Epoch, ShardId, TopicId, TopicName};
 use klamm_shard::{Image, Shard, ShardConfig};
 
 use super::{Stores, outbox::Gated};
-use crate::{GroupShard, Parts, groups::coordinators::ask_groups};
+use crate::{GroupShard, LocalShards, groups::coordinators::ask_groups};
 
 /// A coordinator that starts anew in the same epoch finds commands of the one before it on their way.
 #[tokio::test(start_paused = true)]
@@ -49,7 +49,7 @@ async fn a_coordinator_loads_what_its_shard_has_decided() {
     let commit = tokio::spawn(async move { ask_groups(&earlier, Command { epoch: None, request }).await });
     tokio::time::sleep(Duration::from_millis(1)).await;
     let groups =
-        GroupShard::start(Env::os(), shard, image, GroupConfig::default(), &Parts::new(Image::new().0));
+        GroupShard::start(Env::os(), shard, image, GroupConfig::default(), &LocalShards::new(Image::new().0));
     tokio::time::sleep(Duration::from_millis(1)).await;
     drop(unsynced);
     commit.await.unwrap().unwrap();

@@ -7,12 +7,12 @@ use klamm_model::{FormatLevel, Offset, PartitionId, Replica, StorageClass};
 use klamm_partition::Command as PartitionCommand;
 
 use super::{Stores, TOPIC, append, broker, new_topic};
-use crate::{AllowClients, CopyRate, CopyRates, Parts, Tunables, cluster::mover};
+use crate::{AllowClients, CopyRate, CopyRates, LocalShards, Tunables, cluster::mover};
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
 /// Begins to move the topic; the broker does the rest.
-async fn relocate(parts: &Parts, class: StorageClass) {
+async fn relocate(parts: &LocalShards, class: StorageClass) {
     let set = ConfigChange::Set(class.name().to_owned());
     let change = ConfigsChange::Incremental(vec![("klamm.storage.class".to_owned(), set)]);
     parts.cluster().unwrap().ask(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
@@ -20,7 +20,7 @@ async fn relocate(parts: &Parts, class: StorageClass) {
 }
 
 /// Waits until the topic is in a storage class; gives where its log starts and ends there.
-async fn arrived(parts: &Parts, class: StorageClass) -> (Offset, Offset) {
+async fn arrived(parts: &LocalShards, class: StorageClass) -> (Offset, Offset) {
     let shard = async {
         loop {
             let shard = parts.image.load().partition(PARTITION).unwrap().shard;

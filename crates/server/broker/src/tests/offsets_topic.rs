@@ -133,7 +133,7 @@ async fn offsets_grow_across_idle_times_and_restarts() {
     assert_eq!(read(&broker, end).await, ("0=3".to_owned(), end + 1), "the log was dropped");
 
     broker.groups_of("g").unwrap().shard.stop().await;
-    broker.parts.cluster().unwrap().stop().await;
+    broker.local_shards.cluster().unwrap().stop().await;
     let broker = start(&mut stores).await;
     let (records, later_end) = read(&broker, end + 1).await;
     assert_eq!(records, "0=3");

@@ -148,7 +148,7 @@ async fn committed_offset(broker: &Arc<Broker>) -> (ErrorCode, i64) {
 /// Waits until the end of the last transaction has reached its partitions.
 async fn settled(broker: &Arc<Broker>) {
     let is_ending =
-        || broker.parts.groups().values().any(|shard| shard.image().transactions.ending().count() > 0);
+        || broker.local_shards.groups().values().any(|shard| shard.image().transactions.ending().count() > 0);
     while is_ending() {
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }

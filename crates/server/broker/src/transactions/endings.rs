@@ -10,7 +10,7 @@ use klamm_peer::Refusal;
 use klamm_shard::{Ack, ShardError};
 
 use crate::{
-    Parts,
+    LocalShards,
     cluster::{
         calls::{EndTransaction, Endings},
         effects::EffectError,
@@ -21,14 +21,14 @@ use crate::{
 /// How long another broker may take.
 const CALL_MAX: Duration = Duration::from_secs(4);
 
-impl Parts {
+impl LocalShards {
     /// Tells the participants, who may have heard it before.
     pub(super) async fn end(&self, image: &Cluster, endings: &Endings) -> Result<(), EffectError> {
         if self.serves(endings.shard) {
             return self.end_here(endings).await;
         }
         let (owner, _) = image.owner(endings.shard).ok_or(EffectError::NoOwner)?;
-        let others = self.others().ok_or(EffectError::NoOwner)?;
+        let others = self.peers().ok_or(EffectError::NoOwner)?;
         Ok(others.call_or_relay(EndTransaction, image, owner, endings, CALL_MAX).await?)
     }
 

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 use super::deadlines::Deadlines;
 use crate::{
-    Parts,
+    LocalShards,
     cluster::{calls::Endings, effects::EffectError},
     groups::coordinators::{Coordinators, ask_transactions},
 };
@@ -41,7 +41,7 @@ const SLOW: Duration = Duration::from_secs(5);
 struct MarkerSender {
     env: Env,
     shard: Shard<Coordinators>,
-    parts: Parts,
+    local_shards: LocalShards,
     epoch: Epoch,
     /// Tells those who wait for the end of a transaction.
     ended: Arc<Notify>,
@@ -52,12 +52,12 @@ pub(crate) async fn run(
     env: Env,
     shard: Shard<Coordinators>,
     image: Arc<Image<Coordinators>>,
-    parts: Parts,
+    local_shards: LocalShards,
     ended: Arc<Notify>,
 ) {
     while let Ok(epoch) = shard.ready().await {
-        let (env, shard, parts) = (env.clone(), shard.clone(), parts.clone());
-        let marker_sender = MarkerSender { env, shard, parts, epoch, ended: Arc::clone(&ended) };
+        let (env, shard, local_shards) = (env.clone(), shard.clone(), local_shards.clone());
+        let marker_sender = MarkerSender { env, shard, local_shards, epoch, ended: Arc::clone(&ended) };
         marker_sender.serve(&image).await;
         // The shard says that it is loading before it drops requests; do not spin meanwhile.
         tokio::time::sleep(BACKOFF.initial()).await;
@@ -122,7 +122,7 @@ impl MarkerSender {
 
     /// `transactional.id.expiration.ms`; None while the broker starts.
     fn kept_ms(&self) -> Option<i64> {
-        self.parts.tunables().map(|tunables| tunables.transactional_id_expiration_ms)
+        self.local_shards.tunables().map(|tunables| tunables.transactional_id_expiration_ms)
     }
 
     fn expire_every(&self) -> Duration {
@@ -209,7 +209,7 @@ impl MarkerSender {
 
     /// Tells those who are left. Those who know are left no more, and those that were deleted. The error is one of those of the others.
     async fn tell(&self, ending: Ending, left: &mut Participants) -> Result<(), EffectError> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         left.partitions.retain(|partition| image.partition(*partition).is_some());
         let mut by_shard = BTreeMap::new();
         for partition in &left.partitions {
@@ -218,13 +218,13 @@ impl MarkerSender {
             endings.partitions.push(*partition);
         }
         for group in &left.groups {
-            if let Some(shard) = self.parts.shard_of_group(group) {
+            if let Some(shard) = self.local_shards.shard_of_group(group) {
                 let endings = by_shard.entry(shard).or_insert_with(|| Endings::new(shard, ending));
                 endings.groups.push(Arc::clone(group));
             }
         }
         let all =
-            by_shard.values().map(|endings| self.parts.end(&image, endings).map(move |told| (endings, told)));
+            by_shard.values().map(|endings| self.local_shards.end(&image, endings).map(move |told| (endings, told)));
         let mut result = Ok(());
         for (endings, told) in join_all(all).await {
             match told {

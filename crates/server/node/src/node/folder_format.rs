@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::Parts;
+use klamm_broker::LocalShards;
 use klamm_env::Backoff;
 use klamm_model::FormatLevel;
 use tokio::{task::JoinSet, time::sleep};
@@ -17,7 +17,7 @@ use crate::stores::Stores;
 const WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 
 /// Raises the folders to the cluster's level now, and in a task whenever that rises.
-pub(super) async fn start(stores: &Arc<Stores>, parts: &Parts, tasks: &mut JoinSet<()>) {
+pub(super) async fn start(stores: &Arc<Stores>, parts: &LocalShards, tasks: &mut JoinSet<()>) {
     let level = parts.image.load().format_level();
     let raised = if raise(stores, level).await { level } else { FormatLevel::FIRST };
     if raised < FormatLevel::NEWEST {
@@ -26,7 +26,7 @@ pub(super) async fn start(stores: &Arc<Stores>, parts: &Parts, tasks: &mut JoinS
 }
 
 /// It holds the stores only while it writes: they have the folders' locks.
-async fn follow(stores: Weak<Stores>, parts: Parts, mut raised: FormatLevel) {
+async fn follow(stores: Weak<Stores>, parts: LocalShards, mut raised: FormatLevel) {
     let mut changes = parts.image.changes();
     while raised < FormatLevel::NEWEST {
         let level = parts.image.load().format_level();

@@ -1,6 +1,6 @@
 //! Keeps a broker unready until its replicas have caught up after its start. It does not become unready again when other brokers stop.
 
-use klamm_broker::Parts;
+use klamm_broker::LocalShards;
 use klamm_cluster::ShardRole;
 use klamm_model::ShardId;
 use tokio::task::JoinSet;
@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use crate::stores::Stores;
 
 /// Marks all replicated shards as catching up, and clears each mark in a task.
-pub(super) fn start(stores: &Stores, parts: &Parts, tasks: &mut JoinSet<()>) {
+pub(super) fn start(stores: &Stores, parts: &LocalShards, tasks: &mut JoinSet<()>) {
     let (image, meta) = (parts.image.load(), stores.plan.meta.class());
     let shards = image.shards().map(|(id, shard)| match shard.role {
         ShardRole::Partitions(class) => (id, class),

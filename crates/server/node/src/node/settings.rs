@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_broker::{AllowClients, Authorizer, BrokerConfig, ByAcls, Parts, Sasl};
+use klamm_broker::{AllowClients, Authorizer, BrokerConfig, ByAcls, LocalShards, Sasl};
 use klamm_cluster::{Endpoint, version_with_levels};
 use klamm_env::{Listener, SteadyClock, host_name};
 use klamm_group::{Assignor, ConsumerConfig, GroupConfig, MigrationPolicy};
@@ -97,7 +97,7 @@ impl Starting<'_> {
     pub(super) fn authorizer(
         &self,
         listeners: &[(Door, Box<dyn Listener>)],
-        parts: &Parts,
+        parts: &LocalShards,
     ) -> Arc<dyn Authorizer> {
         let config = self.config;
         let knows_clients = listeners.iter().any(|(door, _)| config.knows_clients(door));

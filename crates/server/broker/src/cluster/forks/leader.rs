@@ -13,7 +13,7 @@ use klamm_records::{BatchError, DecompressCap, Limits, ValidBatch, before, singl
 use klamm_shard::TimestampQuery;
 
 use crate::{
-    Broker, Others,
+    Broker, PeerClient,
     cluster::calls::{AppendBatch, FindForkCut, Until},
     request::errors,
 };
@@ -42,11 +42,11 @@ fn before_aborted(transactions: &Transactions, mut end: Offset) -> Offset {
 
 impl Broker {
     /// The broker that leads a partition, if it is another one.
-    fn led_elsewhere(&self, id: PartitionId) -> Result<Option<(Others, Arc<Cluster>, BrokerId)>, ErrorCode> {
-        let image = self.parts.image.load();
+    fn led_elsewhere(&self, id: PartitionId) -> Result<Option<(PeerClient, Arc<Cluster>, BrokerId)>, ErrorCode> {
+        let image = self.local_shards.image.load();
         let place = image.partition(id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        match self.parts.others() {
-            Some(others) if !self.parts.serves(place.shard) => {
+        match self.local_shards.peers() {
+            Some(others) if !self.local_shards.serves(place.shard) => {
                 let (owner, _) = image.owner(place.shard).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
                 Ok(Some((others, image, owner)))
             }
@@ -69,7 +69,7 @@ impl Broker {
     }
 
     async fn cut_here(&self, id: PartitionId, until: Until) -> Result<Cut, ErrorCode> {
-        let topic = self.parts.image.load().topic(id.topic).cloned();
+        let topic = self.local_shards.image.load().topic(id.topic).cloned();
         let located = self.locate(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, id.index)?;
         // What was acknowledged before belongs to it.
         located.shard.shard.settled().await.map_err(|error| errors::of_shard(&error))?;
@@ -110,9 +110,9 @@ impl Broker {
     }
 
     async fn append_here(&self, partition: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
-        let place = self.parts.image.load().partition(partition);
+        let place = self.local_shards.image.load().partition(partition);
         let place = place.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let shard = self.parts.shard(place.shard).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let shard = self.local_shards.shard(place.shard).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let produce = Command::Produce(Produce {
             partition,
             batch,

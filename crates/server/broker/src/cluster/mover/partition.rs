@@ -18,14 +18,14 @@ use super::{
     site::{PIECE_BYTES, Site},
     throttles::Throttles,
 };
-use crate::{Parts, cluster::calls::Cursor};
+use crate::{LocalShards, cluster::calls::Cursor};
 
 /// How long the partition may take no records before its old shard goes on with it.
 const LEAVING_MAX: Duration = Duration::from_secs(10);
 
 /// Moves a partition. Gives the bytes that were copied.
 pub(super) async fn move_partition(
-    parts: &Parts,
+    parts: &LocalShards,
     env: &Env,
     throttles: &Throttles,
     id: PartitionId,

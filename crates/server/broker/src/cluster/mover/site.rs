@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::error::MoveError;
 use crate::{
-    Others, Parts,
+    PeerClient, LocalShards,
     cluster::calls::{BatchesRequest, Cursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
 };
 
@@ -25,10 +25,10 @@ pub(super) const PIECE_BYTES: usize = 2 << 20;
 
 /// A shard.
 pub(crate) struct Site {
-    parts: Parts,
+    local_shards: LocalShards,
     shard: ShardId,
     /// The broker that serves it, if another one does.
-    other: Option<(Others, BrokerId)>,
+    other: Option<(PeerClient, BrokerId)>,
 }
 
 /// Some batches of a partition, and where it begins and ends.
@@ -49,35 +49,35 @@ impl Piece {
 
 impl Site {
     /// A shard, wherever it is served now.
-    pub(super) fn find(parts: &Parts, image: &Cluster, shard: ShardId) -> Result<Self, MoveError> {
-        let other = match parts.others() {
+    pub(super) fn find(parts: &LocalShards, image: &Cluster, shard: ShardId) -> Result<Self, MoveError> {
+        let other = match parts.peers() {
             Some(others) if !parts.serves(shard) => {
                 Some((others, image.owner(shard).ok_or(MoveError::NoOwner)?.0))
             }
             _ => None,
         };
-        Ok(Self { parts: parts.clone(), shard, other })
+        Ok(Self { local_shards: parts.clone(), shard, other })
     }
 
     /// Has the shard take steps, in order. Gives the answer to the last one.
     pub(super) async fn steps(&self, steps: Vec<Move>) -> Result<Option<Standing>, MoveError> {
         let Some((others, owner)) = &self.other else {
             // A store that is down must not hold up the moves of others.
-            let taken = timeout(CALL_MAX, self.parts.steps(self.shard, steps)).await;
+            let taken = timeout(CALL_MAX, self.local_shards.steps(self.shard, steps)).await;
             return taken.unwrap_or(Err(MoveError::Late));
         };
-        let (image, request) = (self.parts.image.load(), (self.shard, Repeated(steps)));
+        let (image, request) = (self.local_shards.image.load(), (self.shard, Repeated(steps)));
         others.call(TakeMoveSteps, &image, *owner, &request, CALL_MAX).await.map_err(call_error)
     }
 
     /// The shard's owner, if that is another broker and knows the calls that keep batches away from the controller.
-    fn delegate(&self, image: &Cluster) -> Option<&(Others, BrokerId)> {
+    fn delegate(&self, image: &Cluster) -> Option<&(PeerClient, BrokerId)> {
         self.other.as_ref().filter(|_| image.format_level() >= FormatLevel::SCALE_OUT)
     }
 
     /// From the offset at which a copy of a partition begins to its high watermark.
     pub(super) async fn offset_range(&self, id: PartitionId) -> Result<RangeInclusive<Offset>, MoveError> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let Some((others, owner)) = self.delegate(&image) else {
             return Ok(self.read(id, None, 1).await?.offset_range());
         };
@@ -105,7 +105,7 @@ impl Site {
         source: &Self,
         cursor: Cursor,
     ) -> Result<Option<(Offset, usize)>, MoveError> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let Some((others, owner)) = self.delegate(&image).filter(|_| source.other.is_some()) else {
             return self.import(source, cursor).await.map(Some);
         };
@@ -122,10 +122,10 @@ impl Site {
         bytes_max: usize,
     ) -> Result<Piece, MoveError> {
         let Some((others, owner)) = &self.other else {
-            return self.parts.read(self.shard, id, from, bytes_max).await;
+            return self.local_shards.read(self.shard, id, from, bytes_max).await;
         };
         let (image, request) =
-            (self.parts.image.load(), BatchesRequest { shard: self.shard, id, from, bytes_max });
+            (self.local_shards.image.load(), BatchesRequest { shard: self.shard, id, from, bytes_max });
         let response = others.call(ReadBatches, &image, *owner, &request, CALL_MAX).await;
         let (log_start, high_watermark, bytes) = response.map_err(call_error)?;
         Ok(Piece { log_start, high_watermark, batches: valid(&bytes)? })
@@ -147,7 +147,7 @@ fn valid(bytes: &Bytes) -> Result<Vec<ValidBatch>, MoveError> {
     Ok(all.collect::<Result<_, _>>()?)
 }
 
-impl Parts {
+impl LocalShards {
     /// Has a shard that is served here take steps of a move.
     async fn steps(&self, shard: ShardId, steps: Vec<Move>) -> Result<Option<Standing>, MoveError> {
         let shard = self.shard(shard).ok_or(ShardError::NotServing)?;
@@ -210,7 +210,7 @@ impl Parts {
         (shard, source, cursor): (ShardId, ShardId, Cursor),
     ) -> Result<Option<(Offset, usize)>, Refusal> {
         let source = Site::find(self, &self.image.load(), source)?;
-        let target = Site { parts: self.clone(), shard, other: None };
+        let target = Site { local_shards: self.clone(), shard, other: None };
         match target.import(&source, cursor).await {
             Ok(copied) => Ok(Some(copied)),
             Err(MoveError::Peer(PeerError::NotSent(_) | PeerError::NoResponse(_))) => Ok(None),

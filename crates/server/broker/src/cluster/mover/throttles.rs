@@ -9,7 +9,7 @@ use klamm_model::{BrokerId, PartitionId, ShardId};
 use parking_lot::Mutex;
 
 use super::error::MoveError;
-use crate::{CopyRate, Parts};
+use crate::{CopyRate, LocalShards};
 
 /// A broker's part in a copy; one for each field of [`CopyRate`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +20,7 @@ enum Role {
 }
 
 pub(super) struct Throttles {
-    parts: Parts,
+    local_shards: LocalShards,
     clock: Arc<dyn Clock>,
     /// It stands in for the owner of a shard that has none.
     controller: BrokerId,
@@ -28,8 +28,8 @@ pub(super) struct Throttles {
 }
 
 impl Throttles {
-    pub(super) fn new(parts: Parts, clock: Arc<dyn Clock>, controller: BrokerId) -> Self {
-        Self { parts, clock, controller, known: Mutex::default() }
+    pub(super) fn new(local_shards: LocalShards, clock: Arc<dyn Clock>, controller: BrokerId) -> Self {
+        Self { local_shards, clock, controller, known: Mutex::default() }
     }
 
     /// Waits for the time that these bytes of a partition's move to a shard may take. Returns whether a limit applied.
@@ -55,7 +55,7 @@ impl Throttles {
 
     /// The throttles that limit a move now; None if the cluster does not want it.
     fn of_move(&self, id: PartitionId, to: ShardId) -> Option<Vec<Arc<Throttle>>> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let (place, _) = image.partition(id).zip(image.move_of(id).filter(|one| one.to == to))?;
         let owner = |shard: ShardId| image.owner(shard).map_or(self.controller, |(owner, _)| owner);
         let (source, target) = (owner(place.shard), owner(to));
@@ -70,7 +70,7 @@ impl Throttles {
 
     /// None if there is no limit.
     fn throttle(&self, broker: BrokerId, role: Role) -> Option<Arc<Throttle>> {
-        let tunables = self.parts.tunables()?;
+        let tunables = self.local_shards.tunables()?;
         let rates = tunables.copy_rates.by_broker.get(&broker).unwrap_or(&tunables.copy_rates.default);
         let rate = match role {
             Role::Follower => rates.follower,

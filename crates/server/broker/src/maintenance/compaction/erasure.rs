@@ -21,12 +21,12 @@ pub(super) async fn run(broker: Arc<Broker>, interval: Duration) {
         if pending.is_empty() || wait <= BACKOFF.initial() {
             sleep(wait).await;
             next = clock.monotonic() + interval;
-            pending = broker.parts.shards().keys().copied().collect();
+            pending = broker.local_shards.shards().keys().copied().collect();
         } else {
             sleep(BACKOFF.initial()).await;
         }
         for id in std::mem::take(&mut pending) {
-            let Some(shard) = broker.parts.shard(id) else { continue };
+            let Some(shard) = broker.local_shards.shard(id) else { continue };
             match shard.view.erase(&shard.shard).await {
                 Ok(0) => {}
                 Ok(segments) => tracing::info!(shard = %id, segments, "deleted records erased"),
