@@ -1,6 +1,5 @@
-//! Runs the group coordinator. One task feeds the pure engine of `klamm-group` with requests, the shard's replies and
-//! the time. The coordinator serves requests only after the shard has loaded, and starts again when the shard's epoch
-//! ends.
+//! Runs the group coordinator. One task feeds the pure engine of `klamm-group` with requests, the shard's replies and the time. The
+//! coordinator serves requests only after the shard has loaded, and restarts when the shard's epoch ends.
 
 pub(crate) mod coordinators;
 pub(crate) mod errors;
@@ -21,34 +20,34 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{LocalShards, groups::coordinators::Coordinators, transactions};
 
-pub(crate) use errors::code;
+pub(crate) use errors::wire_code;
 
-/// Requests that may wait for the task.
+/// The capacity of the coordinator task's request queue.
 const QUEUE_MAX: usize = 1024;
 
-/// What the task is asked.
-enum Asked {
+/// A request to the coordinator task, with the channel for its response.
+enum CoordinatorRequest {
     Event(Box<dyn FnOnce(Token) -> Event + Send>, oneshot::Sender<GroupResponse>),
     Describe(Vec<String>, oneshot::Sender<Vec<Option<ClassicGroupDescription>>>),
     List(Option<Vec<GroupState>>, Option<Vec<GroupType>>, oneshot::Sender<Vec<GroupListing>>),
 }
 
-/// The groups and transactional ids of a shard. Cheap to clone.
+/// A handle to a shard of groups and transactional ids, and to its coordinators. Cheap to clone.
 #[derive(Clone)]
 pub struct GroupShard {
-    /// Takes records.
+    /// The handle that submits commands to the shard's state machine.
     pub shard: Shard<Coordinators>,
     pub(crate) image: Arc<Image<Coordinators>>,
-    /// Tells that a transaction has come to its end.
-    pub(crate) ended: Arc<Notify>,
-    /// The settings of its consumer groups.
+    /// Notified whenever a transaction completes.
+    pub(crate) transaction_completed: Arc<Notify>,
+    /// The configuration of the shard's consumer groups.
     pub(crate) consumer_config: Arc<ConsumerConfig>,
-    asked: mpsc::Sender<Asked>,
+    requests: mpsc::Sender<CoordinatorRequest>,
 }
 
 impl GroupShard {
-    /// Starts the coordinators' tasks over a shard and its image. They end when the shard has stopped. Partitions and groups that take
-    /// part in transactions are found by `parts`.
+    /// Spawns the group and transaction coordinators' tasks for a shard and its image. They exit when the shard has stopped. `parts`
+    /// locates the partitions and groups that take part in transactions.
     pub fn start(
         env: Env,
         shard: Shard<Coordinators>,
@@ -56,48 +55,48 @@ impl GroupShard {
         config: GroupConfig,
         parts: &LocalShards,
     ) -> Self {
-        let (asked, requests) = mpsc::channel(QUEUE_MAX);
-        let ended = Arc::<Notify>::default();
+        let (requests, receiver) = mpsc::channel(QUEUE_MAX);
+        let transaction_completed = Arc::<Notify>::default();
         let (cluster, consumer_config) = (Arc::clone(&parts.image), Arc::new(config.consumer.clone()));
-        let (parts, told) = (parts.clone(), Arc::clone(&ended));
-        tokio::spawn(transactions::run(env.clone(), shard.clone(), Arc::clone(&image), parts, told));
-        tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), cluster, config, requests));
-        Self { shard, image, ended, consumer_config, asked }
+        let (parts, notifier) = (parts.clone(), Arc::clone(&transaction_completed));
+        tokio::spawn(transactions::run(env.clone(), shard.clone(), Arc::clone(&image), parts, notifier));
+        tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), cluster, config, receiver));
+        Self { shard, image, transaction_completed, consumer_config, requests }
     }
 
-    /// The durable state: offsets are read here.
+    /// Returns the shard's durable state, from which committed offsets are read.
     pub(crate) fn image(&self) -> Arc<Coordinators> {
         self.image.load()
     }
 
-    /// Gives the coordinator an event and waits for its answer.
+    /// Sends an event to the group coordinator and waits for its reply.
     pub(crate) async fn ask(
         &self,
         event: impl FnOnce(Token) -> Event + Send + 'static,
     ) -> Result<GroupResponse, ErrorCode> {
-        self.send(|reply| Asked::Event(Box::new(event), reply)).await
+        self.send(|reply| CoordinatorRequest::Event(Box::new(event), reply)).await
     }
 
-    /// Groups as the coordinator knows them; None for those that are not there.
+    /// Returns the coordinator's description of each group, or None for a group that does not exist.
     pub(crate) async fn describe(
         &self,
         groups: Vec<String>,
     ) -> Result<Vec<Option<ClassicGroupDescription>>, ErrorCode> {
-        self.send(|reply| Asked::Describe(groups, reply)).await
+        self.send(|reply| CoordinatorRequest::Describe(groups, reply)).await
     }
 
-    /// Groups in these states and of these types.
+    /// Lists the groups that have one of these states and one of these types. A filter of None matches all groups.
     pub(crate) async fn list(
         &self,
         states: Option<Vec<GroupState>>,
         types: Option<Vec<GroupType>>,
     ) -> Result<Vec<GroupListing>, ErrorCode> {
-        self.send(|reply| Asked::List(states, types, reply)).await
+        self.send(|reply| CoordinatorRequest::List(states, types, reply)).await
     }
 
-    async fn send<T>(&self, asked: impl FnOnce(oneshot::Sender<T>) -> Asked) -> Result<T, ErrorCode> {
-        let (reply, answer) = oneshot::channel();
-        self.asked.send(asked(reply)).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        answer.await.map_err(|_| ErrorCode::NOT_COORDINATOR)
+    async fn send<T>(&self, build_request: impl FnOnce(oneshot::Sender<T>) -> CoordinatorRequest) -> Result<T, ErrorCode> {
+        let (reply, response) = oneshot::channel();
+        self.requests.send(build_request(reply)).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+        response.await.map_err(|_| ErrorCode::NOT_COORDINATOR)
     }
 }

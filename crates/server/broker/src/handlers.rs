@@ -1,4 +1,4 @@
-//! One file for each handler, numbered by API key. Each header lists the supported versions and what is left out.
+//! The request handlers, one file for each API, numbered by API key. Each file's header lists the supported versions and what is left out.
 
 #[path = "handlers/25_add_offsets_to_txn.rs"]
 pub(crate) mod add_offsets_to_txn;

@@ -89,7 +89,7 @@ impl Broker {
         let began = self.env.clock.monotonic();
         loop {
             let shard = self.groups_of(id)?;
-            let ended = shard.ended.notified();
+            let ended = shard.transaction_completed.notified();
             tokio::pin!(ended);
             ended.as_mut().enable();
             let command = Command { id: id.into(), request: request.clone() };

@@ -151,7 +151,7 @@ async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failur
         };
         let response = groups.ask(move |token| Event::ConsumerHeartbeat(token, heartbeat)).await;
         if let GroupResponse::ConsumerHeartbeat(Err(refusal)) = response.map_err(failed)? {
-            return Err(failed(crate::groups::code(refusal.error)));
+            return Err(failed(crate::groups::wire_code(refusal.error)));
         }
     }
     Ok(())
@@ -213,5 +213,5 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
         error,
         GroupError::NotCoordinator | GroupError::CoordinatorNotAvailable | GroupError::UnknownMemberId
     );
-    Err(Failure { message: format!("group {name}: {}", crate::groups::code(error)), is_retriable })
+    Err(Failure { message: format!("group {name}: {}", crate::groups::wire_code(error)), is_retriable })
 }

@@ -210,9 +210,9 @@ impl Broker {
                     .await
             }
             Kind::StartReadReplica => {
-                serve(calls::StartReadReplica, input, |follow| ready(self.answer_follow(follow))).await
+                serve(calls::StartReadReplica, input, |follow| ready(self.handle_follow(follow))).await
             }
-            Kind::PollDurable => serve(calls::PollDurable, input, |poll| self.answer_poll(poll)).await,
+            Kind::PollDurable => serve(calls::PollDurable, input, |poll| self.handle_poll(poll)).await,
             Kind::DeliverShares => {
                 serve(calls::DeliverShares, input, |delivery| self.answer_deliver(delivery)).await
             }

@@ -20,7 +20,7 @@ use crate::{
     request::context::Incoming,
 };
 
-/// What the partitions could return now.
+/// The data that the requested partitions could return right now.
 struct Availability {
     bytes: u64,
     /// Whether waiting is pointless: a partition has an error or an offset out of range, or there is no partition.
@@ -80,7 +80,7 @@ pub(super) async fn fetch(
     }
 }
 
-/// Fails all partitions of a client whose id has a filter that can't be parsed.
+/// Returns INVALID_REQUEST for all partitions, because the filter in the client id can't be parsed.
 fn reject_invalid_filter(
     incoming: &Incoming,
     error: &FilterError,
@@ -97,7 +97,7 @@ fn find_partitions(incoming: &Incoming, partitions: &RequestedPartitions) -> Vec
     partitions.iter().map(|(key, partition)| find_partition(incoming, key, partition, &mut shards)).collect()
 }
 
-/// `shards` holds the shards found so far. A shard's handle is large, so its partitions share one.
+/// Authorizes and locates one partition. `shards` caches the shards found so far: a shard's handle is large, so its partitions share one.
 fn find_partition(
     incoming: &Incoming,
     key: &PartitionKey,
@@ -110,12 +110,12 @@ fn find_partition(
         false => incoming.broker.locate(topic, key.index)?,
     };
     let (view, _) = located.view(partition.leader_epoch)?;
-    let known = shards.iter().position(|shard| Arc::ptr_eq(&shard.view, &located.shard.view));
-    let at = known.unwrap_or_else(|| {
+    let cached_index = shards.iter().position(|shard| Arc::ptr_eq(&shard.view, &located.shard.view));
+    let shard_index = cached_index.unwrap_or_else(|| {
         shards.push(Arc::new(located.shard));
         shards.len() - 1
     });
-    Ok(Readable { shard_id: located.shard_id, shard: Arc::clone(&shards[at]), view })
+    Ok(Readable { shard_id: located.shard_id, shard: Arc::clone(&shards[shard_index]), view })
 }
 
 /// Prevents a false OFFSET_OUT_OF_RANGE, which would make the client reset its position. An offset beyond the high watermark is valid if
@@ -155,7 +155,8 @@ fn availability(found: &[Lookup], cursors: &RequestedPartitions, params: &FetchP
     available
 }
 
-/// Charges the records to the client's quota and adds them to the metrics. If the quota is exceeded, the results lose their records.
+/// Charges the records to the client's quota and adds them to the metrics. If the quota is exceeded, the results are returned without
+/// records.
 fn apply_quota(incoming: &Incoming, output: ReadOutput) -> Vec<PartitionResult> {
     let ReadOutput { mut results, volumes, .. } = output;
     if incoming.admit_fetched(volumes.iter().map(|volume| volume.bytes).sum()) {

@@ -1,8 +1,8 @@
-//! A fetch that names its consumer's rack (KIP-392). A leader in another rack redirects it, and a broker in that rack also serves
-//! it from read replicas.
+//! Handles a fetch that specifies its consumer's rack (KIP-392). A leader in another rack redirects the consumer. A broker in the
+//! consumer's rack also serves partitions that it does not lead, from read replicas.
 //!
-//! Invariant: a read replica never reports an offset as out of range, because clients reset their position for that. For what it can't
-//! serve it returns NOT_LEADER_OR_FOLLOWER, and names the leader as the preferred replica.
+//! Invariant: a read replica never reports an offset as out of range, because clients would reset their position. If it can't serve a
+//! partition, it returns NOT_LEADER_OR_FOLLOWER with the leader as the preferred replica.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,16 +29,16 @@ use crate::{
     request::context::Incoming,
 };
 
-/// How long a fetch waits for a read replica to reach offsets that the consumer has from the leader.
+/// How long a fetch waits for a read replica to catch up with an offset that the consumer already reached at the leader.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
-/// Errors of a read replica that the leader has to confirm.
-const UNCONFIRMED: [ErrorCode; 2] = [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::KAFKA_STORAGE_ERROR];
+/// Errors that a read replica never returns to a client. It redirects the client to the leader, which has to confirm them.
+const UNCONFIRMED_ERRORS: [ErrorCode; 2] = [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::KAFKA_STORAGE_ERROR];
 
-/// The brokers that the consumer is to fetch from next, by the positions of the partitions.
+/// The broker that the consumer should fetch each partition from next, keyed by the partition's position in the request.
 pub(crate) type PreferredReplicas = BTreeMap<usize, BrokerId>;
 
-/// Reads each partition from the leader or a read replica, or redirects the consumer. `rack` is empty if the consumer names none.
+/// Reads each partition from the leader or a read replica, or redirects the consumer. `rack` is empty if the request has no rack id.
 pub(crate) async fn fetch(
     incoming: &Incoming,
     rack: &str,
@@ -55,7 +55,7 @@ pub(crate) async fn fetch(
     }
 }
 
-/// Redirects the partitions that a broker in the consumer's rack serves, and reads the others.
+/// Redirects the partitions that a broker in the consumer's rack serves, and reads the remaining partitions locally.
 async fn fetch_across_racks(
     incoming: &Incoming,
     rack: &str,
@@ -75,22 +75,22 @@ async fn fetch_across_racks(
     if preferred.is_empty() {
         return (long_poll::fetch(incoming, requested, params).await, preferred);
     }
-    let (mut positions, mut rest) = (Vec::new(), RequestedPartitions::new());
+    let (mut positions, mut remaining) = (Vec::new(), RequestedPartitions::new());
     for (position, (key, requested)) in requested.iter().enumerate() {
         if !preferred.contains_key(&position) {
             positions.push(position);
-            rest.insert(key.clone(), requested.clone());
+            remaining.insert(key.clone(), requested.clone());
         }
     }
     let no_wait = FetchParams { wait: Duration::ZERO, ..*params };
-    for result in long_poll::fetch(incoming, &rest, &no_wait).await {
+    for result in long_poll::fetch(incoming, &remaining, &no_wait).await {
         results.push(PartitionResult { position: positions[result.position], ..result });
     }
     results.sort_unstable_by_key(|result| result.position);
     (results, preferred)
 }
 
-/// The shard of a partition, and a response without records, if this broker leads it and a follower could serve the fetch.
+/// Returns the partition's shard and a result without records, if this broker leads the partition and a follower could serve the fetch.
 fn redirectable(
     incoming: &Incoming,
     position: usize,
@@ -114,7 +114,7 @@ fn redirectable(
     (is_in_range && view.phase() == Phase::Serving).then_some((located.shard_id, result))
 }
 
-/// Reads the partitions that this broker does not lead from its read replicas.
+/// Serves a consumer in this broker's rack. Partitions that this broker does not lead are read from its read replicas.
 async fn fetch_in_rack(
     incoming: &Incoming,
     requested: &RequestedPartitions,
@@ -160,7 +160,7 @@ async fn fetch_in_rack(
         if result.error == ErrorCode::KAFKA_STORAGE_ERROR {
             broker.read_replicas.fail(shard);
         }
-        if UNCONFIRMED.contains(&result.error) {
+        if UNCONFIRMED_ERRORS.contains(&result.error) {
             result.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         }
         if result.error == ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -176,7 +176,7 @@ fn shard_of(topic: &Topic, index: i32) -> Option<ShardId> {
     Some(topic.partitions.get(usize::try_from(index).ok()?)?.shard)
 }
 
-/// The leader of a partition, if it is another broker.
+/// Returns the leader of a partition, unless it has none or this broker is the leader.
 fn other_leader(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
     let metadata = broker.local_shards.image.load().partition(partition)?;
     let (leader, _) = broker.led(partition, &metadata).leader?;
@@ -184,7 +184,8 @@ fn other_leader(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
 }
 
 impl Broker {
-    /// A partition of a topic in a read replica. A broker that is cut off may have old access control lists, and serves none.
+    /// Locates a partition in one of this broker's read replicas. Fails while the broker is cut off from the cluster, because its ACLs may
+    /// be stale.
     pub(crate) fn locate_replica(&self, topic: &Topic, index: i32) -> Result<Located, ErrorCode> {
         let shard_id = shard_of(topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let shard = self.read_replicas.serving(shard_id, self.env.clock.monotonic());

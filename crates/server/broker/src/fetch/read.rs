@@ -21,10 +21,10 @@ use crate::{
     request::errors,
 };
 
-/// The most bytes of a response that may come from batches that are not in memory yet. The response keeps these
-/// batches in memory until it is sent, so clients that read much old data would otherwise use much memory. Small
-/// responses are also cheaper: data that is sent while it is still in the processor's cache costs half. Kafka's
-/// clients ask for the rest with their next fetch, for other partitions first.
+/// The limit on the bytes of a response that come from storage, as opposed to batches that are already in memory. The response pins these
+/// batches in memory until it is sent, so clients that read a lot of old data would otherwise use a lot of memory. Small responses are also
+/// cheaper: data that is still in the CPU cache costs half as much to send. Kafka's clients request the remainder in their next fetch, with
+/// other partitions first.
 pub(crate) const STORED_BYTES_MAX: usize = 4 << 20;
 
 /// The uncompressed bytes that a filtered read scans, divided among its partitions.
@@ -33,7 +33,7 @@ const SCANNED_BYTES_MAX: usize = 32 << 20;
 /// The smallest share of [`SCANNED_BYTES_MAX`] that a partition gets, however many partitions there are.
 const SCANNED_BYTES_MIN: usize = 64 << 10;
 
-/// The partitions that are planned and read together. A plan takes several times the memory of its results.
+/// The number of partitions that are planned and read in one chunk. A read plan takes several times the memory of its results.
 const CHUNK_PARTITIONS_MAX: usize = 4096;
 
 /// The limits of a fetch.
@@ -79,13 +79,13 @@ pub(super) struct Readable {
     pub(super) view: Arc<PartitionView>,
 }
 
-/// The outcome of looking a requested partition up.
+/// The result of authorizing and locating a requested partition.
 pub(super) type Lookup = Result<Readable, ErrorCode>;
 
 /// The inputs of one read. `found`, `requested` and `cursors` list the same partitions in the same order.
 pub(super) struct Reader<'a> {
     pub(super) found: &'a [Lookup],
-    /// The offsets that the client asked for.
+    /// The partitions with the offsets that the client requested.
     pub(super) requested: &'a RequestedPartitions,
     /// The offsets to read from. They are beyond the requested ones if an earlier read skipped records.
     pub(super) cursors: &'a RequestedPartitions,
@@ -98,24 +98,24 @@ pub(super) struct Reader<'a> {
 /// The outputs of one read.
 pub(super) struct ReadOutput {
     pub(super) results: Vec<PartitionResult>,
-    /// An entry for each partition that returned data.
-    pub(super) volumes: Vec<Volume>,
+    /// The amount read from each partition that returned data.
+    pub(super) volumes: Vec<ReadVolume>,
     pub(super) scan: ScanProgress,
 }
 
 /// The amount that was read from a partition, for quotas and metrics.
-pub(super) struct Volume {
+pub(super) struct ReadVolume {
     pub(super) topic: TopicId,
     pub(super) bytes: usize,
     pub(super) offsets: i64,
 }
 
-/// How far a filtered read got. It stays empty without a filter.
+/// The progress of a filtered read. It stays empty without a filter.
 #[derive(Default)]
 pub(super) struct ScanProgress {
     /// Whether any record matched the filter.
     has_records: bool,
-    /// The position of each partition that advanced, and the first offset that was not scanned.
+    /// For each partition whose scan advanced: its position in the request, and the first offset that was not scanned.
     pub(super) ends: Vec<(usize, i64)>,
 }
 
@@ -127,15 +127,15 @@ impl ScanProgress {
 }
 
 /// A partition's state just before it is read.
-struct BeforeRead {
+struct StateBeforeRead {
     position: usize,
     marks: Watermarks,
-    /// Set for `read_committed`.
+    /// The partition's transaction state, used to list aborted transactions. Set only for `read_committed`.
     transactions: Option<Transactions>,
 }
 
 impl<'a> Reader<'a> {
-    /// Returns a result for each partition.
+    /// Reads all partitions, and returns a result for each.
     pub(super) async fn read(&self) -> ReadOutput {
         let count = self.found.len();
         let mut output = ReadOutput {
@@ -143,28 +143,28 @@ impl<'a> Reader<'a> {
             volumes: Vec::new(),
             scan: ScanProgress::default(),
         };
-        let mut left = Room { stored_bytes: STORED_BYTES_MAX, ..Room::from(self.params.bytes_max) };
+        let mut remaining = Room { stored_bytes: STORED_BYTES_MAX, ..Room::from(self.params.bytes_max) };
         for first in (0..count).step_by(CHUNK_PARTITIONS_MAX) {
             let chunk = first..count.min(first + CHUNK_PARTITIONS_MAX);
             let (reads, states) = self.plan(chunk.clone());
             let fetched: Vec<Result<Fetched, ReadError>> = match self.selection {
                 Some(selection) => {
-                    self.read_filtered(selection, &reads, &states, left, &mut output.scan).await
+                    self.read_filtered(selection, &reads, &states, remaining, &mut output.scan).await
                 }
                 None => {
                     let at_least_one = output.volumes.is_empty();
-                    let fetched = read_partitions(&reads, left.bytes, left.stored_bytes, at_least_one).await;
+                    let fetched = read_partitions(&reads, remaining.bytes, remaining.stored_bytes, at_least_one).await;
                     fetched.into_iter().map(|fetched| fetched.map(without_empty_batches)).collect()
                 }
             };
-            fetched.iter().flatten().for_each(|fetched| consume(&mut left, fetched));
+            fetched.iter().flatten().for_each(|fetched| consume_budget(&mut remaining, fetched));
             self.add_results(chunk, fetched, states, &mut output);
         }
         output
     }
 
     /// Prepares a read for each readable partition of a chunk.
-    fn plan(&self, chunk: Range<usize>) -> (Vec<PartitionRead<'a>>, Vec<BeforeRead>) {
+    fn plan(&self, chunk: Range<usize>) -> (Vec<PartitionRead<'a>>, Vec<StateBeforeRead>) {
         let (found, read_committed) = (self.found, self.params.read_committed);
         let (mut reads, mut states) = (Vec::new(), Vec::new());
         for position in chunk {
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
                 end: if read_committed { marks.last_stable_offset } else { i64::MAX },
                 bytes_max: cursor.bytes_max.max(0).unsigned_abs() as usize,
             });
-            states.push(BeforeRead { position, marks, transactions });
+            states.push(StateBeforeRead { position, marks, transactions });
         }
         (reads, states)
     }
@@ -188,11 +188,11 @@ impl<'a> Reader<'a> {
         &self,
         selection: &Selection,
         reads: &[PartitionRead<'_>],
-        states: &[BeforeRead],
-        mut left: Room,
+        states: &[StateBeforeRead],
+        mut remaining: Room,
         scan: &mut ScanProgress,
     ) -> Vec<Result<Fetched, ReadError>> {
-        // Each partition has its own budget, so that one with few matches does not hold up the others.
+        // Each partition has its own scan budget, so that a partition with few matches does not starve the others.
         let readable = self.found.iter().flatten().count();
         let budget = (SCANNED_BYTES_MAX / readable.max(1)).max(SCANNED_BYTES_MIN);
         let mut results = Vec::with_capacity(reads.len());
@@ -200,7 +200,7 @@ impl<'a> Reader<'a> {
             let range = ScanRange {
                 from: read.offset,
                 requested: self.requested[state.position].offset,
-                room: Room { bytes: left.bytes.min(read.bytes_max), end: read.end, ..left },
+                room: Room { bytes: remaining.bytes.min(read.bytes_max), end: read.end, ..remaining },
                 at_least_one: !scan.has_records,
             };
             let selected = selection.read(self.filter_pools, read.partitions, read.view, range, budget).await;
@@ -209,7 +209,7 @@ impl<'a> Reader<'a> {
                 if selected.fetched.end > read.offset {
                     scan.ends.push((state.position, selected.fetched.end));
                 }
-                consume(&mut left, &selected.fetched);
+                consume_budget(&mut remaining, &selected.fetched);
                 selected.fetched
             }));
         }
@@ -221,7 +221,7 @@ impl<'a> Reader<'a> {
         &self,
         chunk: Range<usize>,
         fetched: Vec<Result<Fetched, ReadError>>,
-        states: Vec<BeforeRead>,
+        states: Vec<StateBeforeRead>,
         output: &mut ReadOutput,
     ) {
         let mut reads = fetched.into_iter().zip(states);
@@ -238,7 +238,7 @@ impl<'a> Reader<'a> {
                 Ok(fetched) => {
                     if fetched.bytes > 0 {
                         let offsets = fetched.end - self.requested[position].offset;
-                        output.volumes.push(Volume { topic: view.id.topic, bytes: fetched.bytes, offsets });
+                        output.volumes.push(ReadVolume { topic: view.id.topic, bytes: fetched.bytes, offsets });
                     }
                     self.result_with_records(view, before, fetched)
                 }
@@ -252,11 +252,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The log start is from before the read and the high watermark from after it, so all returned records lie between the two.
+    /// Builds the result of a successful read. The log start offset is from before the read and the high watermark from after it, so all
+    /// returned records lie between the two.
     fn result_with_records(
         &self,
         view: &PartitionView,
-        before: BeforeRead,
+        before: StateBeforeRead,
         fetched: Fetched,
     ) -> PartitionResult {
         let after = view.watermarks();
@@ -278,8 +279,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Subtracts what was read from the space that is left in the response.
-fn consume(left: &mut Room, fetched: &Fetched) {
-    left.bytes = left.bytes.saturating_sub(fetched.bytes);
-    left.stored_bytes = left.stored_bytes.saturating_sub(fetched.stored_bytes);
+/// Subtracts the fetched bytes from the space that remains in the response.
+fn consume_budget(remaining: &mut Room, fetched: &Fetched) {
+    remaining.bytes = remaining.bytes.saturating_sub(fetched.bytes);
+    remaining.stored_bytes = remaining.stored_bytes.saturating_sub(fetched.stored_bytes);
 }

@@ -1,7 +1,7 @@
-//! The follower's part of fetching from followers (KIP-392): one task for each shard that an owner asked this broker to follow.
+//! The follower side of fetching from followers (KIP-392). It runs one task for each shard whose owner requested a read replica here.
 //!
-//! Invariant: a read replica serves only within [`LEASE`] after a response of the owner whose entries it has all published. It asks
-//! its store only for entries that the owner reported.
+//! Invariant: a read replica serves fetches only for [`LEASE`] after a poll response from the owner, and only once it has published all
+//! entries that the response reported. It reads from its store only entries that the owner reported as durable.
 
 use std::{
     collections::BTreeMap,
@@ -26,28 +26,29 @@ use crate::{
     fetch::replica_calls::{CALL_MAX, can_follow},
 };
 
-/// How far a read replica may be behind the owner.
+/// How long a read replica may serve fetches after a poll response. This bounds its lag behind the owner.
 const LEASE: Duration = Duration::from_secs(10);
-/// A read replica ends after this time without a fetch.
+/// A read replica stops after this time without a fetch.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// How long loading may take, or reading the entries of one poll.
+/// The timeout for loading a read replica, and for reading the new entries that one poll reported.
 const READ_MAX: Duration = Duration::from_secs(60);
-/// How often loading is tried in a row: the owner's trims can overtake it.
+/// The limit on consecutive attempts to load a read replica. An attempt can fail because the owner trims the journal meanwhile.
 const LOAD_TRIES_MAX: u32 = 3;
-/// The pause after a poll that failed.
+/// The backoff after a failed poll.
 const POLL_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
-/// After a failure the leader serves for at least this time, so consumers get on however often a replica fails.
+/// The time before a failed read replica may start again. The leader serves meanwhile, so consumers make progress even if the replica keeps
+/// failing.
 const FAILURE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
-/// Read replicas that may wait for their start.
+/// The capacity of the queue of read replicas that are waiting to start.
 const STARTS_MAX: usize = 256;
 
-/// Opens shards for read replicas.
+/// Opens the shard stores that read replicas read from.
 pub trait ReplicaStores: Send + Sync + 'static {
-    /// A new client of a shard's store, which is only read; None if this broker has no remote store of that class.
+    /// Returns a new client of a shard's store, to be used only for reads. Returns None if this broker has no remote store of that class.
     fn open(&self, shard: ShardId, class: StorageClass) -> Option<ShardStore>;
 }
 
-/// Why a read replica ended before its time.
+/// The reason why a read replica failed.
 #[derive(Debug, thiserror::Error)]
 enum ReplicaError {
     #[error("this broker has no store of the shard's class; give all brokers the same stores")]
@@ -63,14 +64,14 @@ enum ReplicaError {
 /// The read replicas of this broker.
 #[derive(Default)]
 pub(crate) struct ReadReplicas {
-    /// Set if fetching from followers is on.
+    /// The queue of shards whose read replica should start. Set only if fetching from followers is enabled.
     starts: OnceLock<mpsc::Sender<ShardId>>,
-    shards: RwLock<BTreeMap<ShardId, Followed>>,
+    shards: RwLock<BTreeMap<ShardId, FollowedShard>>,
 }
 
-/// A shard that has a task. Times are monotonic.
+/// The state of a shard that has a read replica task on this broker. Times are from the monotonic clock.
 #[derive(Default)]
-struct Followed {
+struct FollowedShard {
     shard: Option<PartitionShard>,
     lease_end: Duration,
     used_at: Duration,
@@ -83,23 +84,23 @@ impl ReadReplicas {
         self.starts.get().is_some()
     }
 
-    /// The read replica of a shard, if it serves.
+    /// Returns the read replica of a shard, if its lease is valid and it has not failed.
     pub(crate) fn serving(&self, shard: ShardId, now: Duration) -> Option<PartitionShard> {
         let shards = self.shards.read();
         shards.get(&shard).filter(|followed| now < followed.lease_end && !followed.has_failed)?.shard.clone()
     }
 
-    /// Keeps a read replica from ending as idle.
+    /// Marks a read replica as used, so that it does not stop as idle.
     pub(crate) fn touch(&self, shard: ShardId, now: Duration) {
         self.update(shard, |followed| followed.used_at = now);
     }
 
-    /// Ends a read replica that can't read records.
+    /// Marks a read replica as failed because it can't read records. Its task then stops.
     pub(crate) fn fail(&self, shard: ShardId) {
         self.update(shard, |followed| followed.has_failed = true);
     }
 
-    fn update(&self, shard: ShardId, change: impl FnOnce(&mut Followed)) {
+    fn update(&self, shard: ShardId, change: impl FnOnce(&mut FollowedShard)) {
         if let Some(followed) = self.shards.write().get_mut(&shard) {
             change(followed);
         }
@@ -119,8 +120,8 @@ impl ReadReplicas {
 }
 
 impl Broker {
-    /// Turns fetching from followers on, and runs the read replicas until the future is dropped. Each keeps `tail_bytes` of its newest
-    /// batches in memory. A second call returns at once.
+    /// Enables fetching from followers, and runs the read replicas until the future is dropped. Each replica caches `tail_bytes` of its
+    /// newest batches in memory. A second call returns at once.
     #[klamm_env::boxed]
     pub async fn run_read_replicas(self: Arc<Self>, stores: Arc<dyn ReplicaStores>, tail_bytes: usize) {
         let (sender, mut starts) = mpsc::channel(STARTS_MAX);
@@ -137,7 +138,7 @@ impl Broker {
     }
 
     /// Starts a read replica at the owner's request, unless it runs already.
-    pub(crate) fn answer_follow(&self, Follow(shard): Follow) -> Result<(), Refusal> {
+    pub(crate) fn handle_follow(&self, Follow(shard): Follow) -> Result<(), Refusal> {
         let starts = self.read_replicas.starts.get().ok_or(StartError::Disabled)?;
         let used_at = self.env.clock.monotonic();
         let mut shards = self.read_replicas.shards.write();
@@ -146,23 +147,23 @@ impl Broker {
             Some(followed) => followed.used_at = used_at,
             None => {
                 starts.try_send(shard)?;
-                shards.insert(shard, Followed { used_at, ..Followed::default() });
+                shards.insert(shard, FollowedShard { used_at, ..FollowedShard::default() });
             }
         }
         Ok(())
     }
 }
 
-/// Why this broker does not start a read replica.
+/// The reason why this broker refuses to start a read replica.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
     #[error("it has no replica.selector.class; set that on all brokers")]
     Disabled,
-    #[error("it failed just now; see its log")]
+    #[error("its read replica failed recently; see its log")]
     FailedRecently,
 }
 
-/// Keeps one read replica current.
+/// The task that keeps one read replica up to date.
 struct ReplicaTask {
     broker: Arc<Broker>,
     stores: Arc<dyn ReplicaStores>,
@@ -175,8 +176,9 @@ impl ReplicaTask {
         let (replicas, shard) = (&self.broker.read_replicas, self.shard);
         let result = Box::pin(self.follow()).await;
         let has_failed = result.is_err();
-        replicas.update(shard, |followed| *followed = Followed { has_failed, ..Followed::default() });
-        // The owner stops sending consumers here. If this call is lost, it does so when the polls stay away.
+        replicas.update(shard, |followed| *followed = FollowedShard { has_failed, ..FollowedShard::default() });
+        // Notify the owner, so that it stops redirecting consumers here. If this call is lost, the owner notices that the polls have
+        // stopped.
         if self.can_follow() {
             self.poll(Slot(0), false).await;
         }
@@ -215,15 +217,15 @@ impl ReplicaTask {
             };
             let lease_end = self.now() + LEASE;
             let advanced = timeout(READ_MAX, replica.advance_to(end)).await;
-            let mut overtaken = None;
+            let mut old_replica = None;
             if let Err(error) = advanced.map_err(|_| ReplicaError::TimedOut)? {
                 tracing::debug!(shard = shard.0, %error, "a read replica loads again");
                 let loaded = self.load().await?;
-                overtaken = Some(std::mem::replace(&mut replica, loaded));
+                old_replica = Some(std::mem::replace(&mut replica, loaded));
             }
             replicas.publish(shard, &replica, lease_end);
-            // Only now: the fetches that this wakes find the new replica.
-            drop(overtaken);
+            // Drop the old replica only after the new one is published, so that the fetches that the drop wakes find the new one.
+            drop(old_replica);
             if self.broker.local_shards.is_cut_off() {
                 sleep(POLL_BACKOFF.initial()).await;
             }
@@ -244,7 +246,7 @@ impl ReplicaTask {
         }
     }
 
-    /// The end of what is durable; None if no owner responds.
+    /// Polls the shard's owner, and returns the end of the journal's durable entries. Returns None if no owner responds.
     async fn poll(&self, next: Slot, is_serving: bool) -> Option<Slot> {
         let (image, others) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
         let (owner, _) = image.owner(self.shard)?;

@@ -1,13 +1,14 @@
-//! What a shard's owner and its read replicas agree on: who may be one, and the timing of their calls (`docs/adr/0031`).
+//! Rules shared by a shard's owner and its read replicas: which brokers may follow a shard, and the timing of their calls
+//! (`docs/adr/0031`).
 
 use std::time::Duration;
 
 use klamm_cluster::{BrokerStatus, Cluster};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 
-/// The owner answers a poll after this time, if no entry became durable.
+/// The owner responds to a poll after this time, even if no new entry became durable.
 pub(crate) const POLL_WAIT: Duration = Duration::from_secs(1);
-/// How long a call may take.
+/// The timeout of a call between a shard's owner and a read replica.
 pub(crate) const CALL_MAX: Duration = Duration::from_secs(3);
 
 /// Whether a broker can read a shard without its owner: from its own Raft replica, or from a shared store.

@@ -1,6 +1,6 @@
-//! The leader's part of fetching from followers (KIP-392): which broker a consumer of another rack is sent to.
+//! The leader side of fetching from followers (KIP-392): selects the broker that a consumer in another rack is redirected to.
 //!
-//! Invariant: only a broker is named whose read replica has just reported that it serves. Until then the leader serves.
+//! Invariant: a broker is selected only if its read replica has recently reported that it is serving. Until then, the leader serves.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,30 +17,30 @@ use crate::{
     fetch::replica_calls::{CALL_MAX, POLL_WAIT, can_follow},
 };
 
-/// A read replica that has not polled for this time gets no further consumers.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// The pause between two requests to start a read replica of one shard in one rack.
+/// Consumers are no longer redirected to a read replica whose last poll is older than this.
+const POLL_AGE_MAX: Duration = Duration::from_secs(3);
+/// The minimum interval between two requests to start a read replica of one shard in one rack.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The refusal of a poll.
+/// The error for a poll of a shard that this broker does not serve.
 #[derive(Debug, thiserror::Error)]
 #[error("this broker does not serve shard {0}")]
 struct NotOwner(ShardId);
 
-/// What an owner knows of the read replicas of its shards.
+/// Tracks the read replicas of the shards that this broker owns.
 pub(crate) struct ReplicaSelector {
-    /// When each last reported that it serves, by the monotonic clock.
+    /// The monotonic time at which each read replica last reported that it is serving.
     serving: Mutex<BTreeMap<(ShardId, BrokerId), Duration>>,
-    /// By shard and rack. Only racks of brokers are in it.
-    requests: Mutex<BTreeMap<(ShardId, String), Requests>>,
+    /// The state of the start requests, by shard and rack. It contains only racks that have brokers, so clients can't make it grow.
+    requests: Mutex<BTreeMap<(ShardId, String), StartRequests>>,
     warnings: LogLimit,
 }
 
-/// The requests to start a read replica.
+/// The state of the requests to start a read replica of one shard in one rack.
 #[derive(Default)]
-struct Requests {
+struct StartRequests {
     next_at: Duration,
-    /// Each failure moves on to the next broker of the rack.
+    /// The number of failed requests. Each failure directs the next request to the next broker of the rack.
     failures: usize,
 }
 
@@ -49,10 +49,10 @@ impl ReplicaSelector {
         Self { serving: Mutex::default(), requests: Mutex::default(), warnings: LogLimit::once_per_minute() }
     }
 
-    /// The first of the candidates whose read replica serves.
+    /// Returns the first candidate whose read replica is serving.
     fn serving(&self, shard: ShardId, candidates: &[BrokerId], now: Duration) -> Option<BrokerId> {
         let serving = self.serving.lock();
-        let serves = |id: &BrokerId| serving.get(&(shard, *id)).is_some_and(|at| now < *at + SILENCE_MAX);
+        let serves = |id: &BrokerId| serving.get(&(shard, *id)).is_some_and(|at| now < *at + POLL_AGE_MAX);
         candidates.iter().copied().find(serves)
     }
 
@@ -65,8 +65,8 @@ impl ReplicaSelector {
         }
     }
 
-    /// The candidate to ask for a read replica, if a request is due. The shards of a rack are spread over its brokers.
-    fn next_to_ask(
+    /// Returns the candidate that should start a read replica, if a request is due. Shards are spread over the brokers of a rack.
+    fn next_candidate(
         &self,
         shard: ShardId,
         rack: &str,
@@ -82,7 +82,7 @@ impl ReplicaSelector {
             return None;
         }
         requests.next_at = now + REQUEST_INTERVAL;
-        self.serving.lock().retain(|_, at| now < *at + SILENCE_MAX);
+        self.serving.lock().retain(|_, at| now < *at + POLL_AGE_MAX);
         Some(candidates[(shard.0 as usize + requests.failures) % candidates.len()])
     }
 
@@ -92,7 +92,8 @@ impl ReplicaSelector {
 }
 
 impl Broker {
-    /// The broker in another rack that serves a shard of this one. If there is none yet, one is asked to start.
+    /// Returns the broker in `rack` that serves a read replica of `shard`. If there is none yet, requests one in the background and returns
+    /// None.
     pub(crate) fn preferred_replica(self: &Arc<Self>, shard: ShardId, rack: &str) -> Option<BrokerId> {
         let (image, selector, now) =
             (self.local_shards.image.load(), &self.replica_selector, self.env.clock.monotonic());
@@ -113,7 +114,7 @@ impl Broker {
         if let Some(follower) = selector.serving(shard, &candidates, now) {
             return Some(follower);
         }
-        let follower = selector.next_to_ask(shard, rack, &candidates, now)?;
+        let follower = selector.next_candidate(shard, rack, &candidates, now)?;
         let (broker, rack) = (Arc::clone(self), rack.to_owned());
         tokio::spawn(async move {
             if let Err(error) =
@@ -128,8 +129,8 @@ impl Broker {
         None
     }
 
-    /// Answers a read replica once there is an entry that it lacks, or after [`POLL_WAIT`].
-    pub(crate) async fn answer_poll(&self, poll: Poll) -> Result<Durable, Refusal> {
+    /// Responds to a read replica's poll once there is a durable entry that it lacks, or after [`POLL_WAIT`].
+    pub(crate) async fn handle_poll(&self, poll: Poll) -> Result<Durable, Refusal> {
         let shard = self.local_shards.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
         self.replica_selector.report(&poll, self.env.clock.monotonic());
         if poll.is_serving {
@@ -165,13 +166,13 @@ mod tests {
     }
 
     #[test]
-    fn asks_the_next_broker_after_a_failure() {
+    fn tries_next_broker_after_failure() {
         let selector = ReplicaSelector::new();
-        let ask = |ms| selector.next_to_ask(SHARD, "a", &[4, 5], Duration::from_millis(ms));
-        assert_eq!([ask(0), ask(999), ask(1000)], [Some(4), None, Some(4)]);
+        let candidate_at = |ms| selector.next_candidate(SHARD, "a", &[4, 5], Duration::from_millis(ms));
+        assert_eq!([candidate_at(0), candidate_at(999), candidate_at(1000)], [Some(4), None, Some(4)]);
         selector.count_failure(SHARD, "a");
-        assert_eq!(ask(2000), Some(5));
-        assert_eq!(selector.next_to_ask(SHARD, "unknown", &[], Duration::ZERO), None);
+        assert_eq!(candidate_at(2000), Some(5));
+        assert_eq!(selector.next_candidate(SHARD, "unknown", &[], Duration::ZERO), None);
         assert_eq!(selector.requests.lock().len(), 1, "a client's rack takes no memory");
     }
 }

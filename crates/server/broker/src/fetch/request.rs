@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// Returns the partitions that the request names. Fails if too many of them are unknown.
+/// Returns the partitions that the request lists. Fails if too many of them are unknown.
 pub(crate) fn requested_partitions(
     incoming: &Incoming,
     request: &FetchRequest<'_>,
@@ -44,7 +44,7 @@ pub(crate) fn requested_partitions(
             );
         }
     }
-    // A session may keep the map, and a request that repeats a partition leaves capacity unused.
+    // A fetch session may retain the map, and a request that repeats a partition leaves capacity unused.
     requested.shrink_to_fit();
     Ok(requested)
 }

@@ -17,11 +17,11 @@ use crate::{
     request::context::{Incoming, TOPIC_IDS_SINCE},
 };
 
-/// The first version whose errors name the partition's current leader (KIP-951).
-const HINTS_SINCE: i16 = 16;
+/// The first version whose errors include the partition's current leader (KIP-951).
+const LEADER_HINTS_SINCE: i16 = 16;
 
-/// The errors of a partition that does not exist.
-const UNKNOWN_PARTITION: [ErrorCode; 2] =
+/// The error codes that mean that a partition does not exist.
+const UNKNOWN_PARTITION_ERRORS: [ErrorCode; 2] =
     [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::UNKNOWN_TOPIC_ID];
 
 /// The response to a request that fails as a whole. As in Kafka, versions up to 12 repeat the error for each partition.
@@ -47,7 +47,7 @@ pub(crate) fn error_response<'a>(
     FetchResponse { error_code, responses: topics.map(topic).collect(), ..Default::default() }
 }
 
-/// The response with these results. The caller sets its session id.
+/// Builds the response from the partitions' results. The caller sets its session id.
 pub(crate) fn build_response<'a>(
     incoming: &Incoming,
     params: &FetchParams,
@@ -57,7 +57,7 @@ pub(crate) fn build_response<'a>(
 ) -> FetchResponse<'a> {
     let mut responses = group_by_topic(params, requested, results, preferred);
     let mut hints = Hints::new(incoming);
-    for topic in responses.iter_mut().filter(|_| incoming.version >= HINTS_SINCE) {
+    for topic in responses.iter_mut().filter(|_| incoming.version >= LEADER_HINTS_SINCE) {
         for partition in &mut topic.partitions {
             let index = partition.partition_index;
             let leader = hints.leader(partition.error_code, &topic.topic, topic.topic_id, index);
@@ -102,22 +102,22 @@ fn partition_response<'a>(
     params: &FetchParams,
     preferred: &PreferredReplicas,
 ) -> PartitionData<'a> {
-    // As in Kafka, the list is null for `read_uncommitted`, unless the partition does not exist.
-    let lists_aborted = params.read_committed || UNKNOWN_PARTITION.contains(&result.error);
+    // As in Kafka, the list of aborted transactions is null for `read_uncommitted`, unless the partition does not exist.
+    let lists_aborted = params.read_committed || UNKNOWN_PARTITION_ERRORS.contains(&result.error);
     PartitionData {
         partition_index: index,
         error_code: result.error,
         high_watermark: result.high_watermark,
         last_stable_offset: result.last_stable_offset,
         log_start_offset: result.log_start,
-        aborted_transactions: lists_aborted.then(|| result.aborted.into_iter().map(aborted).collect()),
+        aborted_transactions: lists_aborted.then(|| result.aborted.into_iter().map(aborted_transaction).collect()),
         preferred_read_replica: preferred.get(&result.position).copied().unwrap_or(-1),
         records: Some(Records::Segments(result.pieces)),
         ..Default::default()
     }
 }
 
-fn aborted(transaction: klamm_partition::AbortedTransaction) -> AbortedTransaction {
+fn aborted_transaction(transaction: klamm_partition::AbortedTransaction) -> AbortedTransaction {
     AbortedTransaction { producer_id: transaction.producer, first_offset: transaction.first_offset }
 }
 

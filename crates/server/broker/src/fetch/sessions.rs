@@ -1,6 +1,6 @@
-//! Fetch sessions (KIP-227): a consumer names its partitions once, and later responses contain only what changed.
-//! When there is no room for a new session, it replaces the least recently used one, if that was idle for two
-//! minutes. Otherwise the new consumer gets no session.
+//! Fetch sessions (KIP-227): a consumer lists its partitions once, and later responses contain only the partitions that changed. When the
+//! cache is full, a new session evicts the least recently used one, if that was idle for two minutes. Otherwise the new consumer gets no
+//! session.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -8,18 +8,18 @@ use indexmap::IndexMap;
 use klamm_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 
-/// How long an idle session is kept when others want its place (Kafka's default).
+/// The minimum idle time before a session may be evicted for a new one (Kafka's default).
 const IDLE_MIN: Duration = Duration::from_secs(120);
 
-/// The most partitions of all sessions: some 100 MiB.
+/// The limit on the total number of partitions in all sessions. At the limit they use about 100 MiB.
 const PARTITIONS_MAX: usize = 500_000;
 
-/// A partition as a fetch names it.
+/// Identifies a partition in a fetch request, by topic name or by topic id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct PartitionKey {
-    /// The topic's name; empty where fetches name ids (v13).
+    /// The topic's name; empty if the fetch identifies topics by id (v13 and later).
     pub(crate) name: Arc<str>,
-    /// The topic's id; zero where fetches name names.
+    /// The topic's id; zero if the fetch identifies topics by name.
     pub(crate) id: Uuid,
     pub(crate) index: i32,
 }
@@ -30,9 +30,9 @@ pub(crate) struct RequestedPartition {
     pub(crate) leader_epoch: i32,
     pub(crate) offset: i64,
     pub(crate) bytes_max: i32,
-    /// None if no response has contained the partition yet, or if the last one had an error for it.
+    /// The offsets last sent to the client. None if no response has contained the partition yet, or if the last one had an error for it.
     pub(crate) reported: Option<ReportedOffsets>,
-    /// Whether this fetch reads it from a read replica; never set in a session.
+    /// Whether this fetch reads the partition from a read replica. Never set in a session's stored partitions.
     pub(crate) from_replica: bool,
 }
 
@@ -46,111 +46,112 @@ pub(crate) struct ReportedOffsets {
 /// The partitions of a fetch, in the order in which they are served.
 pub(crate) type RequestedPartitions = IndexMap<PartitionKey, RequestedPartition>;
 
-/// A session's partitions, taken out while a fetch uses them.
+/// A fetch session's state. It is taken out of the cache while a fetch uses it.
 pub(crate) struct FetchSession {
     pub(crate) id: i32,
     pub(crate) epoch: i32,
     pub(crate) partitions: RequestedPartitions,
 }
 
-struct Kept {
+struct CachedSession {
     session: Option<FetchSession>,
-    used: Duration,
-    /// How many partitions it had when it was put here.
-    size: usize,
+    used_at: Duration,
+    /// The session's number of partitions when it was last stored in the cache.
+    partition_count: usize,
 }
 
 #[derive(Default)]
-struct Slots {
-    kept: HashMap<i32, Kept>,
-    /// The partitions of all sessions.
+struct SessionCache {
+    by_id: HashMap<i32, CachedSession>,
+    /// The total number of partitions in all sessions.
     partitions: usize,
 }
 
-/// All sessions of a broker. Invariant: they have [`PARTITIONS_MAX`] partitions at most, so that no crowd of clients
-/// fills the memory with names.
+/// The fetch sessions of a broker. Invariant: they have at most [`PARTITIONS_MAX`] partitions in total, so that many clients can't exhaust
+/// the memory with topic names.
 pub(crate) struct FetchSessions {
-    slots: Mutex<Slots>,
-    most: usize,
+    slots: Mutex<SessionCache>,
+    sessions_max: usize,
 }
 
-impl Slots {
-    fn insert(&mut self, id: i32, session: FetchSession, used: Duration) {
-        let size = session.partitions.len();
-        self.partitions += size;
-        self.kept.insert(id, Kept { session: Some(session), used, size });
+impl SessionCache {
+    fn insert(&mut self, id: i32, session: FetchSession, used_at: Duration) {
+        let partition_count = session.partitions.len();
+        self.partitions += partition_count;
+        self.by_id.insert(id, CachedSession { session: Some(session), used_at, partition_count });
         assert!(self.partitions <= PARTITIONS_MAX, "checked by the caller");
     }
 
     fn remove(&mut self, id: i32) -> bool {
-        let slot = self.kept.remove(&id);
-        self.partitions -= slot.as_ref().map_or(0, |slot| slot.size);
-        slot.is_some()
+        let cached = self.by_id.remove(&id);
+        self.partitions -= cached.as_ref().map_or(0, |cached| cached.partition_count);
+        cached.is_some()
     }
 
-    fn has_room_for(&self, partitions: usize) -> bool {
+    fn has_capacity_for(&self, partitions: usize) -> bool {
         self.partitions + partitions <= PARTITIONS_MAX
     }
 }
 
 impl FetchSessions {
-    pub(crate) fn new(most: usize) -> Self {
-        Self { slots: Mutex::default(), most }
+    pub(crate) fn new(sessions_max: usize) -> Self {
+        Self { slots: Mutex::default(), sessions_max }
     }
 
-    /// Takes a session out for its next fetch.
+    /// Takes a session out of the cache for a fetch. Fails if the session is unknown, is in use, or expects another epoch.
     pub(crate) fn take(&self, id: i32, epoch: i32) -> Result<FetchSession, ErrorCode> {
-        let mut slots = self.slots.lock();
-        let slot = slots.kept.get_mut(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
-        match slot.session.take() {
+        let mut cache = self.slots.lock();
+        let cached = cache.by_id.get_mut(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        match cached.session.take() {
             Some(session) if session.epoch == epoch => Ok(session),
             other => {
-                slot.session = other;
+                cached.session = other;
                 Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH)
             }
         }
     }
 
-    /// Puts a session back; its next fetch has the next epoch. Epochs wrap to 1. A session that grew above the room
-    /// there is ends; its client begins again.
+    /// Returns a session to the cache and increments its epoch, which wraps to 1. A session that has outgrown the remaining capacity is
+    /// dropped, and its client starts over with a full fetch.
     pub(crate) fn put_back(&self, mut session: FetchSession, now: Duration) {
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
-        let mut slots = self.slots.lock();
-        if slots.remove(session.id) && slots.has_room_for(session.partitions.len()) {
-            slots.insert(session.id, session, now);
+        let mut cache = self.slots.lock();
+        if cache.remove(session.id) && cache.has_capacity_for(session.partitions.len()) {
+            cache.insert(session.id, session, now);
         }
     }
 
-    /// Ends a session.
-    pub(crate) fn end(&self, id: i32) {
+    /// Closes a session, if it exists.
+    pub(crate) fn close(&self, id: i32) {
         self.slots.lock().remove(id);
     }
 
-    /// Begins a session, if there is room; `random` gives ids. The first incremental fetch has epoch 1.
-    pub(crate) fn begin(
+    /// Creates a session and returns its id, which is drawn from `random`. If the cache has no capacity, returns the partitions as the
+    /// error. The first incremental fetch has epoch 1.
+    pub(crate) fn create(
         &self,
         partitions: RequestedPartitions,
         now: Duration,
         mut random: impl FnMut() -> u64,
     ) -> Result<i32, RequestedPartitions> {
-        let mut slots = self.slots.lock();
-        if slots.kept.len() >= self.most || !slots.has_room_for(partitions.len()) {
-            let oldest = slots.kept.iter().min_by_key(|(id, slot)| (slot.used, **id));
-            match oldest.map(|(id, slot)| (*id, slot.used)) {
-                Some((id, used)) if now.saturating_sub(used) >= IDLE_MIN => drop(slots.remove(id)),
+        let mut cache = self.slots.lock();
+        if cache.by_id.len() >= self.sessions_max || !cache.has_capacity_for(partitions.len()) {
+            let oldest = cache.by_id.iter().min_by_key(|(id, cached)| (cached.used_at, **id));
+            match oldest.map(|(id, cached)| (*id, cached.used_at)) {
+                Some((id, used)) if now.saturating_sub(used) >= IDLE_MIN => drop(cache.remove(id)),
                 _ => return Err(partitions),
             }
-            if !slots.has_room_for(partitions.len()) {
+            if !cache.has_capacity_for(partitions.len()) {
                 return Err(partitions);
             }
         }
         let id = loop {
             let id = (random() & 0x7fff_ffff) as i32;
-            if id != 0 && !slots.kept.contains_key(&id) {
+            if id != 0 && !cache.by_id.contains_key(&id) {
                 break id;
             }
         };
-        slots.insert(id, FetchSession { id, epoch: 1, partitions }, now);
+        cache.insert(id, FetchSession { id, epoch: 1, partitions }, now);
         Ok(id)
     }
 }
@@ -161,19 +162,19 @@ mod tests {
 
     fn sessions() -> (FetchSessions, i32) {
         let sessions = FetchSessions::new(1);
-        let id = sessions.begin(IndexMap::new(), Duration::ZERO, || 7).unwrap();
+        let id = sessions.create(IndexMap::new(), Duration::ZERO, || 7).unwrap();
         (sessions, id)
     }
 
     #[test]
-    fn epochs_follow_each_other() {
+    fn fetches_must_use_consecutive_epochs() {
         let (sessions, id) = sessions();
         assert_eq!(sessions.take(id, 2).err(), Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH));
         let session = sessions.take(id, 1).unwrap();
         assert_eq!(sessions.take(id, 1).err(), Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH), "in use");
         sessions.put_back(session, Duration::ZERO);
         assert!(sessions.take(id, 2).is_ok());
-        sessions.end(id);
+        sessions.close(id);
         assert_eq!(sessions.take(id, 3).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     }
 
@@ -194,24 +195,24 @@ mod tests {
         let sessions = FetchSessions::new(10);
         let half = PARTITIONS_MAX as i32 / 2;
         let mut ids = 1..;
-        let mut begin = |count| sessions.begin(partitions(0..count), Duration::ZERO, || ids.next().unwrap());
-        let (first, second) = (begin(half).unwrap(), begin(half).unwrap());
-        assert!(begin(1).is_err(), "no room");
+        let mut create = |count| sessions.create(partitions(0..count), Duration::ZERO, || ids.next().unwrap());
+        let (first, second) = (create(half).unwrap(), create(half).unwrap());
+        assert!(create(1).is_err(), "no room");
         let mut session = sessions.take(first, 1).unwrap();
         session.partitions.extend(partitions(half..half + 1));
         sessions.put_back(session, Duration::ZERO);
         assert_eq!(sessions.take(first, 2).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND), "it grew");
-        let third = begin(half).unwrap();
-        sessions.end(second);
-        sessions.end(third);
+        let third = create(half).unwrap();
+        sessions.close(second);
+        sessions.close(third);
         assert_eq!(sessions.slots.lock().partitions, 0);
     }
 
     #[test]
-    fn only_idle_sessions_make_room() {
+    fn only_idle_sessions_are_evicted() {
         let (sessions, first) = sessions();
-        assert!(sessions.begin(IndexMap::new(), Duration::from_secs(119), || 8).is_err());
-        let second = sessions.begin(IndexMap::new(), Duration::from_secs(120), || 8).unwrap();
+        assert!(sessions.create(IndexMap::new(), Duration::from_secs(119), || 8).is_err());
+        let second = sessions.create(IndexMap::new(), Duration::from_secs(120), || 8).unwrap();
         assert_ne!(first, second);
         assert!(sessions.take(first, 1).is_err());
     }

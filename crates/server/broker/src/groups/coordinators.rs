@@ -1,5 +1,5 @@
-//! The machine of shards that hold groups and transactional ids: two machines that share a journal. Their records have different
-//! tags, and their snapshots different keys.
+//! The state machine of shards that hold groups and transactional ids. It combines the group machine and the transaction machine, which
+//! share one journal. Their records have disjoint tags, and their snapshots have disjoint keys.
 
 use bytes::Bytes;
 use klamm_group::{Command as GroupCommand, GroupRecord, Groups, Reply as GroupReply};
@@ -12,31 +12,31 @@ use klamm_transaction::{
     Command as TransactionCommand, KEYS_FROM, Reply as TransactionReply, TransactionRecord, Transactions,
 };
 
-/// Groups and transactions.
+/// The combined state of the group coordinator and the transaction coordinator of one shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coordinators {
     /// Consumer groups and their offsets.
     pub groups: Groups,
-    /// Transactional ids.
+    /// Transactional ids and their transactions.
     pub transactions: Transactions,
 }
 
-/// To one of the two, or from it.
+/// A command, reply or record of either the group machine or the transaction machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Either<G, T> {
-    /// Of the groups.
+    /// A value that belongs to the group machine.
     Group(G),
-    /// Of the transactions.
+    /// A value that belongs to the transaction machine.
     Transaction(T),
 }
 
-fn decision<R, P, R2, P2>(
+fn map_decision<R, P, R2, P2>(
     decision: Decision<R, P>,
-    record: fn(R) -> R2,
-    reply: fn(P) -> P2,
+    map_record: fn(R) -> R2,
+    map_reply: fn(P) -> P2,
 ) -> Decision<R2, P2> {
-    let Decision { record: change, reply: answer, needs_ownership_proof } = decision;
-    Decision { record: change.map(record), reply: reply(answer), needs_ownership_proof }
+    let Decision { record, reply, needs_ownership_proof } = decision;
+    Decision { record: record.map(map_record), reply: map_reply(reply), needs_ownership_proof }
 }
 
 impl Record for Either<GroupRecord, TransactionRecord> {
@@ -67,10 +67,10 @@ impl Machine for Coordinators {
     fn decide(&self, command: Self::Command, now: DecideContext) -> Decision<Self::Record, Self::Reply> {
         match command {
             Either::Group(command) => {
-                decision(self.groups.decide(command, now), Either::Group, Either::Group)
+                map_decision(self.groups.decide(command, now), Either::Group, Either::Group)
             }
             Either::Transaction(command) => {
-                decision(self.transactions.decide(command, now), Either::Transaction, Either::Transaction)
+                map_decision(self.transactions.decide(command, now), Either::Transaction, Either::Transaction)
             }
         }
     }
@@ -82,10 +82,10 @@ impl Machine for Coordinators {
         }
     }
 
-    fn refuse(reply: Self::Reply, why: SpaceError) -> Self::Reply {
+    fn refuse(reply: Self::Reply, error: SpaceError) -> Self::Reply {
         match reply {
-            Either::Group(reply) => Either::Group(Groups::refuse(reply, why)),
-            Either::Transaction(reply) => Either::Transaction(Transactions::refuse(reply, why)),
+            Either::Group(reply) => Either::Group(Groups::refuse(reply, error)),
+            Either::Transaction(reply) => Either::Transaction(Transactions::refuse(reply, error)),
         }
     }
 
@@ -110,24 +110,24 @@ impl Machine for Coordinators {
     }
 }
 
-/// Asks the groups of a shard.
+/// Sends a command to a shard's group machine, and returns its reply.
 pub(crate) async fn ask_groups(
     shard: &Shard<Coordinators>,
     command: GroupCommand,
 ) -> Result<GroupReply, ShardError> {
     match shard.ask(Either::Group(command)).await? {
         Either::Group(reply) => Ok(reply),
-        Either::Transaction(_) => unreachable!("each machine answers its own commands"),
+        Either::Transaction(_) => unreachable!("each machine replies to its own commands"),
     }
 }
 
-/// Asks the transactions of a shard.
+/// Sends a command to a shard's transaction machine, and returns its reply.
 pub(crate) async fn ask_transactions(
     shard: &Shard<Coordinators>,
     command: TransactionCommand,
 ) -> Result<TransactionReply, ShardError> {
     match shard.ask(Either::Transaction(command)).await? {
         Either::Transaction(reply) => Ok(reply),
-        Either::Group(_) => unreachable!("each machine answers its own commands"),
+        Either::Group(_) => unreachable!("each machine replies to its own commands"),
     }
 }

@@ -1,9 +1,9 @@
-//! The errors of group requests, and Kafka's codes for those of the group machine.
+//! Errors of group requests, and the mapping from the group machine's errors to Kafka's error codes.
 
 use klamm_group::GroupError;
 use klamm_protocol::ErrorCode;
 
-/// Why the heartbeat of a consumer group or share group is an invalid request. The messages are Kafka's, where it has the rule.
+/// The reason why a consumer group or share group heartbeat is invalid. Where Kafka has the same rule, the message is Kafka's.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidHeartbeat {
     #[error("{0} can't be empty.")]
@@ -26,8 +26,9 @@ pub(crate) enum InvalidHeartbeat {
     MemberEpoch,
 }
 
-/// Kafka's code of the same name; what is too large to be written is to Kafka's coordinator an unknown error.
-pub(crate) fn code(error: GroupError) -> ErrorCode {
+/// Returns Kafka's error code of the same name. A record that is too large to write maps to UNKNOWN_SERVER_ERROR, as in Kafka's
+/// coordinator.
+pub(crate) fn wire_code(error: GroupError) -> ErrorCode {
     match error {
         GroupError::CoordinatorNotAvailable => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         GroupError::TooLarge => ErrorCode::UNKNOWN_SERVER_ERROR,

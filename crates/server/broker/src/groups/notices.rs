@@ -1,4 +1,4 @@
-//! What the coordinator notices, as lines of the log.
+//! Logs the group coordinator's notices, such as rebalances and removed members.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use klamm_env::LogLimit;
 use klamm_group::Notice;
 use tracing::info;
 
-/// Very many groups may rebalance at once, and a client can be a member that dies as often as it likes.
+/// The limit on log lines in 10 seconds. Many groups may rebalance at once, and a client can join and time out arbitrarily often.
 const LINES_MAX: u32 = 100;
 
-/// Logs notices, within a limit.
-pub(super) struct Notices(LogLimit);
+/// A rate-limited logger for the group coordinator's notices.
+pub(super) struct NoticeLog(LogLimit);
 
-impl Notices {
+impl NoticeLog {
     pub(super) const fn new() -> Self {
         Self(LogLimit::new(LINES_MAX, Duration::from_secs(10)))
     }
@@ -20,7 +20,7 @@ impl Notices {
     pub(super) fn log(&self, notice: &Notice, now: Duration) {
         let Some(count) = self.0.count(now) else { return };
         if count > 1 {
-            info!(count = count - 1, "more happened to groups, not logged one by one");
+            info!(count = count - 1, "further group events were not logged because of the rate limit");
         }
         match notice {
             Notice::MemberRemoved { group, member, client_id, client_host, reason } => {

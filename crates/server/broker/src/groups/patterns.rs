@@ -1,5 +1,6 @@
-//! Subscriptions by regular expression (KIP-848), in RE2's syntax. A pattern must match a whole name, and matches only topics that
-//! its subscriber may describe. The names are cached until the cluster's state changes; the rights are checked each time.
+//! Subscriptions by regular expression (KIP-848), in RE2's syntax. A pattern must match a whole topic name, and matches only topics that
+//! its subscriber may describe. The matching names are cached until the cluster's metadata changes; permissions are checked on each
+//! request.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -18,49 +19,49 @@ use crate::{
     request::{context::Incoming, matching},
 };
 
-/// The most memory of a compiled expression. The time to match a name is at most in proportion to it.
+/// The memory limit of a compiled expression. It also bounds the time to match a name, which is at most proportional to that size.
 const COMPILED_BYTES_MAX: usize = 256 << 10;
-/// How many expressions have their names cached.
+/// The maximum number of expressions whose matching topic names are cached.
 const CACHED_MAX: usize = 1024;
 
-/// The names that expressions match in one state of the cluster.
+/// The topic names that each expression matches in one image of the cluster's metadata.
 #[derive(Default)]
 struct Cache {
     cluster: Weak<Cluster>,
     names: HashMap<Arc<str>, TopicNames>,
 }
 
-/// Resolves regular expressions.
+/// Resolves regular expressions to topic names, with a cache.
 #[derive(Default)]
-pub(crate) struct Patterns(Mutex<Cache>);
+pub(crate) struct PatternResolver(Mutex<Cache>);
 
-impl Patterns {
-    /// The pattern of the request's client, and the topics that it matches.
+impl PatternResolver {
+    /// Returns the subscription pattern for the request's client, and the matching topics that this client may describe.
     pub(crate) async fn resolve(
         &self,
         incoming: &Incoming,
         regex: &Arc<str>,
     ) -> Result<(Pattern, TopicNames), regex::Error> {
         let all =
-            self.matching(&*incoming.broker.env.clock, incoming.broker.local_shards.image.load(), regex).await?;
-        let may = |name: &&Arc<str>| incoming.may(Operation::Describe, Resource::Topic(name));
+            self.matching_topics(&*incoming.broker.env.clock, incoming.broker.local_shards.image.load(), regex).await?;
+        let may_describe = |name: &&Arc<str>| incoming.may(Operation::Describe, Resource::Topic(name));
         let regex = Arc::clone(regex);
-        if all.iter().all(|name| may(&name)) {
+        if all.iter().all(|name| may_describe(&name)) {
             return Ok((Pattern { regex, subscriber: "".into() }, all));
         }
-        // ACLs may depend on the groups and the host, too.
+        // ACLs may also depend on the principal's groups and on the client's host, so the subscriber's identity includes them.
         let subscriber =
             format!("{}@{}", incoming.principal.to_text(), incoming.peer.ip().to_canonical()).into();
-        Ok((Pattern { regex, subscriber }, Arc::new(all.iter().filter(may).cloned().collect())))
+        Ok((Pattern { regex, subscriber }, Arc::new(all.iter().filter(may_describe).cloned().collect())))
     }
 
-    async fn matching(
+    async fn matching_topics(
         &self,
         clock: &dyn Clock,
         cluster: Arc<Cluster>,
         regex: &Arc<str>,
     ) -> Result<TopicNames, regex::Error> {
-        if let Some(names) = self.cached(&cluster, |names| names.get(regex).cloned()) {
+        if let Some(names) = self.with_cache(&cluster, |names| names.get(regex).cloned()) {
             return Ok(names);
         }
         let compiled = offload(|| compile(regex)).await?;
@@ -68,7 +69,7 @@ impl Patterns {
         let all: Vec<_> = cluster.topics().chain(&derived).map(|topic| topic.name.clone()).collect();
         let names = matching::select(clock, all, |name| compiled.is_match(name.as_str().as_bytes())).await;
         let names: Arc<BTreeSet<_>> = Arc::new(names.iter().map(|name| name.as_str().into()).collect());
-        self.cached(&cluster, |cached| {
+        self.with_cache(&cluster, |cached| {
             if cached.len() < CACHED_MAX {
                 cached.insert(Arc::clone(regex), Arc::clone(&names));
             }
@@ -76,30 +77,30 @@ impl Patterns {
         Ok(names)
     }
 
-    /// Uses the cache of a state of the cluster, and drops that of any other.
-    fn cached<T>(
+    /// Calls `action` with the cache for this image of the cluster. A cache for any other image is cleared first.
+    fn with_cache<T>(
         &self,
         cluster: &Arc<Cluster>,
-        with: impl FnOnce(&mut HashMap<Arc<str>, TopicNames>) -> T,
+        action: impl FnOnce(&mut HashMap<Arc<str>, TopicNames>) -> T,
     ) -> T {
         let mut cache = self.0.lock();
         if cache.cluster.as_ptr() != Arc::as_ptr(cluster) {
             *cache = Cache { cluster: Arc::downgrade(cluster), names: HashMap::new() };
         }
-        with(&mut cache.names)
+        action(&mut cache.names)
     }
 }
 
-/// Names of topics are ASCII, and so are RE2's classes such as `\w`.
+/// Compiles a pattern that must match a whole name. Unicode is off: topic names are ASCII, and so are RE2's classes such as `\w`.
 fn compile(regex: &str) -> Result<Regex, regex::Error> {
     let build = |regex: &str| RegexBuilder::new(regex).unicode(false).size_limit(COMPILED_BYTES_MAX).build();
     let regex = unquote(regex);
-    // Checked alone, because `a)(b` would be valid between parentheses.
+    // Validate the pattern without the anchoring group first, because `a)(b` would be valid between parentheses.
     build(&regex)?;
     build(&format!("^(?:{regex})$"))
 }
 
-/// Replaces `\Q…\E`, which Java's `Pattern.quote` writes, by escapes.
+/// Replaces each `\Q…\E` section, which Java's `Pattern.quote` writes, with its escaped text.
 fn unquote(mut regex: &str) -> String {
     let mut plain = String::with_capacity(regex.len());
     while let Some((before, escaped)) = regex.split_once('\\') {

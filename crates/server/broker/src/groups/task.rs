@@ -1,9 +1,8 @@
-//! The coordinator's task.
+//! The group coordinator's task.
 //!
-//! Invariant: commands reach the shard's queue in the order of the engine's outputs, and so do their replies reach the engine.
-//! When a command is fenced or gets
-//! no answer, the engine is unloaded: every waiting request is answered with NOT_COORDINATOR. The engine is then
-//! loaded again from the durable image.
+//! Invariant: commands reach the shard's queue in the order of the engine's outputs, and their replies reach the engine in the same order.
+//! When a command is fenced or gets no reply, the engine is unloaded, and every waiting request fails with NOT_COORDINATOR. The engine is
+//! then reloaded from the durable image.
 
 use std::{collections::HashMap, future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
@@ -17,7 +16,7 @@ use klamm_model::{TopicId, TopicName};
 use klamm_shard::{Image, Shard};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Asked, notices::Notices};
+use super::{CoordinatorRequest, notices::NoticeLog};
 use crate::{
     groups::coordinators::{Coordinators, ask_groups},
     offsets_topic,
@@ -26,7 +25,7 @@ use crate::{
 /// The delay before a coordinator that lost its shard loads again.
 const RELOAD_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(10));
 
-type Write = BoxFuture<'static, (Ticket, Option<Reply>)>;
+type PendingWrite = BoxFuture<'static, (Ticket, Option<Reply>)>;
 
 struct ClusterTopics(Arc<Cluster>);
 
@@ -41,24 +40,24 @@ impl TopicLookup for ClusterTopics {
     }
 }
 
-/// What the engine's outputs need.
-struct Desk {
+/// Performs the I/O for the engine's outputs: responds to waiting requests, submits commands to the shard, and logs notices.
+struct OutputExecutor {
     env: Env,
     shard: Shard<Coordinators>,
     waiting: HashMap<Token, oneshot::Sender<GroupResponse>>,
     tokens: u64,
-    writes: FuturesOrdered<Write>,
-    notices: Notices,
+    writes: FuturesOrdered<PendingWrite>,
+    notices: NoticeLog,
 }
 
-impl Desk {
+impl OutputExecutor {
     async fn perform(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
-                Output::Respond(token, answer) => {
+                Output::Respond(token, response) => {
                     if let Some(reply) = self.waiting.remove(&token) {
-                        // The asker may be gone; that is its own affair.
-                        let _ = reply.send(answer);
+                        // The requester may have gone away, which is not an error.
+                        let _ = reply.send(response);
                     }
                 }
                 Output::Submit(ticket, mut command) => {
@@ -69,7 +68,7 @@ impl Desk {
                     }
                     let shard = self.shard.clone();
                     let mut write = async move { (ticket, ask_groups(&shard, command).await.ok()) }.boxed();
-                    // The first poll queues the command.
+                    // Poll the future once now: the first poll queues the command, which keeps the commands in order.
                     let write = match poll_fn(|context| Poll::Ready(write.as_mut().poll(context))).await {
                         Poll::Ready(done) => std::future::ready(done).boxed(),
                         Poll::Pending => write,
@@ -88,50 +87,50 @@ pub(super) async fn run(
     image: Arc<Image<Coordinators>>,
     cluster: Arc<Image<Cluster>>,
     config: GroupConfig,
-    mut requests: mpsc::Receiver<Asked>,
+    mut requests: mpsc::Receiver<CoordinatorRequest>,
 ) {
-    // Once the shard has stopped, requests find the channel closed.
+    // Once the shard has stopped, this task exits, and further requests fail on the closed channel.
     while let Ok(epoch) = shard.ready().await {
-        // The coordinator before this one may have sent commands in the same epoch. The image must have them.
+        // The previous coordinator may have submitted commands in the same epoch. Wait until the image includes them.
         if shard.settled().await.is_err() {
             continue;
         }
         let now_ms = || u64::try_from(env.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         let (mut coordinator, outputs) =
             Coordinator::load(epoch, config.clone(), &image.load().groups, now_ms());
-        let mut desk = Desk {
+        let mut executor = OutputExecutor {
             env: env.clone(),
             shard: shard.clone(),
             waiting: HashMap::new(),
             tokens: 0,
             writes: FuturesOrdered::new(),
-            notices: Notices::new(),
+            notices: NoticeLog::new(),
         };
-        desk.perform(outputs).await;
+        executor.perform(outputs).await;
         loop {
             let wait = coordinator.deadline_ms().map_or(Duration::from_secs(3600), |deadline| {
                 Duration::from_millis(deadline.saturating_sub(now_ms()))
             });
             let event = tokio::select! { biased;
-                Some((ticket, reply)) = desk.writes.next(), if !desk.writes.is_empty() => {
+                Some((ticket, reply)) = executor.writes.next(), if !executor.writes.is_empty() => {
                     if matches!(reply, None | Some(Reply::Fenced)) {
                         break;
                     }
                     Event::Written(ticket, reply)
                 }
-                asked = requests.recv() => match asked {
+                request = requests.recv() => match request {
                     None => return,
-                    Some(Asked::Event(event, reply)) => {
-                        desk.tokens += 1;
-                        let token = Token(desk.tokens);
-                        desk.waiting.insert(token, reply);
+                    Some(CoordinatorRequest::Event(event, reply)) => {
+                        executor.tokens += 1;
+                        let token = Token(executor.tokens);
+                        executor.waiting.insert(token, reply);
                         event(token)
                     }
-                    Some(Asked::Describe(groups, reply)) => {
+                    Some(CoordinatorRequest::Describe(groups, reply)) => {
                         let _ = reply.send(groups.iter().map(|group| coordinator.describe(group)).collect());
                         continue;
                     }
-                    Some(Asked::List(states, types, reply)) => {
+                    Some(CoordinatorRequest::List(states, types, reply)) => {
                         let _ = reply.send(coordinator.list(states.as_deref(), types.as_deref()));
                         continue;
                     }
@@ -140,12 +139,12 @@ pub(super) async fn run(
             };
             coordinator.set_topics(Topics::new(ClusterTopics(cluster.load())));
             let outputs = coordinator.step(event, now_ms());
-            desk.perform(outputs).await;
+            executor.perform(outputs).await;
         }
-        // The simulator knows it by these words (`testing/sim/src/log.rs`).
+        // The simulator matches the text of this log line (`testing/sim/src/log.rs`).
         tracing::warn!("the group coordinator lost its shard; loading again");
-        desk.perform(coordinator.unload()).await;
-        // The shard says that it is loading before it drops requests; do not spin meanwhile.
+        executor.perform(coordinator.unload()).await;
+        // The shard reports that it is loading before it drops requests. Back off, so that this loop does not spin meanwhile.
         tokio::time::sleep(RELOAD_BACKOFF.initial()).await;
     }
 }

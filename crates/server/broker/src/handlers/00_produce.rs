@@ -77,7 +77,8 @@ fn has_transactional_batch(incoming: &Incoming, request: &ProduceRequest<'_>) ->
     })
 }
 
-/// With `acks=0`, closing the connection is the only way to report a lost batch. The client then refreshes its metadata.
+/// Finishes a request with `acks=0`, which has no response. Closing the connection is the only way to report a lost batch; the client then
+/// refreshes its metadata.
 fn finish_without_response(responses: &[TopicProduceResponse<'_>]) -> Stop {
     let mut codes = responses.iter().flat_map(|topic| &topic.partition_responses).map(|p| p.error_code);
     match codes.find(|code| code.is_err()) {

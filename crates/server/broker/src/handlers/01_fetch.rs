@@ -67,7 +67,7 @@ fn take_session(
 ) -> Result<Option<FetchSession>, ErrorCode> {
     match request.session_epoch {
         INITIAL_EPOCH | FINAL_EPOCH => {
-            sessions.end(request.session_id);
+            sessions.close(request.session_id);
             Ok(None)
         }
         epoch => sessions.take(request.session_id, epoch).map(Some),
@@ -87,7 +87,7 @@ async fn full_fetch<'a>(
     if request.session_epoch == INITIAL_EPOCH && !requested.is_empty() {
         let (sessions, env) = (&incoming.broker.fetch_sessions, &incoming.broker.env);
         response.session_id =
-            sessions.begin(requested, env.clock.monotonic(), || env.entropy.u64()).unwrap_or(0);
+            sessions.create(requested, env.clock.monotonic(), || env.entropy.u64()).unwrap_or(0);
     }
     response
 }

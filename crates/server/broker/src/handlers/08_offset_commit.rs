@@ -88,9 +88,9 @@ pub(crate) async fn store(incoming: &Incoming, commit: Commit) -> Vec<ErrorCode>
     let group = commit.group.as_str().to_owned();
     match incoming.broker.ask_group(&group, move |token| Event::Commit(token, commit)).await {
         Ok(GroupResponse::Offsets(Ok(results))) => {
-            results.into_iter().map(|result| result.err().map_or(ErrorCode::NONE, groups::code)).collect()
+            results.into_iter().map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code)).collect()
         }
-        Ok(GroupResponse::Offsets(Err(error))) => vec![groups::code(error); count],
+        Ok(GroupResponse::Offsets(Err(error))) => vec![groups::wire_code(error); count],
         Ok(_) => vec![ErrorCode::UNKNOWN_SERVER_ERROR; count],
         Err(error_code) => vec![error_code; count],
     }

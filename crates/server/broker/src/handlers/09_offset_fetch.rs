@@ -118,7 +118,7 @@ fn fetch<'a>(
         && let Err(error) =
             group.check_fetch(asked.member_id.as_deref().unwrap_or_default(), asked.member_epoch)
     {
-        let error_code = groups::code(error);
+        let error_code = groups::wire_code(error);
         return Ok(OffsetFetchResponseGroup { group_id: asked.group_id, topics: Vec::new(), error_code });
     }
     told.images.push(Arc::clone(image));

@@ -57,7 +57,7 @@ pub(crate) async fn handle<'a>(
     match incoming.wait_for(asked).await {
         Ok(GroupResponse::Join(Ok(joined))) => Ok(accept(version, joined)),
         Ok(GroupResponse::Join(Err(refused))) => {
-            refuse(groups::code(refused.error), refused.member.as_str().to_owned())
+            refuse(groups::wire_code(refused.error), refused.member.as_str().to_owned())
         }
         Ok(_) => refuse(ErrorCode::UNKNOWN_SERVER_ERROR, String::new()),
         Err(error_code) => refuse(error_code, String::new()),

@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     };
     match incoming.broker.ask_group(&request.group_id, move |token| Event::Heartbeat(token, heartbeat)).await
     {
-        Ok(GroupResponse::Heartbeat(result)) => answer(result.err().map_or(ErrorCode::NONE, groups::code)),
+        Ok(GroupResponse::Heartbeat(result)) => answer(result.err().map_or(ErrorCode::NONE, groups::wire_code)),
         Ok(_) => answer(ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error_code) => answer(error_code),
     }

@@ -37,11 +37,11 @@ pub(crate) async fn handle<'a>(
     let left =
         match incoming.broker.ask_group(&request.group_id, move |token| Event::Leave(token, leave)).await {
             Ok(GroupResponse::Leave(Ok(left))) => left,
-            Ok(GroupResponse::Leave(Err(error))) => return refuse(groups::code(error)),
+            Ok(GroupResponse::Leave(Err(error))) => return refuse(groups::wire_code(error)),
             Ok(_) => return refuse(ErrorCode::UNKNOWN_SERVER_ERROR),
             Err(error_code) => return refuse(error_code),
         };
-    let codes = left.into_iter().map(|left| left.err().map_or(ErrorCode::NONE, groups::code));
+    let codes = left.into_iter().map(|left| left.err().map_or(ErrorCode::NONE, groups::wire_code));
     if !batched {
         return refuse(codes.into_iter().next().unwrap_or_default());
     }

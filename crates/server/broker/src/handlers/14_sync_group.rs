@@ -46,7 +46,7 @@ pub(crate) async fn handle<'a>(
             assignment: Blob::Owned(synced.assignment.to_vec()),
             ..Default::default()
         }),
-        Ok(GroupResponse::Sync(Err(error))) => refuse(groups::code(error)),
+        Ok(GroupResponse::Sync(Err(error))) => refuse(groups::wire_code(error)),
         Ok(_) => refuse(ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error_code) => refuse(error_code),
     }

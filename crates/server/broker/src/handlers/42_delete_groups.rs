@@ -38,7 +38,7 @@ async fn delete(incoming: &Incoming, group: &str) -> Result<(), ErrorCode> {
     let id = GroupId::from(group);
     match incoming.broker.ask_group(group, move |token| Event::DeleteGroup(token, id)).await? {
         GroupResponse::DeleteGroup(result) => {
-            result.map_err(groups::code).map(|()| audit::group_deleted(incoming, group))
+            result.map_err(groups::wire_code).map(|()| audit::group_deleted(incoming, group))
         }
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }

@@ -54,7 +54,7 @@ pub(crate) async fn handle<'a>(
         .await
     {
         Ok(GroupResponse::Offsets(Ok(results))) => results,
-        Ok(GroupResponse::Offsets(Err(error))) => return refuse(groups::code(error)),
+        Ok(GroupResponse::Offsets(Err(error))) => return refuse(groups::wire_code(error)),
         Ok(_) => return refuse(ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error_code) => return refuse(error_code),
     };
@@ -63,7 +63,7 @@ pub(crate) async fn handle<'a>(
         audit::offsets_deleted(incoming, &request.group_id, deleted);
     }
     for ((topic, partition), result) in places.into_iter().zip(results) {
-        topics[topic].partitions[partition].error_code = result.err().map_or(ErrorCode::NONE, groups::code);
+        topics[topic].partitions[partition].error_code = result.err().map_or(ErrorCode::NONE, groups::wire_code);
     }
     Ok(OffsetDeleteResponse { topics, ..Default::default() })
 }

@@ -92,7 +92,7 @@ async fn heartbeat<'a>(
             assignment: progress.assigned.as_ref().map(assignment),
             ..Default::default()
         }),
-        GroupResponse::ConsumerHeartbeat(Err(refusal)) => Err((groups::code(refusal.error), refusal.message)),
+        GroupResponse::ConsumerHeartbeat(Err(refusal)) => Err((groups::wire_code(refusal.error), refusal.message)),
         _ => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
     }
 }

@@ -75,7 +75,7 @@ impl Broker {
             .await
             .map_err(|code| (code, None))?
         {
-            GroupResponse::Share(result) => result.map_err(|refusal| (groups::code(refusal.error), refusal.message)),
+            GroupResponse::Share(result) => result.map_err(|refusal| (groups::wire_code(refusal.error), refusal.message)),
             _ => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
         }
     }
