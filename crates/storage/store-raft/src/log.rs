@@ -14,7 +14,7 @@ use bytes::Bytes;
 use klamm_env::watch;
 use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Epoch, Offset, PartitionId, ShardId, Slot, TopicId};
-use klamm_store::Location::{Journal, Segment};
+use klamm_store::Place::{Journal, Segment};
 use klamm_store::{
     AcquireError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Head, Key, Nonce, ReadError,
     SegmentError, SegmentId, ShardStore, SpacePressure, TrimError, acquire, flatten,
@@ -336,7 +336,7 @@ impl SharedLog {
 }
 
 /// Describes a byte range of the log as a batch, which is the unit that the segment store reads and indexes.
-fn batch(offset: Offset, place: klamm_store::Location, bytes: u32) -> BatchAt {
+fn batch(offset: Offset, place: klamm_store::Place, bytes: u32) -> BatchAt {
     BatchAt { base_offset: offset, last_offset: offset, time: BatchTime::Unknown, place, bytes }
 }
 
