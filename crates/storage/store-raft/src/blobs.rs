@@ -81,10 +81,10 @@ impl RaftBlobs {
         group: &Route,
         name: &str,
         value: &Value,
-        known: Option<&Shard>,
+        shard: Option<&Shard>,
     ) -> Result<bool, Failure> {
         let blob_name = ValueName::Blob(name.into());
-        let mut sources = split(value, |bytes| known.and_then(|shard| shard.origins.lock().find(bytes)));
+        let mut sources = split(value, |bytes| shard.and_then(|shard| shard.origins.lock().find(bytes)));
         let new_bytes = sources.iter().map(|source| match source {
             Source::New(value) => value_bytes(value) as u64,
             Source::Existing(_) => 0,

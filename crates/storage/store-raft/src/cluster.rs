@@ -231,8 +231,8 @@ pub(crate) fn newest_cluster(reported: &[PeerStatus]) -> Option<&Cluster> {
 
 /// Decides the next action of a broker without a cluster, from the statuses of its peers. A cluster starts with at least `expected_brokers`
 /// brokers; 0 means that this broker must not found one.
-pub(crate) fn next_join_step(own: &Introduction, expected_brokers: usize, others: &[PeerStatus]) -> JoinStep {
-    if let Some(cluster) = newest_cluster(others) {
+pub(crate) fn next_join_step(own: &Introduction, expected_brokers: usize, peers: &[PeerStatus]) -> JoinStep {
+    if let Some(cluster) = newest_cluster(peers) {
         let is_known = cluster.nodes.contains_key(&own.disk);
         return if is_known { JoinStep::Join(cluster.clone()) } else { JoinStep::RequestAdmission(cluster.clone()) };
     }

@@ -11,7 +11,7 @@ use klamm_model::{FormatLevel, Slot, use_format_level};
 pub(crate) const ENCODED_PIECE_BYTES: usize = 25;
 
 const TAG_LOG: u8 = 0;
-const FILE: u8 = 1;
+const TAG_FILE: u8 = 1;
 const TAG_KEPT: u8 = 2;
 /// The tag of a piece that points into a piece table. This tag and the following ones need [`FormatLevel::PIECE_TABLES`].
 const TAG_TABLE: u8 = 3;
@@ -124,7 +124,7 @@ impl StoredValue {
             let is_indirect = index >= self.pieces().len();
             let (kind, id, offset) = match piece.location {
                 Location::Log { slot, offset } => (TAG_LOG, slot.0, offset),
-                Location::File { number, offset } => (if is_indirect { TAG_INDIRECT_FILE } else { FILE }, number, offset),
+                Location::File { number, offset } => (if is_indirect { TAG_INDIRECT_FILE } else { TAG_FILE }, number, offset),
                 Location::Kept { file, offset } => (if is_indirect { TAG_INDIRECT_KEPT } else { TAG_KEPT }, file.0, offset),
                 Location::Table { number, offset, .. } => (TAG_TABLE, number, offset),
             };
@@ -145,7 +145,7 @@ impl StoredValue {
             let (kind, id, offset, bytes) = (input.u8()?, input.u64()?, input.u64()?, input.u64()?);
             let location = match kind {
                 TAG_LOG => Location::Log { slot: Slot(id), offset },
-                FILE | TAG_INDIRECT_FILE => Location::File { number: id, offset },
+                TAG_FILE | TAG_INDIRECT_FILE => Location::File { number: id, offset },
                 TAG_KEPT | TAG_INDIRECT_KEPT => Location::Kept { file: Slot(id), offset },
                 TAG_TABLE => Location::Table { number: id, page: input.u32()?, offset },
                 _ => return Err(Corrupt::Unknown("an unknown kind of place")),
