@@ -259,8 +259,8 @@ impl Node {
         let durable = log.durable();
         if groups.iter().all(|group| group.machine.log.index.lock().purge_slot < Some(durable)) {
             log.trim(needed).await?;
-            let mut retired_count = self.storage.relocation.lock();
-            retired_count.positions = retired_count.positions.split_off(&needed);
+            let mut plan = self.storage.relocation.lock();
+            plan.positions = plan.positions.split_off(&needed);
         }
         for group in &groups {
             group.staged.discard_if_obsolete(group.last_applied());

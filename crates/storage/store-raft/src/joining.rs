@@ -123,16 +123,16 @@ impl Node {
     /// string.
     async fn validate_disk(&self, other: &Introduction) -> String {
         {
-            let mut seen = self.peer_durable_slots.lock();
-            let seen = seen.entry(other.disk).or_default();
-            if other.durable < *seen {
+            let mut last_durable = self.peer_durable_slots.lock();
+            let last_durable = last_durable.entry(other.disk).or_default();
+            if other.durable < *last_durable {
                 return format!(
                     "this data folder is an old copy, or its disk lost what was durable: the cluster knows {} entries of its log, \
                      and it has {}. Start with an empty folder, and run `klamm cluster replace-disk {}`",
-                    seen, other.durable, other.info.broker
+                    last_durable, other.durable, other.info.broker
                 );
             }
-            *seen = other.durable;
+            *last_durable = other.durable;
         }
         let cluster = self.known_cluster();
         let info = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&other.disk));
@@ -156,12 +156,12 @@ impl Node {
         let ((reported, unresponsive), own) = (self.poll_peers().await, self.introduction());
         // Seeds know every broker that may have founded a cluster, so no minimum number of brokers is needed once all of those have
         // responded.
-        let expects = match &unresponsive {
+        let expected_brokers = match &unresponsive {
             Some(unresponsive) if unresponsive.is_empty() => 1,
             _ => self.expected_brokers.load(Ordering::Relaxed),
         };
         *self.awaited_addresses.lock() = unresponsive.unwrap_or_default();
-        match next_join_step(&own, expects, &reported) {
+        match next_join_step(&own, expected_brokers, &reported) {
             JoinStep::Wait => DISCOVERY_BACKOFF.initial(),
             JoinStep::Join(cluster) => self.become_member(cluster).await,
             JoinStep::Found(nodes) => self.found_cluster(nodes).await,
@@ -174,7 +174,7 @@ impl Node {
                     Err(failure) => failure.text,
                 };
                 if *last_refusal != reason {
-                    tracing::warn!("the cluster does not take this broker in; trying again: {reason}");
+                    tracing::warn!("the cluster has not admitted this broker; trying again: {reason}");
                     *last_refusal = reason;
                 }
                 REFUSAL_BACKOFF.initial()

@@ -29,10 +29,10 @@ const VERIFY_MAX: Duration = Duration::from_secs(120);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OperatorError {
     /// No broker responds at any of these seeds.
-    #[error("no broker answers at {}; is it there, and the secret right?", .0.join(", "))]
+    #[error("no broker responds at {}; is it running, and is the secret correct?", .0.join(", "))]
     SeedsUnreachable(Vec<String>),
     /// The broker at this address does not respond.
-    #[error("no broker answers at {0}")]
+    #[error("no broker responds at {0}")]
     BrokerUnreachable(String),
     /// The brokers have not formed a cluster.
     #[error("there is no cluster yet; begin it with: klamm cluster init")]

@@ -30,14 +30,14 @@ impl Origins {
         if self.bytes >= RETAINED_BYTES_MAX {
             return;
         }
-        let mut at = 0;
+        let mut offset = 0;
         for buffer in value.iter().filter(|buffer| !buffer.is_empty()) {
             let address = buffer.as_ptr() as usize;
-            let last = self.buffers.insert(address, (buffer.clone(), name.clone(), at));
+            let last = self.buffers.insert(address, (buffer.clone(), name.clone(), offset));
             self.bytes += buffer.len();
             self.bytes -= last.map_or(0, |(last, ..)| last.len());
             self.values.entry(name.clone()).or_default().push(address);
-            at += buffer.len() as u64;
+            offset += buffer.len() as u64;
         }
     }
 
@@ -62,11 +62,11 @@ impl Origins {
     /// Returns the part of a known value that `bytes` points into, if there is one.
     pub(crate) fn find(&self, bytes: &Bytes) -> Option<Part> {
         let address = bytes.as_ptr() as usize;
-        let (start, (buffer, of, at)) = self.buffers.range(..=address).next_back()?;
+        let (start, (buffer, value_name, offset)) = self.buffers.range(..=address).next_back()?;
         let skipped = address - start;
         (skipped + bytes.len() <= buffer.len()).then(|| Part {
-            value_name: of.clone(),
-            offset: at + skipped as u64,
+            value_name: value_name.clone(),
+            offset: offset + skipped as u64,
             bytes: bytes.len() as u64,
         })
     }

@@ -140,7 +140,7 @@ impl Node {
                 tracing::debug!(
                     shard = group.id,
                     why = reason.to_string(),
-                    "the members of a group do not change yet"
+                    "a group's membership can't be changed yet"
                 );
             }
             return;

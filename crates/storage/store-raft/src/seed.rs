@@ -81,7 +81,7 @@ impl Addresses {
                 tracing::error!(file = %self.path.display(), %error, "the seed can't store a broker's address");
                 return Err(error);
             }
-            tracing::info!(address, "the seed has heard of a broker");
+            tracing::info!(address, "the seed stored the address of a broker");
             known.insert(address);
         }
         Ok(known.iter().cloned().collect())
@@ -93,7 +93,7 @@ struct Handler(Arc<Addresses>);
 impl PeerHandler for Handler {
     async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
         if kind != Introduce::KIND {
-            return Err(Refusal::new("this is a seed, and no broker"));
+            return Err(Refusal::new("this is a seed, not a broker"));
         }
         let caller = Introduce::decode_request(PayloadReader::new(body))?;
         // The write runs in its own task, so that it finishes even if the caller gives up.

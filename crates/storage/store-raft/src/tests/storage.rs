@@ -112,10 +112,10 @@ impl Replica {
         let (slots, _) = log.files().remove(0);
         let positions = log.keep_file(slots.clone()).await.expect("it is sealed");
         {
-            let mut leaving = self.machine.storage.relocation.lock();
-            leaving.positions.extend(positions.into_iter().map(|(slot, at)| (slot, (slots.start, at))));
-            leaving.horizon = slots.end;
-            leaving.format_level = level;
+            let mut plan = self.machine.storage.relocation.lock();
+            plan.positions.extend(positions.into_iter().map(|(slot, at)| (slot, (slots.start, at))));
+            plan.horizon = slots.end;
+            plan.format_level = level;
         }
         self.machine.build_snapshot().await.expect("it is saved");
         log.trim(slots.end).await.expect("it is trimmed");

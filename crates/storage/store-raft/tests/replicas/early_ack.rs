@@ -127,45 +127,45 @@ impl TestCluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_signals_written_before_the_commit() {
-    let three = &TestCluster::new().await;
+    let cluster = &TestCluster::new().await;
     let scenario = |epoch| async move {
         let entries = [records(epoch, 1, 1), records(epoch, 2, 1), records(epoch, 4, 1)];
-        let (signalled, _) = three.put_without_followers(&entries).await;
+        let (signalled, _) = cluster.put_without_followers(&entries).await;
         assert!(!signalled[2], "the slot before it is missing");
         signalled[0] && signalled[1]
     };
-    three.repeat(scenario).await;
+    cluster.repeat(scenario).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_owner_gets_no_written_signal() {
-    let three = &TestCluster::new().await;
+    let cluster = &TestCluster::new().await;
     // The first entry of each round shows that the leader is signaling at all.
     let scenario = |epoch| async move {
         let entries = [records(epoch, 1, 1), takeover(epoch, 2), records(epoch, 2, 1), records(epoch, 3, 1)];
-        let (before, succeeded) = three.put_without_followers(&entries).await;
+        let (before, succeeded) = cluster.put_without_followers(&entries).await;
         if !succeeded[1] {
             return false;
         }
         assert_eq!(before[2..], [false, false], "the takeover is in the log");
         let entries = [records(epoch + 1, 3, 3), records(epoch, 2, 2), records(epoch, 4, 2)];
-        let (after, _) = three.put_without_followers(&entries).await;
+        let (after, _) = cluster.put_without_followers(&entries).await;
         assert_eq!(after[1..], [false, false], "the takeover is applied");
         before[0] && after[0]
     };
-    three.repeat(scenario).await;
+    cluster.repeat(scenario).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_quorum_stops_signalling_written() {
-    let mut three = TestCluster::new().await;
-    let running = &three;
+    let mut cluster = TestCluster::new().await;
+    let running = &cluster;
     let scenario = |epoch| async move { running.put_without_followers(&[records(epoch, 1, 1)]).await.0[0] };
     running.repeat(scenario).await;
-    three.stop(1).await;
-    three.stop(2).await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
     sleep(WAIT).await;
-    let (driver, entry) = (three.backend(0).driver(SHARD), records(0, 0, 0));
+    let (driver, entry) = (cluster.backend(0).driver(SHARD), records(0, 0, 0));
     let (written, signal) = Written::channel();
     let (_, is_signalled) = tokio::join!(timeout(WAIT, put(&*driver, &entry, written)), fires(signal));
     assert!(!is_signalled);

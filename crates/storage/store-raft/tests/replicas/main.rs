@@ -80,7 +80,7 @@ impl TestCluster {
             addresses.push(listener.local_address().expect("it has an address").to_string());
             listeners.push(listener);
         }
-        let mut three = Self {
+        let mut cluster = Self {
             folders,
             addresses,
             brokers: [None, None, None],
@@ -88,9 +88,9 @@ impl TestCluster {
             gates: Default::default(),
         };
         for (number, listener) in listeners.into_iter().enumerate() {
-            three.start(number, listener).await;
+            cluster.start(number, listener).await;
         }
-        three
+        cluster
     }
 
     async fn start(&mut self, number: usize, listener: Box<dyn Listener>) {
@@ -162,21 +162,21 @@ impl TestCluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_find_each_other_after_all_addresses_change() {
-    let mut three = TestCluster::new().await;
-    three.backend(0).blobs().put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
-    three.move_all().await;
-    let blobs = three.backend(1).blobs();
+    let mut cluster = TestCluster::new().await;
+    cluster.backend(0).blobs().put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
+    cluster.move_all().await;
+    let blobs = cluster.backend(1).blobs();
     blobs.put("shard-0000/b", vec!["after".into()]).await.expect("they have a leader");
     assert_eq!(blobs.get("shard-0000/a").await.expect("it is read").as_deref(), Some(&b"before"[..]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_raft_replica_stops_its_broker() {
-    let three = TestCluster::new().await;
-    let blobs = three.backend(0).blobs();
+    let cluster = TestCluster::new().await;
+    let blobs = cluster.backend(0).blobs();
     blobs.put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
-    three.backend(2).blobs().get("shard-0000/a").await.expect("it is read");
-    assert!(three.fatal_errors.lock().is_empty());
+    cluster.backend(2).blobs().get("shard-0000/a").await.expect("it is read");
+    assert!(cluster.fatal_errors.lock().is_empty());
     // Another writer takes the log over, so the replica's next append fails permanently.
     let claim = Claim {
         shard: LOG_SHARD,
@@ -186,10 +186,10 @@ async fn failed_raft_replica_stops_its_broker() {
         epoch_above: Epoch(0),
         only_at: None,
     };
-    acquire(&*three.brokers[2].as_ref().expect("it runs").log, claim).await.expect("it is taken");
+    acquire(&*cluster.brokers[2].as_ref().expect("it runs").log, claim).await.expect("it is taken");
     blobs.put("shard-0000/b", vec!["after".into()]).await.expect("two replicas are enough");
     let reported = async {
-        while !three.fatal_errors.lock().iter().any(|reason| reason.starts_with("replica of shard 0")) {
+        while !cluster.fatal_errors.lock().iter().any(|reason| reason.starts_with("replica of shard 0")) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -198,14 +198,14 @@ async fn failed_raft_replica_stops_its_broker() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_group_replaces_a_dead_leader() {
-    let mut three = TestCluster::new().await;
-    let blobs = three.backend(0).blobs();
+    let mut cluster = TestCluster::new().await;
+    let blobs = cluster.backend(0).blobs();
     retried(|| blobs.put("shard-0000/a", vec!["before".into()])).await;
     drop(blobs);
     // Stay idle until the followers' ticks are switched off.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let leads = |number: &usize| {
-        let replication = three.backend(*number).replication(ShardId::CLUSTER);
+        let replication = cluster.backend(*number).replication(ShardId::CLUSTER);
         replication.expect("it replicates").replicas().is_some()
     };
     let find = async {
@@ -218,10 +218,10 @@ async fn an_idle_group_replaces_a_dead_leader() {
     };
     let leader = tokio::time::timeout(DEADLINE, find).await.expect("there is a leader");
     // Drop the leader without closing it, so that it does not transfer its leadership.
-    let Broker { backend, files, .. } = three.brokers[leader].take().expect("it runs");
+    let Broker { backend, files, .. } = cluster.brokers[leader].take().expect("it runs");
     drop(backend);
     files.close().await;
-    let blobs = three.backend((leader + 1) % 3).blobs();
+    let blobs = cluster.backend((leader + 1) % 3).blobs();
     retried(|| blobs.put("shard-0000/b", vec!["after".into()])).await;
     assert_eq!(retried(|| blobs.get("shard-0000/a")).await.as_deref(), Some(&b"before"[..]));
 }

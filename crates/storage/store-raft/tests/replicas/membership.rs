@@ -12,13 +12,13 @@ use crate::{DEADLINE, TestCluster, founding::disk_of, retried};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
-    let mut three = TestCluster::new().await;
+    let mut cluster = TestCluster::new().await;
     for number in 0..3 {
-        let blobs = three.backend(number).blobs();
+        let blobs = cluster.backend(number).blobs();
         retried(|| blobs.get("shard-0000/a")).await;
     }
     let leads = |number: &usize| {
-        three.backend(*number).replication(ShardId::CLUSTER).is_some_and(|group| group.replicas().is_some())
+        cluster.backend(*number).replication(ShardId::CLUSTER).is_some_and(|group| group.replicas().is_some())
     };
     let find = async {
         loop {
@@ -30,15 +30,15 @@ async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
     };
     let leader = timeout(DEADLINE, find).await.expect("there is a leader");
     let (lost, away) = ((leader + 1) % 3, (leader + 2) % 3);
-    let disk = disk_of(&three, lost).await;
-    three.stop(lost).await;
-    three.stop(away).await;
+    let disk = disk_of(&cluster, lost).await;
+    cluster.stop(lost).await;
+    cluster.stop(away).await;
     sleep(Duration::from_secs(2)).await;
 
-    let operator = Operator::new(Env::os(), vec![three.addresses[leader].clone()], "a secret");
+    let operator = Operator::new(Env::os(), vec![cluster.addresses[leader].clone()], "a secret");
     let error = operator.retire(disk, true).await.expect_err("one of three is no quorum").to_string();
     assert!(error.starts_with("the replicas of shard 0 do not answer"), "{error}");
-    three.restart(away).await;
+    cluster.restart(away).await;
     retried(|| operator.retire(disk, true)).await;
 }
 
@@ -46,11 +46,11 @@ async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
 /// removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn settlement_ignores_results_from_before_a_change() {
-    let mut three = TestCluster::new().await;
+    let mut cluster = TestCluster::new().await;
     // A group is bootstrapped by its first write.
-    let blobs = three.backend(0).blobs();
+    let blobs = cluster.backend(0).blobs();
     retried(|| blobs.put("shard-0000/a", vec!["a".into()])).await;
-    let operator = &Operator::new(Env::os(), three.addresses.clone(), "a secret");
+    let operator = &Operator::new(Env::os(), cluster.addresses.clone(), "a secret");
     let settled_with = |count: usize| async move {
         let is_listed = || async move {
             let disks = operator.disks().await.map_err(|error| error.to_string())?;
@@ -64,14 +64,14 @@ async fn settlement_ignores_results_from_before_a_change() {
         retried(is_settled).await;
     };
     settled_with(3).await;
-    let disk = disk_of(&three, 2).await;
-    three.stop(2).await;
+    let disk = disk_of(&cluster, 2).await;
+    cluster.stop(2).await;
     retried(|| operator.retire(disk, true)).await;
     settled_with(2).await;
-    three.folders[2] = TempDir::fast();
-    three.restart(2).await;
+    cluster.folders[2] = TempDir::fast();
+    cluster.restart(2).await;
     settled_with(3).await;
-    let listed = |number| three.backend(number).replication(ShardId::CLUSTER)?.replicas();
+    let listed = |number| cluster.backend(number).replication(ShardId::CLUSTER)?.replicas();
     let replicas = retried(|| async { (0..3).find_map(listed).ok_or("no leader") }).await;
     assert_eq!(replicas.len(), 3, "{replicas:?}");
 }

@@ -61,22 +61,22 @@ async fn put_entry(driver: &dyn Driver, name: Name, entry: Bytes) -> Result<Byte
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_was_briefly_away_catches_up_from_the_log() {
-    let mut three = TestCluster::new().await;
+    let mut cluster = TestCluster::new().await;
     for number in 0..14 {
-        three.put_everywhere(number).await;
+        cluster.put_everywhere(number).await;
     }
-    three.stop(2).await;
+    cluster.stop(2).await;
     for number in 14..24 {
-        three.put_everywhere(number).await;
+        cluster.put_everywhere(number).await;
     }
-    three.wait_for_trim(0).await;
-    three.wait_for_trim(1).await;
-    three.restart(2).await;
-    three.put_everywhere(24).await;
-    let blobs = three.backend(2).blobs();
+    cluster.wait_for_trim(0).await;
+    cluster.wait_for_trim(1).await;
+    cluster.restart(2).await;
+    cluster.put_everywhere(24).await;
+    let blobs = cluster.backend(2).blobs();
     let missed = retried(|| blobs.get("shard-0001/14")).await;
     assert!(missed == Some(Bytes::from(vec![14; BLOB_BYTES])));
-    assert!(three.value_file_bytes(2).await < BLOB_BYTES as u64, "no value was copied for a snapshot");
+    assert!(cluster.value_file_bytes(2).await < BLOB_BYTES as u64, "no value was copied for a snapshot");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,8 +84,8 @@ async fn a_sealed_segment_is_not_written_again_and_survives_a_restart() {
     const SEGMENT: &str = "shard-0001/segments/a";
     const BATCH_BYTES: usize = 12_000;
     const BATCHES_PER_ENTRY: usize = 10;
-    let mut three = TestCluster::new().await;
-    let driver = three.backend(0).driver(ShardId(1));
+    let mut cluster = TestCluster::new().await;
+    let driver = cluster.backend(0).driver(ShardId(1));
     let (mut names, mut entries) = (Vec::new(), Vec::new());
     for slot in 0..12_u64 {
         let name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(slot) });
@@ -100,28 +100,28 @@ async fn a_sealed_segment_is_not_written_again_and_survives_a_restart() {
         batches.extend(entries.iter().map(|entry| entry.slice(at..at + BATCH_BYTES)));
     }
     let expected = flatten(batches.clone());
-    let blobs = three.backend(0).blobs();
+    let blobs = cluster.backend(0).blobs();
     retried(|| blobs.put(SEGMENT, batches.clone())).await;
     retried(|| driver.delete(&names)).await;
     drop((blobs, driver));
     for number in 0..24 {
-        three.put_everywhere(number).await;
+        cluster.put_everywhere(number).await;
     }
     // The segment has left the log once it has a piece table or has been copied.
     let has_left = async {
-        while three.value_file_bytes(0).await < 1000 {
+        while cluster.value_file_bytes(0).await < 1000 {
             sleep(Duration::from_millis(50)).await;
         }
     };
     timeout(DEADLINE, has_left).await.expect("it leaves the log");
-    three.wait_for_trim(0).await;
+    cluster.wait_for_trim(0).await;
 
-    three.restart(0).await;
-    let blobs = three.backend(0).blobs();
+    cluster.restart(0).await;
+    let blobs = cluster.backend(0).blobs();
     assert!(retried(|| blobs.get(SEGMENT)).await == Some(expected.clone()));
     let read = blobs.read_local(SEGMENT, &[5..30_000, 700_000..700_001]).await.expect("this disk has it");
     let read: Vec<Bytes> = read.into_iter().map(flatten).collect();
     assert!(read == [expected.slice(5..30_000), expected.slice(700_000..700_001)]);
-    let written = three.value_file_bytes(0).await;
+    let written = cluster.value_file_bytes(0).await;
     assert!(written < expected.len() as u64 / 100, "{written} bytes were written again, or healed");
 }
