@@ -53,7 +53,7 @@ pub use maintenance::scrub::Scrub;
 pub use maintenance::tiering::Tiering;
 pub use observability::audit;
 pub use observability::loggers::Loggers;
-pub use observability::metrics::{GroupFigures, PartitionFigures, RequestFigures, TopicFigures};
+pub use observability::metrics::{GroupMetrics, PartitionMetrics, RequestMetrics, TopicMetrics};
 pub use observability::share_counts::ShareMetrics;
 pub use observability::share_figures::{ShareGroupFigures, SharePartitionFigures};
 pub use observability::telemetry::ClientFigure;

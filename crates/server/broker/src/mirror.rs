@@ -1,7 +1,7 @@
-//! The broker's side of mirrors (`docs/adr/0045`). `klamm-mirror` runs them, and registers itself as the [`Service`].
+//! The broker's side of mirroring (`docs/adr/0045`). The crate `klamm-mirror` runs the mirrors, and registers itself as the [`Service`].
 //!
-//! Code map: `wire` passes the calls of the private API on, once they are authorized. [`Host`] has what a mirror may do and no client
-//! may: `partitions` on the broker that leads them, `topics` on the controller.
+//! Code map: `wire` authorizes the calls of the private API and passes them to the service. [`Host`] has the privileged operations that
+//! mirrors may use and clients may not: those in `partitions` run on the partition's leader, and those in `topics` on the controller.
 
 mod partitions;
 mod topics;
@@ -24,47 +24,47 @@ pub use self::{
 };
 use crate::{Broker, Principal, observability::audit};
 
-/// What runs a broker's mirrors.
+/// The service that runs a broker's mirrors. `klamm-mirror` implements it.
 #[async_trait]
 pub trait Service: Send + Sync {
-    /// Responds to a call.
+    /// Handles an authorized call of the private API for mirrors, and returns the body of the response.
     async fn respond(self: Arc<Self>, caller: Caller, request: Bytes) -> Vec<u8>;
 
-    /// What this broker copies.
+    /// Returns the metrics of each mirrored topic that this broker copies.
     fn metrics(&self) -> Vec<TopicMetrics>;
 }
 
-/// Someone who has the right to see mirrors.
+/// A client that is authorized at least to view mirrors.
 pub struct Caller {
-    /// Who it is.
+    /// The client's authenticated principal.
     pub principal: Principal,
-    /// Where it connects from.
+    /// The client's network address.
     pub address: SocketAddr,
-    /// Whether the right to change them was checked, too.
+    /// True if the client was also authorized to change mirrors.
     pub may_change: bool,
 }
 
-/// The partitions of a mirrored topic that this broker leads.
+/// The metrics of a mirrored topic, over the partitions that this broker leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicMetrics {
     /// The mirror's name.
     pub mirror: String,
     /// The topic's name.
     pub topic: String,
-    /// The offsets that are still to be copied, as last heard of.
+    /// The number of offsets that remain to be copied, according to the last known end offsets of the source.
     pub lag: u64,
-    /// The bytes that were copied.
+    /// The number of bytes copied from the source.
     pub copied_bytes: u64,
-    /// Whether the topic failed, or its last fetch did.
+    /// True if mirroring of the topic has failed, or its last fetch failed.
     pub is_stalled: bool,
 }
 
-/// A mirror's way into a broker.
+/// The privileged interface through which the mirror service accesses a broker.
 #[derive(Clone)]
 pub struct Host(Arc<Broker>);
 
 impl Host {
-    /// That of a broker.
+    /// Creates the mirror interface of a broker.
     pub fn new(broker: Arc<Broker>) -> Self {
         Self(broker)
     }
@@ -74,29 +74,29 @@ impl Host {
         audit::mirror_changed(&self.0, &caller.principal, caller.address, change, mirror, detail);
     }
 
-    /// Has the broker pass calls to the service while that exists. Only the first call counts.
+    /// Registers the service that handles calls about mirrors for as long as it is alive. Later registrations are ignored.
     pub fn register(&self, service: Weak<dyn Service>) {
         let _ = self.0.mirrors.set(service);
     }
 
-    /// The broker.
+    /// Returns the underlying broker.
     pub fn broker(&self) -> &Arc<Broker> {
         &self.0
     }
 
-    /// The cluster's state.
+    /// Returns the current image of the cluster's metadata.
     pub fn image(&self) -> Arc<Cluster> {
         self.0.local_shards.image.load()
     }
 
-    /// Reports each change of the cluster's state.
+    /// Returns a receiver that is notified of each change of the cluster's metadata.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.0.local_shards.image.changes()
     }
 }
 
 impl Broker {
-    /// What this broker copies from other clusters.
+    /// Returns the metrics of each topic that this broker copies from another cluster.
     pub fn mirror_metrics(&self) -> Vec<TopicMetrics> {
         self.mirror_service().map(|service| service.metrics()).unwrap_or_default()
     }
@@ -105,14 +105,14 @@ impl Broker {
         self.mirrors.get()?.upgrade()
     }
 
-    /// Refuses a client's change of a mirrored topic.
+    /// Returns POLICY_VIOLATION if a mirror is copying the topic, which makes it read-only for clients.
     pub(crate) fn require_writable(&self, topic: &Topic) -> Result<(), (ErrorCode, String)> {
         let image = self.local_shards.image.load();
         let Some(mirror) = image.mirror_of(topic) else { return Ok(()) };
         let name = &topic.name;
-        let why = format!(
+        let message = format!(
             "topic {name} is read-only while mirror {mirror} copies it; `klamm mirror promote` ends that"
         );
-        Err((ErrorCode::POLICY_VIOLATION, why))
+        Err((ErrorCode::POLICY_VIOLATION, message))
     }
 }

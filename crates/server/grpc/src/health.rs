@@ -17,7 +17,7 @@ const LOOK: Duration = Duration::from_secs(1);
 pub(crate) struct Health(pub(crate) Arc<Broker>);
 
 fn status(broker: &Broker) -> ServingStatus {
-    if broker.unready().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    if broker.unready_reasons().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
 fn response(status: ServingStatus) -> HealthCheckResponse {

@@ -35,7 +35,7 @@ pub(crate) async fn started() -> &'static str {
     (status = 503, description = "It is not; a line for each reason", body = String, content_type = "text/plain")
 ))]
 pub(crate) async fn ready(State(watched): State<Watched>) -> Response {
-    match watched.broker.unready() {
+    match watched.broker.unready_reasons() {
         reasons if reasons.is_empty() => OK.into_response(),
         reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n").into_response(),
     }

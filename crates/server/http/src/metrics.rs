@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use klamm_broker::{
-    ClientFigure, GroupFigures, Operation, Resource, ShareGroupFigures, TopicFigures, TrafficFigures,
+    ClientFigure, GroupMetrics, Operation, Resource, ShareGroupFigures, TopicMetrics, TrafficFigures,
 };
 use prometheus_client::{
     collector::Collector,
@@ -58,12 +58,12 @@ impl Collector for Caller {
         machine::encode(&*watched.below, &mut out)?;
         watched.connections(&mut out)?;
         watched.memory(&mut out)?;
-        let (brokers, controller) = broker.broker_figures();
+        let (brokers, controller) = broker.broker_metrics();
         gauges(&mut out, "kafka_brokers", "Live brokers", one(wide(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
         watched.registry(&mut out)?;
         let sees = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
-        let mut visible = broker.topic_figures();
+        let mut visible = broker.topic_metrics();
         visible.retain(|topic| sees(&topic.name));
         let mut partitions = SeriesBudget::new(watched.metrics_partitions_max);
         visible.retain(|topic| partitions.admits(topic.partitions.len()));
@@ -74,7 +74,7 @@ impl Collector for Caller {
         let mut visible = broker.mirror_metrics();
         visible.retain(|mirrored| sees(&mirrored.topic));
         mirror_metrics::encode(&mut out, visible)?;
-        let mut visible = broker.group_figures();
+        let mut visible = broker.group_metrics();
         visible.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
         for group in &mut visible {
             group.offsets.retain(|(topic, ..)| sees(topic));
@@ -143,17 +143,17 @@ impl Watched {
     }
 
     fn requests(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let figures = self.broker.request_figures();
-        let used = || figures.iter().filter(|of| of.times.count() > 0);
+        let figures = self.broker.request_metrics();
+        let used = || figures.iter().filter(|of| of.latency.count() > 0);
         let errors = used().map(|of| ([("api", of.api.to_string())], of.errors));
         counters(out, "klamm_request_errors", "Requests with an error response", errors)?;
         let help = "Request latency, excluding waits for records or for other members";
-        let times = used().map(|of| ([("api", of.api.to_string())], of.times.clone()));
+        let times = used().map(|of| ([("api", of.api.to_string())], of.latency.clone()));
         histograms(out, "klamm_request_duration_seconds", help, times)
     }
 
     fn shards(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let (shards, now) = (self.broker.shard_figures(), self.env.clock.monotonic());
+        let (shards, now) = (self.broker.shard_metrics(), self.env.clock.monotonic());
         let shard = |id: ShardId| [("shard", id.to_string())];
         let times = shards.iter().map(|(id, of)| (shard(*id), of.appends()));
         histograms(out, "klamm_journal_append_seconds", "Latency of journal appends until durable", times)?;
@@ -209,14 +209,14 @@ impl Watched {
     }
 }
 
-fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicFigures]) -> fmt::Result {
+fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Result {
     let counts = topics.iter().map(|topic| ([("topic", topic.name.clone())], wide(topic.partition_count)));
     gauges(out, "kafka_topic_partitions", "Partitions of a topic", counts)?;
-    type Figure = fn(&klamm_broker::PartitionFigures) -> i64;
+    type Figure = fn(&klamm_broker::PartitionMetrics) -> i64;
     let each: [(&str, &str, Figure); 8] = [
         ("kafka_topic_partition_leader", "The broker that leads a partition", |one| one.leader.into()),
-        ("kafka_topic_partition_current_offset", "The offset after a partition's last record", |one| one.end),
-        ("kafka_topic_partition_oldest_offset", "A partition's first offset", |one| one.begin),
+        ("kafka_topic_partition_current_offset", "The offset after a partition's last record", |one| one.high_watermark),
+        ("kafka_topic_partition_oldest_offset", "A partition's first offset", |one| one.log_start),
         ("kafka_topic_partition_replicas", "Replicas of a partition", |one| wide(one.replicas)),
         ("kafka_topic_partition_in_sync_replica", "In-sync replicas of a partition", |one| wide(one.in_sync)),
         (
@@ -227,7 +227,7 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicFigures]) -> fmt::Resu
         (
             "klamm_partition_last_stable_offset",
             "Last stable offset: read_committed consumers read below it",
-            |one| one.stable,
+            |one| one.last_stable_offset,
         ),
         ("klamm_partition_size_bytes", "Size of a partition in its store", |one| wide(one.bytes as usize)),
     ];
@@ -329,7 +329,7 @@ fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
 
 fn states(
     out: &mut DescriptorEncoder<'_>,
-    groups: &[GroupFigures],
+    groups: &[GroupMetrics],
     shared: &[ShareGroupFigures],
 ) -> fmt::Result {
     let groups = groups.iter().map(|group| (&group.name, group.group_type, group.state));
@@ -340,10 +340,10 @@ fn states(
     gauges(out, "klamm_group_state", "1, labelled with the type and the state of a group", values)
 }
 
-fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupFigures]) -> fmt::Result {
+fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupMetrics]) -> fmt::Result {
     let members = groups.iter().map(|group| ([("consumergroup", group.name.clone())], wide(group.members)));
     gauges(out, "kafka_consumergroup_members", "Members of a group", members)?;
-    let labels = |group: &GroupFigures, topic: &str, partition: i32| {
+    let labels = |group: &GroupMetrics, topic: &str, partition: i32| {
         [
             ("consumergroup", group.name.clone()),
             ("topic", topic.to_owned()),

@@ -215,7 +215,7 @@ impl Klamm {
     }
 
     pub(crate) async fn retain_now(&self) {
-        self.broker.retain().await;
+        self.broker.apply_retention().await;
     }
 
     /// Gives this broker's shards to the others.

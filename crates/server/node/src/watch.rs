@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{Broker, INSIDE, Principal, TopicFigures};
+use klamm_broker::{Broker, INSIDE, Principal, TopicMetrics};
 use klamm_client::{Client, Options};
 use klamm_env::{CLOCK_SKEW_MAX_MS, Clock, Env, LogLimit, Space};
 use klamm_net::Server;
@@ -120,12 +120,12 @@ async fn largest_topics(broker: &Arc<Broker>) -> String {
         ..Options::default()
     };
     let client = Client::new(broker.inside(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
-    let led_here = |topic: TopicFigures| {
+    let led_here = |topic: TopicMetrics| {
         (topic.name.to_string(), topic.partitions.iter().map(|partition| partition.bytes).sum())
     };
     let mut sizes = match timeout(SIZES_TIMEOUT, client.topic_sizes()).await {
         Ok(Ok(sizes)) => sizes,
-        _ => broker.topic_figures().into_iter().map(led_here).collect(),
+        _ => broker.topic_metrics().into_iter().map(led_here).collect(),
     };
     let mut largest = Vec::new();
     while largest.len() < LARGEST_TOPICS

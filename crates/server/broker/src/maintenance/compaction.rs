@@ -1,5 +1,6 @@
-//! Compacts topics with `cleanup.policy=compact`. At each interval, `schedule` finds the partitions that are due. Their new keys are
-//! learned, and then the shard rewrites their segments. The rules are in [`Rules`]. `erasure` removes what was deleted in other ways.
+//! Compacts topics with `cleanup.policy=compact`. At each interval, `schedule` finds the partitions that are due. This module maps the keys
+//! of their uncompacted records to their last offsets, and then the shard rewrites their segments by the [`Rules`]. `erasure` removes the
+//! bytes of records that were deleted in other ways.
 
 mod erasure;
 mod schedule;
@@ -18,37 +19,38 @@ use klamm_records::{Limits, batches, validate};
 use klamm_shard::{Ack, CompactionPlan, ReadError, Room, ShardState};
 use tokio::{sync::Mutex, task::JoinHandle};
 
-use self::schedule::{Due, Schedule};
+use self::schedule::{DueReason, Schedule};
 use crate::{Broker, PartitionShard};
 
-/// What a key takes in memory while its partition is compacted, in bytes, with the room that a table keeps free.
+/// The memory for one key in the offset map of a partition that is being compacted, including the hash table's spare capacity.
 const KEY_BYTES: usize = 48;
-/// Read at once to learn keys.
-const PIECE_BYTES: usize = 1 << 20;
-/// A round begins no further search for tombstones in a shard once it has read so many bytes for that.
-const SEARCH_BYTES_MAX: u64 = 256 << 20;
+/// The size of each read while the offset map is built.
+const READ_CHUNK_BYTES: usize = 1 << 20;
+/// Once a round has read this many bytes of a shard to search for expired tombstones, it starts no further search in that shard.
+const TOMBSTONE_SEARCH_BYTES_MAX: u64 = 256 << 20;
 
-/// The compacted partitions that this broker serves.
+/// The schedules of the compacted partitions that this broker serves, by shard.
 type Schedules = BTreeMap<ShardId, BTreeMap<PartitionId, Schedule>>;
 
-/// The tasks. Dropping this ends them.
+/// The background tasks for compaction and erasure. Dropping this handle aborts them.
 pub struct Compaction {
     broker: Arc<Broker>,
-    /// Locked for a whole round: two must not rewrite the same segments.
+    /// Locked for a whole round, because two rounds must not rewrite the same segments.
     schedules: Arc<Mutex<Schedules>>,
     keys_max: usize,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Compaction {
-    /// Starts the task. It rests for `interval` after each round, and uses `memory_bytes` for keys.
+    /// Starts the compaction task. It sleeps for `interval` between rounds, and uses at most `memory_bytes` for its offset maps.
     pub fn start(broker: Arc<Broker>, interval: Duration, memory_bytes: usize) -> Self {
         let (schedules, keys_max) = (Arc::default(), memory_bytes / KEY_BYTES);
-        let rounds = Arc::clone(&broker).compact_always(interval, Arc::clone(&schedules), keys_max);
+        let rounds = Arc::clone(&broker).compaction_loop(interval, Arc::clone(&schedules), keys_max);
         Self { broker, schedules, keys_max, tasks: vec![tokio::spawn(rounds)] }
     }
 
-    /// Runs a round over all compacted partitions, due or not, with their newest records. `min.compaction.lag.ms` still holds.
+    /// Compacts all partitions of compacted topics now, whether or not they are due. The journals are sealed first, so the newest records
+    /// are included. `min.compaction.lag.ms` still applies.
     pub async fn run_now(&self) {
         let mut schedules = self.schedules.lock().await;
         *schedules = self.broker.refresh_schedules(std::mem::take(&mut schedules));
@@ -63,14 +65,14 @@ impl Compaction {
                 if forked.contains(id) {
                     schedule.report_fork();
                 } else {
-                    due.push((Due::Lag(i64::MIN), schedule));
+                    due.push((DueReason::Lag(i64::MIN), schedule));
                 }
             }
             self.broker.compact_shard(&shard, due, self.keys_max).await;
         }
     }
 
-    /// Also removes the bytes of deleted records from the stores at this interval; never if it is zero.
+    /// Also starts the task that removes the bytes of deleted records from the stores at this interval. A zero interval disables it.
     pub fn erase_every(mut self, interval: Duration) -> Self {
         if !interval.is_zero() {
             self.tasks.push(tokio::spawn(erasure::run(Arc::clone(&self.broker), interval)));
@@ -86,8 +88,8 @@ impl Drop for Compaction {
 }
 
 impl Broker {
-    /// At most `keys_max` keys are in memory.
-    async fn compact_always(
+    /// Runs a compaction round after each `interval`, forever. The offset maps hold at most `keys_max` keys at a time.
+    async fn compaction_loop(
         self: Arc<Self>,
         interval: Duration,
         schedules: Arc<Mutex<Schedules>>,
@@ -117,20 +119,20 @@ impl Broker {
                 let view = self.local_shards.shard(partition.shard).and_then(|shard| shard.view.get(id));
                 let view = view.filter(|view| view.phase() == Phase::Serving && image.move_of(id).is_none());
                 let Some(view) = view else { continue };
-                let known = old.get_mut(&partition.shard).and_then(|partitions| partitions.remove(&id));
-                let schedule = Schedule::renew(known, view, Arc::clone(topic), log.clone().into_owned());
+                let previous = old.get_mut(&partition.shard).and_then(|partitions| partitions.remove(&id));
+                let schedule = Schedule::renew(previous, view, Arc::clone(topic), log.clone().into_owned());
                 new.entry(partition.shard).or_default().insert(id, schedule);
             }
         }
         new
     }
 
-    /// The partitions to compact now, the most urgent first. Seals the journal's active file if one of them needs that.
+    /// Returns the partitions to compact now, the most urgent first. Seals the journal's active file if one of them needs that.
     async fn due_for_compaction<'a>(
         &self,
         shard: &PartitionShard,
         partitions: &'a mut BTreeMap<PartitionId, Schedule>,
-    ) -> Vec<(Due, &'a mut Schedule)> {
+    ) -> Vec<(DueReason, &'a mut Schedule)> {
         let (now_ms, mut needs_roll) = (self.env.clock.steady_ms(), false);
         for schedule in partitions.values_mut() {
             schedule.observe(&shard.view, now_ms).await;
@@ -157,9 +159,9 @@ impl Broker {
         due
     }
 
-    async fn compact_shard(&self, shard: &PartitionShard, due: Vec<(Due, &mut Schedule)>, keys_max: usize) {
+    async fn compact_shard(&self, shard: &PartitionShard, due: Vec<(DueReason, &mut Schedule)>, keys_max: usize) {
         let state @ ShardState::Serving(_) = shard.shard.state() else { return };
-        // Tombstones and the minimum lag expire by the clock.
+        // Tombstone expiry and the minimum compaction lag depend on the clock, so skip the round while the clock is not trusted.
         if !self.env.clock.may_expire() {
             return;
         }
@@ -167,18 +169,18 @@ impl Broker {
         for (due, schedule) in due {
             let partition = schedule.view.id;
             let is_current = shard.view.get(partition).is_some_and(|view| Arc::ptr_eq(&view, &schedule.view));
-            if !is_current || keys >= keys_max || searched_bytes >= SEARCH_BYTES_MAX {
-                continue; // another round
+            if !is_current || keys >= keys_max || searched_bytes >= TOMBSTONE_SEARCH_BYTES_MAX {
+                continue; // left for a later round
             }
             let dirt = schedule.view.dirt();
-            searched_bytes += if due == Due::Tombstones { dirt.clean_bytes } else { 0 };
+            searched_bytes += if due == DueReason::Tombstones { dirt.clean_bytes } else { 0 };
             match self.plan_compaction(shard, schedule, due, keys_max - keys).await {
                 Ok(None) => {}
                 Ok(Some((rules, plan, _))) if plan.is_empty() && rules.until() <= dirt.compacted => {
                     schedule.horizon_ms = rules.next_horizon_ms();
                 }
-                Ok(Some((rules, plan, learned))) => {
-                    keys += learned;
+                Ok(Some((rules, plan, key_count))) => {
+                    keys += key_count;
                     plans.push((partition, plan));
                     planned.push((schedule, rules));
                 }
@@ -190,14 +192,14 @@ impl Broker {
         if plans.is_empty() {
             return;
         }
-        let (began, before) = (self.env.clock.monotonic(), shard.view.figures());
+        let (started, before) = (self.env.clock.monotonic(), shard.view.figures());
         let reached = self.rewrite_segments(shard, state, plans).await.unwrap_or_default();
         for (schedule, rules) in planned {
             let is_complete = reached.get(&schedule.view.id) == Some(&rules.until());
             schedule.horizon_ms = if is_complete { rules.next_horizon_ms() } else { i64::MIN };
         }
         if !reached.is_empty() {
-            let took_ms = (self.env.clock.monotonic() - began).as_millis() as u64;
+            let took_ms = (self.env.clock.monotonic() - started).as_millis() as u64;
             let rewritten_bytes = shard.view.figures().merged_bytes.saturating_sub(before.merged_bytes);
             tracing::info!(
                 partitions = reached.len(),
@@ -209,8 +211,8 @@ impl Broker {
         }
     }
 
-    /// Carries out plans that were made while the shard was in `state`. Records and returns up to where each partition is compacted.
-    /// None if the shard was loaded again or its store failed, which it logs.
+    /// Executes compaction plans that were created while the shard was in `state`. Records in the shard, and returns, the offset up to
+    /// which each partition is now compacted. Returns None if the shard was reloaded or its store failed; the shard logs such failures.
     async fn rewrite_segments(
         &self,
         shard: &PartitionShard,
@@ -220,20 +222,20 @@ impl Broker {
         if shard.shard.state() != state {
             return None;
         }
-        let walk = shard.view.compact(plans);
+        let rewrite = shard.view.compact(plans);
         shard.shard.settled().await.ok()?;
         let mut reached = tokio::select! { biased;
-            reached = walk => reached.ok()?,
+            reached = rewrite => reached.ok()?,
             () = shard.shard.ended() => return None,
         };
-        // Until a checkpoint names the new segments, a remote store keeps the old ones, and the next owner would use them.
+        // A remote store retains the old segments until a checkpoint refers to the new ones, and the next owner would use the old ones.
         if reached.is_empty() || (shard.shard.is_remote() && !shard.shard.checkpoint().await) {
             return None;
         }
         if shard.shard.state() != state {
             return None;
         }
-        // A partition that moves may have copies of what is gone here.
+        // If a partition is being moved, the target shard may still have copies of the records that were removed here.
         reached.retain(|(id, _)| self.local_shards.image.load().move_of(*id).is_none());
         let commands = reached.iter().map(|&(partition, until)| Command::Compacted { partition, until });
         let commands = commands.collect();
@@ -241,45 +243,46 @@ impl Broker {
         Some(reached.into_iter().collect())
     }
 
-    /// Learns the keys that are new in a partition, and returns their number, too. None if nothing can be compacted yet.
+    /// Builds the offset map of a partition's uncompacted records, and plans the rewrite. Returns the rules, the plan and the number of
+    /// keys in the map, or None if nothing can be compacted yet.
     async fn plan_compaction(
         &self,
         shard: &PartitionShard,
         schedule: &Schedule,
-        due: Due,
+        due: DueReason,
         keys_max: usize,
     ) -> Result<Option<(Arc<Rules>, CompactionPlan, usize)>, ReadError> {
         let (view, log) = (&schedule.view, &schedule.log);
         let damaged = |error: klamm_records::BatchError| ReadError::Storage(error.to_string());
-        // In this order: what ends meanwhile lies behind the end.
+        // Read the watermarks before the transactions: a transaction that ends between the two reads then lies beyond `end`.
         let marks = view.watermarks();
         let (dirt, transactions) = (view.dirt(), view.transactions());
         let end = dirt.sealed_end.min(marks.last_stable_offset);
         let now_ms = self.env.clock.steady_ms();
-        let young_ms = now_ms.saturating_sub(log.compaction_lag_min_ms);
-        let mut last = LastOffsets::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);
-        let mut at = dirt.compacted.max(marks.log_start);
-        // A pass for expired tombstones learns nothing: it would set new horizons, and each of them would cause another pass.
-        'reading: while at < end && due != Due::Tombstones {
-            let fetched = shard.view.read(view, at, Room { end, ..Room::from(PIECE_BYTES) }, true).await?;
+        let lag_cutoff_ms = now_ms.saturating_sub(log.compaction_lag_min_ms);
+        let mut offset_map = LastOffsets::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);
+        let mut offset = dirt.compacted.max(marks.log_start);
+        // A pass for expired tombstones reads no new keys. That would set new delete horizons, and each of them would cause another pass.
+        'reading: while offset < end && due != DueReason::Tombstones {
+            let fetched = shard.view.read(view, offset, Room { end, ..Room::from(READ_CHUNK_BYTES) }, true).await?;
             if fetched.bytes == 0 {
                 break;
             }
             let bytes = Bytes::from(fetched.pieces.concat());
             for batch in batches(&bytes) {
                 let batch = batch.and_then(|raw| validate(raw, &Limits::broker())).map_err(damaged)?;
-                let is_young = log.compaction_lag_min_ms > 0 && batch.header().max_timestamp > young_ms;
-                if is_young || !busy(|| last.add_batch(&batch, &transactions)).map_err(damaged)? {
+                let is_young = log.compaction_lag_min_ms > 0 && batch.header().max_timestamp > lag_cutoff_ms;
+                if is_young || !busy(|| offset_map.add_batch(&batch, &transactions)).map_err(damaged)? {
                     break 'reading;
                 }
-                at = batch.header().next_offset();
+                offset = batch.header().next_offset();
             }
         }
-        if at <= dirt.compacted && !schedule.has_expired_tombstones(now_ms) {
+        if offset <= dirt.compacted && !schedule.has_expired_tombstones(now_ms) {
             return Ok(None);
         }
-        let keys = last.keys();
-        let rules = Arc::new(Rules::new(last, &transactions, at, now_ms, log.delete_retention_ms));
+        let keys = offset_map.keys();
+        let rules = Arc::new(Rules::new(offset_map, &transactions, offset, now_ms, log.delete_retention_ms));
         let plan = shard.view.plan_compaction(view, Arc::clone(&rules)).await?;
         Ok(Some((rules, plan, keys)))
     }

@@ -1,6 +1,6 @@
-//! Applies `retention.ms` and `retention.bytes`. At each interval, one walk over this broker's partitions moves the
-//! log start offsets past the batches that may be deleted. [`Partitions::kept_from`] decides where a log should
-//! begin. The shard frees the space before it. Failures are logged and retried in the next round.
+//! Applies `retention.ms` and `retention.bytes`. At each interval, one pass over this broker's partitions advances their log start offsets
+//! past the batches that may be deleted. [`Partitions::kept_from`] computes the new log start offset, and the shard frees the space below
+//! it. Failures are logged and retried in the next round.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -12,28 +12,28 @@ use tokio::task::JoinHandle;
 
 use crate::{Broker, LogConfig, PartitionShard};
 
-/// Moves of one shard that are asked for together.
-const MOVES_MAX: usize = 128;
+/// The maximum number of `MoveLogStart` commands in one submission to a shard.
+const MOVES_PER_SUBMIT_MAX: usize = 128;
 
-/// While a disk is full, retention runs this often, whatever its interval.
+/// While a disk is full, retention runs this often, regardless of the configured interval.
 const FULL_DISK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The task. Dropping this ends it.
+/// The background task that applies retention. Dropping this handle aborts it.
 pub struct Retention(JoinHandle<()>);
 
 impl Retention {
-    /// Starts the task; its first walk comes after an interval.
+    /// Starts the retention task. Its first pass runs after one `interval`.
     pub fn start(broker: Arc<Broker>, interval: Duration) -> Self {
         Self(tokio::spawn(async move {
-            let mut left = interval;
+            let mut remaining = interval;
             loop {
-                let pause = left.min(FULL_DISK_INTERVAL);
-                tokio::time::sleep(pause).await;
-                left -= pause;
-                if left.is_zero() || broker.is_disk_full() {
-                    broker.retain().await;
+                let step = remaining.min(FULL_DISK_INTERVAL);
+                tokio::time::sleep(step).await;
+                remaining -= step;
+                if remaining.is_zero() || broker.is_disk_full() {
+                    broker.apply_retention().await;
                     broker.seal_deleted_if_full().await;
-                    left = interval;
+                    remaining = interval;
                 }
             }
         }))
@@ -46,20 +46,21 @@ impl Drop for Retention {
     }
 }
 
-/// The limits of a topic, if it has any. Without a time, only its size counts.
-fn keep(log: &LogConfig, now_ms: Option<i64>) -> Option<Keep> {
+/// Returns the retention limits of a topic, or None if retention deletes nothing from it. If `now_ms` is None, only the size limit applies.
+fn retention_limits(log: &LogConfig, now_ms: Option<i64>) -> Option<Keep> {
     let since_ms = now_ms.zip(log.retention_ms).map(|(now_ms, age)| now_ms.saturating_sub(age));
     let keep = Keep { since_ms, bytes: log.retention_bytes };
     (log.cleanup_delete && (since_ms.is_some() || keep.bytes.is_some())).then_some(keep)
 }
 
 impl Broker {
-    /// Whether a shard of this broker refuses records for lack of space.
+    /// Returns true if any shard of this broker rejects records because its disk is full.
     pub(crate) fn is_disk_full(&self) -> bool {
         self.local_shards.shards().values().any(|shard| shard.view.is_disk_full())
     }
 
-    /// A journal is sealed when it has grown, which it does not on a full disk. Only sealed records can be freed.
+    /// Seals the journals that hold deleted records on a full disk. Only sealed records can be freed, and a journal is normally sealed once
+    /// it has grown enough, which can't happen on a full disk.
     async fn seal_deleted_if_full(&self) {
         for (id, shard) in self.local_shards.shards().iter().filter(|(_, shard)| shard.view.is_disk_full()) {
             if !shard.view.seal_deleted(&shard.shard).await {
@@ -68,15 +69,16 @@ impl Broker {
         }
     }
 
-    /// Applies retention now, in one walk over all partitions.
+    /// Applies retention now, in one pass over all partitions.
     #[klamm_env::boxed]
-    pub async fn retain(&self) {
+    pub async fn apply_retention(&self) {
         let shards = self.local_shards.shards();
-        // Neighbouring partitions are in different shards.
-        let mut by_shard = BTreeMap::<ShardId, Moves<'_>>::new();
+        // Consecutive partitions of a topic are in different shards, so the commands are collected per shard.
+        let mut by_shard = BTreeMap::<ShardId, LogStartMoves<'_>>::new();
         let topics: Vec<Arc<Topic>> = self.local_shards.image.load().topics().cloned().collect();
         for topic in topics {
-            // Its log starts follow the source's, which keeps whole segments beyond their time.
+            // Skip mirrored topics. Their log start offsets follow the source cluster, which retains whole segments past their retention
+            // time.
             if self.require_writable(&topic).is_err() {
                 continue;
             }
@@ -85,19 +87,19 @@ impl Broker {
                 true => Some(clock.wall_ms()),
                 false => clock.may_expire().then(|| clock.steady_ms()),
             };
-            let Some(keep) = keep(&tunables.log.with(&topic.configs), now_ms) else { continue };
+            let Some(keep) = retention_limits(&tunables.log.with(&topic.configs), now_ms) else { continue };
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let Some(shard) = shards.get(&partition.shard) else { continue };
                 let id = PartitionId { topic: topic.id, index };
-                if let Some(to) = start_to_be(&shard.view, id, &keep).await {
-                    let moves = by_shard.entry(partition.shard).or_insert_with(|| Moves {
+                if let Some(to) = new_log_start(&shard.view, id, &keep).await {
+                    let moves = by_shard.entry(partition.shard).or_insert_with(|| LogStartMoves {
                         image: &self.local_shards.image,
                         shard,
                         commands: Vec::new(),
                     });
                     moves.add(&topic, Command::MoveLogStart { partition: id, to: Some(to) }).await;
                 }
-                // Very many partitions are looked at without keeping others waiting.
+                // Yield after each partition, so that a pass over very many partitions does not starve other tasks.
                 tokio::task::yield_now().await;
             }
         }
@@ -107,7 +109,7 @@ impl Broker {
         if !self.env.clock.may_expire() {
             return;
         }
-        // A partition that is written to forgets them by itself.
+        // Expire idle producers. This is needed only for idle partitions: a partition that receives writes expires them by itself.
         let expiration_ms = self.tunables().producer_expiration_ms;
         for (id, shard) in shards.iter() {
             let expired =
@@ -119,8 +121,8 @@ impl Broker {
     }
 }
 
-/// Where a log should begin, if not where it does.
-async fn start_to_be(partitions: &Partitions, id: PartitionId, keep: &Keep) -> Option<i64> {
+/// Returns the log start offset that retention requires for a partition, or None if its log start stays where it is.
+async fn new_log_start(partitions: &Partitions, id: PartitionId, keep: &Keep) -> Option<i64> {
     let view = partitions.get(id)?;
     match partitions.kept_from(&view, keep).await {
         Ok(to) => (to > view.watermarks().log_start).then_some(to),
@@ -131,17 +133,17 @@ async fn start_to_be(partitions: &Partitions, id: PartitionId, keep: &Keep) -> O
     }
 }
 
-/// Moves of one shard that were not asked for yet.
-struct Moves<'a> {
+/// The `MoveLogStart` commands for one shard that have not been submitted yet.
+struct LogStartMoves<'a> {
     image: &'a Image<Cluster>,
     shard: &'a PartitionShard,
-    /// Each with the topic whose configuration asks for it.
+    /// Each command, with the version of the topic whose configuration it was computed from.
     commands: Vec<(Arc<Topic>, Command)>,
 }
 
-impl Moves<'_> {
+impl LogStartMoves<'_> {
     async fn add(&mut self, topic: &Arc<Topic>, command: Command) {
-        if self.commands.len() >= MOVES_MAX {
+        if self.commands.len() >= MOVES_PER_SUBMIT_MAX {
             self.send().await;
         }
         self.commands.push((Arc::clone(topic), command));
@@ -149,9 +151,9 @@ impl Moves<'_> {
 
     async fn send(&mut self) {
         let image = self.image.load();
-        // A configuration that a client changed meanwhile may keep the records. The next round looks at them again.
-        let holds = |topic: &Topic| image.topic(topic.id).is_some_and(|now| now.configs == topic.configs);
-        let commands = self.commands.drain(..).filter(|(topic, _)| holds(topic));
+        // Skip topics whose configuration has changed since, because the new one may retain the records. The next round checks them again.
+        let is_unchanged = |topic: &Topic| image.topic(topic.id).is_some_and(|current| current.configs == topic.configs);
+        let commands = self.commands.drain(..).filter(|(topic, _)| is_unchanged(topic));
         let commands: Vec<_> = commands.map(|(_, command)| command).collect();
         if commands.is_empty() {
             return;
@@ -164,10 +166,10 @@ impl Moves<'_> {
                     "the disk has no space to say that old records go; trying again in the next round"
                 );
             }
-            // A partition that went meanwhile needs nothing.
-            Ok(_) => tracing::debug!(partitions, "old records went"),
+            // The replies need no further check: a partition that has been removed meanwhile needs no retention.
+            Ok(_) => tracing::debug!(partitions, "expired records deleted"),
             Err(error) => {
-                tracing::warn!(partitions, %error, "old records stay; trying again in the next round");
+                tracing::warn!(partitions, %error, "expired records can't be deleted; trying again in the next round");
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Checks the partitions on the brokers' own disks in the background, so that damage which nothing can repair shows in the cluster's
-//! health (`docs/adr/0053`). That includes their object tier. Other remote stores are left out, because they charge for reads.
+//! Verifies the partitions on the brokers' own disks in the background, so that unrepairable damage shows in the cluster's health
+//! (`docs/adr/0053`). The object tier of tiered partitions is included. Other remote stores are skipped, because they charge for reads.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,20 +10,20 @@ use tokio::{task::JoinHandle, time::sleep};
 
 use crate::Broker;
 
-/// The first pass comes this soon, or a broker that restarts within each interval would never scrub.
-const FIRST_PASS_MAX: Duration = Duration::from_secs(3600);
-/// A step counts as at least so many bytes, because each one costs a seek.
+/// The longest delay before the first pass. Without it, a broker that restarts more often than the interval would never scrub.
+const FIRST_PASS_DELAY_MAX: Duration = Duration::from_secs(3600);
+/// The throttle charges each scrub step at least this many bytes, because each step costs a seek.
 const STEP_BYTES_MIN: u64 = 64 << 10;
 
-/// The task. Dropping this ends it.
+/// The background task that scrubs partitions. Dropping this handle aborts it.
 pub struct Scrub(JoinHandle<()>);
 
 impl Scrub {
-    /// Starts the task. It pauses for `interval` between passes, and reads `rate` bytes a second.
+    /// Starts the scrub task. It sleeps for `interval` between passes, and reads at most `rate` bytes per second.
     pub fn start(broker: Arc<Broker>, interval: Duration, rate: u64) -> Self {
         Self(tokio::spawn(async move {
             let throttle = Throttle::new(Arc::clone(&broker.env.clock), rate);
-            sleep(interval.min(FIRST_PASS_MAX)).await;
+            sleep(interval.min(FIRST_PASS_DELAY_MAX)).await;
             loop {
                 let topics = Vec::from_iter(broker.local_shards.image.load().topics().cloned());
                 for topic in topics {
@@ -44,7 +44,7 @@ impl Drop for Scrub {
 }
 
 impl Broker {
-    /// Checks a partition up to its present end, for as long as this broker leads it.
+    /// Verifies a partition's records up to its current high watermark. Stops early if this broker no longer leads the partition.
     async fn scrub(&self, topic: &Arc<Topic>, index: i32, throttle: &Throttle) {
         let (mut offset, mut end) = (0, i64::MAX);
         while let Ok(located) = self.locate(Arc::clone(topic), index)
@@ -68,7 +68,7 @@ impl Broker {
                 tracing::error!(topic = %topic.name, partition = index, ?offsets, "the scrub found damaged records that it can't repair");
             }
             offset = step.next;
-            // A shard that moves away meanwhile must not stay in memory.
+            // Release the shard before the throttle sleeps, so that it does not stay in memory if it moves to another broker meanwhile.
             drop((located, view));
             throttle.pass(step.bytes.max(STEP_BYTES_MIN) as usize).await;
         }

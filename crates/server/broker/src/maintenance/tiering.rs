@@ -1,5 +1,5 @@
-//! The storage class `tiered` (KIP-405): brings complete segments to the object store, and has the brokers' disks forget what
-//! `local.retention.*` does not keep there.
+//! The storage class `tiered` (KIP-405): uploads complete segments to the object store, and evicts from the brokers' disks the segments
+//! that `local.retention.*` does not retain.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,17 +10,17 @@ use tokio::task::JoinHandle;
 
 use crate::Broker;
 
-/// The task. Dropping this ends it.
+/// The background task for tiered storage. Dropping this handle aborts it.
 pub struct Tiering(JoinHandle<()>);
 
 impl Tiering {
-    /// Starts the task; its first walk comes after an interval.
+    /// Starts the tiering task. Its first pass runs after one `interval`.
     pub fn start(broker: Arc<Broker>, interval: Duration) -> Self {
         Self(tokio::spawn(async move {
-            let lines = LogLimit::once_per_minute();
+            let log_limit = LogLimit::once_per_minute();
             loop {
                 tokio::time::sleep(interval).await;
-                broker.tier(&lines).await;
+                broker.tier_shards(&log_limit).await;
             }
         }))
     }
@@ -33,19 +33,19 @@ impl Drop for Tiering {
 }
 
 impl Broker {
-    /// One walk over all shards.
-    async fn tier(&self, lines: &LogLimit) {
+    /// Uploads and evicts the segments of all shards of this broker, once.
+    async fn tier_shards(&self, log_limit: &LogLimit) {
         let (image, now_ms) = (self.local_shards.image.load(), self.env.clock.steady_ms());
         let Some(cluster) = image.id() else { return };
-        // A topic that is gone keeps nothing.
-        let keep = |id: PartitionId| {
+        // The local retention limits of a partition. None if its topic was deleted, so that nothing of it is retained.
+        let local_retention = |id: PartitionId| {
             let log = self.tunables().log.with(&image.topic(id.topic)?.configs).into_owned();
             let since_ms = log.local_retention_ms.map(|age| now_ms.saturating_sub(age));
             Some(Keep { since_ms, bytes: log.local_retention_bytes })
         };
         for (id, shard) in self.local_shards.shards().iter() {
-            if let Err(error) = shard.view.tier(cluster, &keep).await
-                && lines.allows(self.env.clock.monotonic())
+            if let Err(error) = shard.view.tier(cluster, &local_retention).await
+                && log_limit.allows(self.env.clock.monotonic())
             {
                 tracing::warn!(shard = id.0, %error, "segments can't be copied to the object store; they stay on the disks");
             }

@@ -1,4 +1,4 @@
-//! Reads the ends of mirrored partitions that this broker leads, appends to them, and seals them.
+//! Operations on the mirrored partitions that this broker leads: reading their tails, appending to them, and sealing them.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -16,27 +16,27 @@ use klamm_shard::{Ack, PartitionView};
 use super::Host;
 use crate::{PartitionShard, observability::traffic::Direction};
 
-/// The end of a partition, from which a mirror goes on.
+/// The state of the end of a partition's log, from which a mirror resumes copying.
 #[derive(Debug, Clone)]
 pub struct Tail {
-    /// From its log start to its end.
+    /// The range from the log start offset to the end offset.
     pub offsets: Range<Offset>,
-    /// Its last batch, unless that was deleted.
+    /// The partition's last batch, or None if it was deleted.
     pub last: Option<ValidBatch>,
-    /// The producers whose aborted transactions lack their markers.
+    /// The producers with an aborted transaction whose marker has not been written yet.
     pub aborting: Vec<ProducerId>,
 }
 
-/// Why a partition was not read or changed.
+/// An error from reading or writing a mirrored partition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// It moved, ends elsewhere, or needed more reserved offsets. Look at its end again.
+    /// The partition has moved, has a different end offset, or needed more reserved offsets. The mirror must read its tail again.
     #[error("the partition has changed here")]
     Stale,
-    /// The store is full, or does not work.
+    /// The store is full or has failed.
     #[error("{0}")]
     Store(String),
-    /// It will never take this.
+    /// The partition rejects the write permanently, so a retry won't help.
     #[error("{0}")]
     Refused(&'static str),
 }
@@ -46,7 +46,7 @@ const NOT_MIRRORED: WriteError = WriteError::Refused(
 );
 
 impl Host {
-    /// A partition that this broker leads, and its shard.
+    /// Returns the shard and the view of a partition, or `Stale` if this broker does not lead it.
     fn locate(&self, id: PartitionId) -> Result<(ShardId, PartitionShard, Arc<PartitionView>), WriteError> {
         let topic = self.image().topic(id.topic).cloned().ok_or(WriteError::Stale)?;
         let located = self.0.locate(topic, id.index).map_err(|_| WriteError::Stale)?;
@@ -54,13 +54,13 @@ impl Host {
         Ok((located.shard_id, located.shard, view))
     }
 
-    /// The offsets of a partition, if this broker leads it.
+    /// Returns the range from a partition's log start offset to its high watermark, if this broker leads it.
     pub fn offsets(&self, id: PartitionId) -> Option<Range<Offset>> {
         let marks = self.locate(id).ok()?.2.watermarks();
         Some(marks.log_start..marks.high_watermark)
     }
 
-    /// The end of a partition that this broker leads.
+    /// Reads the tail of a partition that this broker leads.
     #[klamm_env::boxed]
     pub async fn tail(&self, id: PartitionId) -> Result<Tail, WriteError> {
         let (_, shard, view) = self.locate(id)?;
@@ -79,7 +79,8 @@ impl Host {
         Ok(Tail { offsets, last, aborting: transactions.all_open().map(|(producer, _)| producer).collect() })
     }
 
-    /// Takes the steps of several partitions. Returns once that is durable. The batches are parts of a frame of `frame_bytes`.
+    /// Applies the mirror steps of several partitions, waits until they are durable, and returns the first error of each partition that
+    /// failed. `frame_bytes` is the size of the frame that the batches are slices of, and which they pin in memory.
     #[klamm_env::boxed]
     pub async fn write(
         &self,
@@ -87,31 +88,31 @@ impl Host {
         frame_bytes: usize,
     ) -> BTreeMap<PartitionId, WriteError> {
         let mut errors = BTreeMap::new();
-        let mut by_shard = BTreeMap::<ShardId, (PartitionShard, Vec<Command>, Vec<Asked>)>::new();
+        let mut by_shard = BTreeMap::<ShardId, (PartitionShard, Vec<Command>, Vec<SubmittedStep>)>::new();
         for (partition, steps) in writes {
             let Ok((shard_id, shard, _)) = self.locate(partition) else {
                 errors.insert(partition, WriteError::Stale);
                 continue;
             };
             let new = || (shard, Vec::new(), Vec::new());
-            let (_, commands, asked) = by_shard.entry(shard_id).or_insert_with(new);
+            let (_, commands, submitted) = by_shard.entry(shard_id).or_insert_with(new);
             for step in steps {
-                asked.push(Asked::of(partition, &step));
+                submitted.push(SubmittedStep::of(partition, &step));
                 commands.push(Command::Mirror { partition, step });
             }
         }
         let pinned_bytes = frame_bytes / by_shard.len().max(1);
-        let submit = async |(shard, commands, asked): (PartitionShard, _, _)| {
-            (asked, shard.shard.submit_shared(commands, Ack::Durable, pinned_bytes).await)
+        let submit = async |(shard, commands, submitted): (PartitionShard, _, _)| {
+            (submitted, shard.shard.submit_shared(commands, Ack::Durable, pinned_bytes).await)
         };
-        for (asked, replies) in join_all(by_shard.into_values().map(submit)).await {
+        for (submitted, replies) in join_all(by_shard.into_values().map(submit)).await {
             let mut replies = replies.into_iter().flatten();
-            for Asked { partition, bytes, records } in asked {
-                // Only the first error counts: the later steps fail because of it.
+            for SubmittedStep { partition, bytes, records } in submitted {
+                // Only a partition's first error is reported, because its later steps fail as a consequence.
                 let (reply, Entry::Vacant(first)) = (replies.next(), errors.entry(partition)) else {
                     continue;
                 };
-                if let Err(error) = self.outcome(partition, reply).await {
+                if let Err(error) = self.check_reply(partition, reply).await {
                     first.insert(error);
                 } else if bytes > 0 {
                     self.0.traffic.count(partition.topic, Direction::In, bytes, records);
@@ -121,7 +122,7 @@ impl Host {
         errors
     }
 
-    /// Seals a partition that this broker leads. Returns where it ended before its open transactions were aborted.
+    /// Seals a partition that this broker leads, and aborts its open transactions. Returns its end offset before the abort markers.
     #[klamm_env::boxed]
     pub async fn seal(&self, partition: PartitionId) -> Result<Offset, WriteError> {
         let (shard, mut markers) = (self.locate(partition)?.1.shard, 0);
@@ -130,13 +131,13 @@ impl Host {
                 Some(Reply::Mirrored(Ok(mirrored))) if mirrored.is_sealed => {
                     return Ok(mirrored.end - markers);
                 }
-                reply => self.outcome(partition, reply).await?,
+                reply => self.check_reply(partition, reply).await?,
             }
             markers += 1;
         }
     }
 
-    async fn outcome(&self, partition: PartitionId, reply: Option<Reply>) -> Result<(), WriteError> {
+    async fn check_reply(&self, partition: PartitionId, reply: Option<Reply>) -> Result<(), WriteError> {
         match reply {
             Some(Reply::Mirrored(Ok(_))) => Ok(()),
             Some(Reply::Mirrored(Err(MirrorError::Unreserved))) => {
@@ -154,14 +155,14 @@ impl Host {
     }
 }
 
-/// What a command was about.
-struct Asked {
+/// The partition and the size of a submitted mirror step, retained until its reply arrives.
+struct SubmittedStep {
     partition: PartitionId,
     bytes: usize,
     records: i64,
 }
 
-impl Asked {
+impl SubmittedStep {
     fn of(partition: PartitionId, step: &MirrorStep) -> Self {
         match step {
             MirrorStep::Append { batch, .. } => {

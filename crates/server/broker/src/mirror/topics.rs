@@ -1,4 +1,4 @@
-//! The controller's changes of mirrors, and of the topics that they keep read-only.
+//! Operations that run on the controller: changes to mirrors, and to the read-only topics that they copy into.
 
 use klamm_cluster::{
     Command, ConfigChange, ConfigError, ConfigsChange, MirrorChange, MirrorPhase, MirroredTopic,
@@ -11,10 +11,10 @@ use klamm_shard::{Ack, ShardError};
 use super::Host;
 use crate::config::topic_configs;
 
-/// Commands that shard 0 is asked at once.
-const SUBMITTED_MAX: usize = 500;
+/// The maximum number of commands in one submission to shard 0.
+const COMMANDS_PER_SUBMIT_MAX: usize = 500;
 
-/// Why a mirror or one of its topics was not changed.
+/// An error from changing a mirror or one of its topics.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
     /// The topic can't be created. Holds the message that a Kafka client would get.
@@ -29,13 +29,13 @@ pub enum ChangeError {
     /// This broker is no longer the controller.
     #[error("the controller has changed")]
     NotController,
-    /// The metadata's store has no space.
+    /// The store of the cluster's metadata is full.
     #[error("the store of the cluster's metadata is full; make room")]
     MetadataFull,
-    /// A concurrent change came first.
+    /// A concurrent change to the mirror or its topic was applied first.
     #[error("the mirror or its topic changed meanwhile")]
     Conflict,
-    /// Shard 0 did not take the change.
+    /// Shard 0 did not accept the change.
     #[error(transparent)]
     Shard(#[from] ShardError),
 }
@@ -51,14 +51,14 @@ impl Host {
         self.0.authorizer.has_acls()
     }
 
-    /// The configuration of a topic that sets none.
+    /// Returns the effective configuration of a topic without overrides.
     pub fn default_configs(&self) -> Configs {
         let (none, tunables) = (Configs::new(), self.0.tunables());
         let rows = topic_configs::rows(&none, self.0.config.storage_class, &tunables);
         rows.filter_map(|row| Some((row.name.to_owned(), row.value?))).collect()
     }
 
-    /// Changes a mirror, and waits until the other brokers know.
+    /// Applies changes to a mirror, and waits until the other brokers have received them.
     #[klamm_env::boxed]
     pub async fn change(&self, mirror: &str, changes: Vec<MirrorChange>) -> Result<(), ChangeError> {
         self.submit(changes.into_iter().map(|change| Command::Mirror(mirror.to_owned(), change)).collect())
@@ -72,7 +72,7 @@ impl Host {
         free.map_err(|(_, message)| ChangeError::TopicRefused(message))
     }
 
-    /// Creates a read-only topic.
+    /// Creates a mirrored topic, which is read-only for clients.
     #[klamm_env::boxed]
     pub async fn create_topic(
         &self,
@@ -88,12 +88,12 @@ impl Host {
         self.0.create_topic(new).await.map_err(|(_, message)| ChangeError::TopicRefused(message))
     }
 
-    /// Gives a topic so many partitions in all.
+    /// Adds partitions to a topic until it has `total`.
     #[klamm_env::boxed]
     pub async fn grow_topic(&self, topic: TopicId, total: i32) -> Result<(), ChangeError> {
         match self.0.change(topic, Command::AddPartitions { topic, total, assigned: None }).await {
             Ok(Reply::PartitionsAdded(_)) => Ok(()),
-            Ok(other) => refusal(other),
+            Ok(other) => reply_to_result(other),
             Err(error) => Err(error.into()),
         }
     }
@@ -108,21 +108,21 @@ impl Host {
         self.submit(vec![Command::AlterConfigs { topic, change: ConfigsChange::Incremental(changes) }]).await
     }
 
-    /// Lets partitions in memory reach these ends. The others have no limit.
+    /// Reserves enough offsets for in-memory partitions to reach the given end offsets. Other partitions need no reservation.
     #[klamm_env::boxed]
     pub async fn reserve_offsets(&self, ends: Vec<(PartitionId, Offset)>) -> Result<(), ChangeError> {
         let image = self.image();
-        let short = ends
+        let insufficient = ends
             .into_iter()
-            .filter(|(id, end)| image.partition(*id).is_some_and(|at| at.reserved_end < *end));
+            .filter(|(id, end)| image.partition(*id).is_some_and(|partition_state| partition_state.reserved_end < *end));
         let reserve = |(partition, end): (PartitionId, Offset)| Command::ReserveOffsets {
             partition,
             end: end.saturating_add(OFFSETS_RESERVED),
         };
-        self.submit(short.map(reserve).collect()).await
+        self.submit(insufficient.map(reserve).collect()).await
     }
 
-    /// Trims the metadata's journal, which still has the settings that were replaced or removed.
+    /// Checkpoints shard 0, to trim from its journal the mirror settings that were replaced or removed. They may contain credentials.
     pub async fn erase_old_settings(&self, mirror: &str) {
         let is_erased = match self.0.local_shards.cluster() {
             Ok(cluster) => cluster.checkpoint().await,
@@ -142,16 +142,16 @@ impl Host {
         }
         let cluster = self.0.local_shards.cluster().map_err(|_| ChangeError::NotController)?;
         while !commands.is_empty() {
-            let some = commands.drain(..commands.len().min(SUBMITTED_MAX)).collect();
-            let replies = cluster.submit(some, Ack::Durable).await?;
-            replies.into_iter().try_for_each(refusal)?;
+            let chunk = commands.drain(..commands.len().min(COMMANDS_PER_SUBMIT_MAX)).collect();
+            let replies = cluster.submit(chunk, Ack::Durable).await?;
+            replies.into_iter().try_for_each(reply_to_result)?;
         }
         self.0.followers.have(cluster.durable()).await;
         Ok(())
     }
 }
 
-fn refusal(reply: Reply) -> Result<(), ChangeError> {
+fn reply_to_result(reply: Reply) -> Result<(), ChangeError> {
     match reply {
         Reply::Done | Reply::Mirrored(true) | Reply::Configured(Ok(())) => Ok(()),
         Reply::Configured(Err(ConfigError::Invalid(error))) => Err(ChangeError::InvalidConfigs(error)),

@@ -1,4 +1,4 @@
-//! The frames of the private API for mirrors. `klamm-mirror-api` describes them, and has the other side.
+//! The server side of the private API for mirrors. `klamm-mirror-api` documents the frames and has the client side.
 
 use bytes::Bytes;
 
@@ -11,13 +11,13 @@ use crate::{
     },
 };
 
-/// The API's key, far from Kafka's (the bytes `KI`), and its only version.
+/// The API's key and its only version. The key is the bytes `KI`, far outside the range of Kafka's keys.
 pub(crate) const API: (i16, i16) = (0x4b49, 0);
-/// ApiVersions names the API only to clients with this id.
+/// ApiVersions advertises this API only to clients with this client id.
 pub(crate) const CLIENT_ID: &str = "klamm-mirror";
 
-const MAY_NOT_READ: &str = "it takes the right DescribeConfigs on the cluster to see mirrors";
-const MAY_NOT_CHANGE: &str =
+const READ_DENIED_MESSAGE: &str = "it takes the right DescribeConfigs on the cluster to see mirrors";
+const CHANGE_DENIED_MESSAGE: &str =
     "it takes the right Alter on the cluster to start, verify, promote or stop a mirror";
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
@@ -36,30 +36,30 @@ fn handle(caller: private_api::Caller, request: Request) -> Option<Response> {
     Some(Box::pin(respond(caller, parse(&request.body)?)))
 }
 
-/// None if the body is empty.
+/// Parses a request body: a flag byte for read-only calls, and then the service's request. Returns None if the body is empty.
 fn parse(body: &Bytes) -> Option<Call> {
     let is_read_only = *body.first()? == 1;
     Some(Call { is_read_only, request: body.slice(1..) })
 }
 
-/// A failure, as the service writes it. The texts need no escapes.
-fn failure(kind: &str, message: &'static str) -> Vec<u8> {
+/// Encodes an error in the JSON format of the mirror service. `kind` and `message` must not need JSON escaping.
+fn error_body(kind: &str, message: &'static str) -> Vec<u8> {
     format!(r#"{{"Err":{{"kind":"{kind}","message":"{message}"}}}}"#).into_bytes()
 }
 
 async fn respond(caller: private_api::Caller, call: Call) -> Vec<Bytes> {
     let private_api::Caller { broker, principal, peer: from } = caller;
     let (operation, denial) = match call.is_read_only {
-        true => (Operation::DescribeConfigs, MAY_NOT_READ),
-        false => (Operation::Alter, MAY_NOT_CHANGE),
+        true => (Operation::DescribeConfigs, READ_DENIED_MESSAGE),
+        false => (Operation::Alter, CHANGE_DENIED_MESSAGE),
     };
-    // Whoever may start a mirror has to see how it goes.
+    // A principal that may start a mirror must also be able to see its progress, so Alter permits read-only calls too.
     let is_allowed = broker.may(&principal, from.ip(), Operation::Alter, Resource::Cluster)
         || broker.authorize(&principal, from, operation, Resource::Cluster);
     let body = match broker.mirror_service() {
-        _ if !is_allowed => failure("denied", denial),
-        _ if restoring::unfinished(&broker).is_some() => failure("conflict", "a restore is unfinished"),
-        None => failure("unavailable", "the broker starts or stops"),
+        _ if !is_allowed => error_body("denied", denial),
+        _ if restoring::unfinished(&broker).is_some() => error_body("conflict", "a restore is unfinished"),
+        None => error_body("unavailable", "the broker starts or stops"),
         Some(service) => {
             let caller = Caller { principal, address: from, may_change: !call.is_read_only };
             service.respond(caller, call.request).await

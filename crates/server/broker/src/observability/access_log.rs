@@ -1,4 +1,4 @@
-//! The audit lines of logins and denials. Clients can cause them at will, so repeats are counted.
+//! Audit events for logins and denied operations. Clients can trigger these at will, so repeated events are only counted.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -10,14 +10,14 @@ use crate::{
     observability::{audit_queue::report, repeats::Count},
 };
 
-/// Longer names, which clients choose, are cut.
+/// Client-chosen names are truncated to this many characters in audit events.
 const NAME_CHARS_MAX: usize = 255;
 
 /// The caller whose operation was denied.
 pub(crate) struct Requester<'a> {
     pub(crate) principal: &'a Principal,
     pub(crate) address: SocketAddr,
-    /// The client id and the API of a request in Kafka's protocol.
+    /// The request's client id and API, if it arrived by Kafka's protocol.
     pub(crate) request: Option<(&'a str, ApiKey)>,
 }
 
@@ -25,7 +25,7 @@ pub(super) fn cut(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
-/// A resource as `klamm acl` names it.
+/// Formats a resource in the syntax of `klamm acl`, such as `topic:orders`.
 pub(crate) fn resource_name(resource: Resource<'_>) -> String {
     let (kind, name) = match resource {
         Resource::Cluster => return "cluster".to_owned(),
@@ -40,7 +40,7 @@ pub(crate) fn resource_name(resource: Resource<'_>) -> String {
 }
 
 impl Broker {
-    /// [`Self::may`] for an operation that the principal attempts. A denial gets an audit line.
+    /// Checks, like [`Self::may`], whether the principal may perform an operation that it is attempting, and audits a denial.
     pub fn authorize(
         &self,
         principal: &Principal,
@@ -78,7 +78,7 @@ impl Broker {
         }
     }
 
-    /// A call of a backup or of a restore lacked a right, which `why` names.
+    /// Audits a backup or restore call that was denied. `why` names the missing permission.
     pub(crate) fn log_backup_denial(
         &self,
         principal: &Principal,
@@ -100,7 +100,7 @@ impl Broker {
         }
     }
 
-    /// A request to the schema registry lacked a right, which `why` names.
+    /// Audits a schema registry request that was denied. `why` names the missing permission.
     pub(crate) fn log_registry_denial(
         &self,
         principal: &Principal,
@@ -136,7 +136,7 @@ impl Broker {
         }
     }
 
-    /// `user` is who the client claimed to be, if it got so far.
+    /// Audits a failed login. `user` is the name that the client claimed, if the login got that far.
     pub(crate) fn log_failed_login(&self, user: Option<&str>, address: SocketAddr, why: &str) {
         let user = user.map(cut);
         let event = format!("failed login of {}: {}", user.unwrap_or("an unnamed user"), cut(why));
@@ -145,7 +145,7 @@ impl Broker {
         }
     }
 
-    /// Logs the counts of a window that is over.
+    /// Logs the counts of repeated and omitted audit events, if the current window has ended.
     pub(crate) fn log_repeats(&self, now: Duration) {
         let counts = self.audit_repeats.lock().expire(now);
         for count in counts {

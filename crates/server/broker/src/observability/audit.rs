@@ -1,5 +1,5 @@
-//! The audit log: one line for each successful change by a client, with who made it. Handlers call these functions
-//! once the change is durable. The public ones are for changes that no handler of Kafka's protocol sees as such.
+//! The audit log: one line for each successful change by a client, with the principal that made it. Handlers call these functions once the
+//! change is durable. The public functions are for changes that the handlers of Kafka's protocol don't see, or can't recognize.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ use crate::{
     request::context::Incoming,
 };
 
-/// Reports a change by a request: first the fields of the change, then those of the client.
+/// Audits a change made by a Kafka request. The line has the given fields, followed by the principal, client id, address and API.
 macro_rules! audit {
     ($incoming:ident, $change:literal, $($name:ident $(= $value:expr)?),+) => {
         report!(
@@ -39,87 +39,87 @@ macro_rules! audit {
     };
 }
 
-/// A topic was created. The API is Metadata if a client asked for a topic that was not there.
+/// Audits the creation of a topic. The logged API is Metadata if the topic was auto-created.
 pub(crate) fn topic_created(incoming: &Incoming, new: &NewTopic) {
-    let configs = changes(&BTreeMap::new(), &new.configs);
+    let configs = config_diff(&BTreeMap::new(), &new.configs);
     audit!(incoming, "topic created", topic = display(&new.name), partitions = new.partitions, configs);
 }
 
-/// A topic was created with the records of another.
+/// Audits the creation of a topic as a fork of `source`.
 pub(crate) fn topic_forked(incoming: &Incoming, source: &Topic, new: &NewTopic) {
     audit!(incoming, "topic forked", topic = display(&new.name), source = display(&source.name));
 }
 
-/// A topic and its records were deleted.
+/// Audits the deletion of a topic and its records.
 pub(crate) fn topic_deleted(incoming: &Incoming, topic: &Topic) {
     audit!(incoming, "topic deleted", topic = display(&topic.name), partitions = topic.partitions.len());
 }
 
-/// A topic has more partitions; `before` is the topic before the change.
+/// Audits the addition of partitions to a topic. `before` is the topic before the change.
 pub(crate) fn partitions_added(incoming: &Incoming, before: &Topic, partitions: i32) {
     let had = before.partitions.len();
     audit!(incoming, "partitions added", topic = display(&before.name), partitions, had);
 }
 
-/// Partitions of a topic go to other brokers, or stay after all.
+/// Audits the start or the cancellation of a reassignment of some of a topic's partitions.
 pub(crate) fn reassigned(incoming: &Incoming, topic: &Topic, partitions: usize) {
     audit!(incoming, "partitions reassigned", topic = display(&topic.name), partitions);
 }
 
-/// A topic has another configuration; `before` is the topic before the change.
+/// Audits a change of a topic's configuration. `before` is the topic before the change.
 pub(crate) fn configs_changed(incoming: &Incoming, before: &Topic) {
     let image = incoming.broker.local_shards.image.load();
-    let configs = image.topic(before.id).and_then(|topic| changes(&before.configs, &topic.configs));
+    let configs = image.topic(before.id).and_then(|topic| config_diff(&before.configs, &topic.configs));
     audit!(incoming, "topic configuration changed", topic = display(&before.name), configs);
 }
 
-/// Brokers have another configuration.
+/// Audits a change of the dynamic configuration of one broker or of all brokers.
 pub(crate) fn brokers_configured(incoming: &Incoming, owner: &ConfigOwner) {
     let configs = incoming.broker.local_shards.image.load().configs_of(owner);
     audit!(incoming, "broker configuration changed", of = debug(&owner), configs = debug(&configs));
 }
 
-/// A group has another configuration than `before`.
+/// Audits a change of a group's configuration. `before` is the configuration before the change.
 pub(crate) fn group_configured(incoming: &Incoming, group: &str, before: &BTreeMap<String, String>) {
     let after = incoming.broker.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
-    let configs = changes(before, &after);
+    let configs = config_diff(before, &after);
     audit!(incoming, "group configuration changed", group, configs);
 }
 
-/// A broker gives its shards to others, or takes some again.
+/// Audits that a broker starts or stops draining. A draining broker hands its shards over to other brokers.
 pub(crate) fn drain_changed(incoming: &Incoming, broker: BrokerId, drains: bool) {
     audit!(incoming, "broker drain changed", broker, drains);
 }
 
-/// The cluster forgot a broker.
+/// Audits the removal of a broker's registration from the cluster.
 pub(crate) fn broker_unregistered(incoming: &Incoming, broker: BrokerId) {
     audit!(incoming, "broker unregistered", broker);
 }
 
-/// Log levels change. Call it before the change, which may silence this log.
+/// Audits a change of log levels. Call this before applying the change, which may silence the audit log.
 pub(crate) fn log_levels_changed(incoming: &Incoming, changes: &[loggers::Change]) {
     let levels = changes.iter().map(|(logger, level)| format!("{logger}={}", level.unwrap_or("(default)")));
     let levels = levels.collect::<Vec<_>>().join(",");
     audit!(incoming, "log levels changed", levels);
 }
 
-/// A feature has another level.
+/// Audits a change of a feature's level.
 pub(crate) fn feature_changed(incoming: &Incoming, feature: &str, version: i16) {
     audit!(incoming, "feature changed", feature, version);
 }
 
-/// A partition has no records below `log_start` any more.
+/// Audits the deletion of a partition's records below `log_start`.
 pub(crate) fn records_deleted(incoming: &Incoming, topic: &str, partition: i32, log_start: i64) {
     audit!(incoming, "records deleted", topic, partition, log_start);
 }
 
-/// A transaction was ended in a partition without its coordinator.
+/// Audits a transaction marker that a client wrote to a partition directly, bypassing the transaction coordinator.
 pub(crate) fn marker_written(incoming: &Incoming, topic: &str, partition: i32, ending: Ending) {
     let Ending { producer_id, commit, .. } = ending;
     audit!(incoming, "transaction marker written", topic, partition, producer_id, commit);
 }
 
-/// The broker is to read its configuration and its certificates again.
+/// Audits a request that the broker reload its configuration and certificates.
 pub fn reload_requested(by: &Identity) {
     report!(
         by.audit,
@@ -131,11 +131,13 @@ pub fn reload_requested(by: &Identity) {
     );
 }
 
-/// Audits a commit by a non-member, which may be an offset reset, if it starts a series. `results` has a code for each partition.
+/// Audits an offset commit by a non-member of the group, which may be an offset reset. Only the first commit of a series is audited.
+/// `results` has the error code of each partition.
 pub(crate) fn outside_commit(incoming: &Incoming, group: &str, results: &[ErrorCode]) {
     let Incoming { broker, principal, peer, .. } = incoming;
     let partitions = results.iter().filter(|code| code.is_ok()).count();
-    // REST and gRPC audit their own resets, and the commits of a mirror are its ordinary work.
+    // Skip forwarded and in-process requests: REST and gRPC audit their own resets, and a mirror commits offsets as part of its normal
+    // work.
     if incoming.is_passed_on
         || partitions == 0
         || !incoming.outside_commits.starts_series(group, broker.env.clock.monotonic())
@@ -160,7 +162,7 @@ pub(crate) fn outside_commit(incoming: &Incoming, group: &str, results: &[ErrorC
     }
 }
 
-/// A group's offsets were set by REST or gRPC. `outside_commits` has the rule for Kafka's protocol.
+/// Audits a reset of a group's offsets through REST or gRPC. For resets through Kafka's protocol, see `outside_commits`.
 pub fn offsets_reset(by: &Identity, group: &str, partitions: usize) {
     report!(
         by.audit,
@@ -174,7 +176,7 @@ pub fn offsets_reset(by: &Identity, group: &str, partitions: usize) {
     );
 }
 
-/// A transaction was aborted by fencing its producer. In Kafka's protocol, that looks like the start of a new producer.
+/// Audits a transaction that was aborted by fencing its producer. The Kafka handlers can't tell that from the start of a new producer.
 pub fn transaction_aborted(by: &Identity, transactional_id: &str) {
     report!(
         by.audit,
@@ -187,7 +189,7 @@ pub fn transaction_aborted(by: &Identity, transactional_id: &str) {
     );
 }
 
-/// A role has gained or lost a member, or was deleted.
+/// Audits that a role gained or lost a member, or was deleted.
 pub(crate) fn role_changed(
     broker: &Broker,
     principal: &Principal,
@@ -209,7 +211,7 @@ pub(crate) fn role_changed(
     );
 }
 
-/// A user has ended a console session.
+/// Audits a user's logout from the console.
 pub(crate) fn logged_out(broker: &Broker, principal: &Principal, address: SocketAddr) {
     report!(
         broker.audit,
@@ -221,7 +223,7 @@ pub(crate) fn logged_out(broker: &Broker, principal: &Principal, address: Socket
     );
 }
 
-/// A table or a view of SQL was created, replaced, dropped, paused or resumed.
+/// Audits that a SQL table or view was created, replaced, dropped, paused or resumed.
 pub fn catalog_changed(
     broker: &Broker,
     principal: &Principal,
@@ -243,7 +245,7 @@ pub fn catalog_changed(
     );
 }
 
-/// A mirror was started, promoted or stopped.
+/// Audits that a mirror was started, promoted or stopped.
 pub(crate) fn mirror_changed(
     broker: &Broker,
     principal: &Principal,
@@ -265,7 +267,7 @@ pub(crate) fn mirror_changed(
     );
 }
 
-/// A step of a backup or of a restore was taken.
+/// Audits a step of a backup or of a restore.
 pub(crate) fn backup_step(
     broker: &Broker,
     principal: &Principal,
@@ -285,7 +287,7 @@ pub(crate) fn backup_step(
     );
 }
 
-/// A schema was registered or deleted, or a setting of the schema registry changed.
+/// Audits the registration or deletion of a schema, or a change of a schema registry setting.
 pub(crate) fn registry_changed(
     broker: &Broker,
     principal: &Principal,
@@ -307,32 +309,32 @@ pub(crate) fn registry_changed(
     );
 }
 
-/// A group and its offsets were deleted.
+/// Audits the deletion of a group and its offsets.
 pub(crate) fn group_deleted(incoming: &Incoming, group: &str) {
     audit!(incoming, "group deleted", group);
 }
 
-/// Offsets of a group were deleted.
+/// Audits the deletion of some of a group's committed offsets.
 pub(crate) fn offsets_deleted(incoming: &Incoming, group: &str, partitions: usize) {
     audit!(incoming, "committed offsets deleted", group, partitions);
 }
 
-/// The start offsets of a share group were set.
+/// Audits a reset of a share group's start offsets.
 pub(crate) fn share_offsets_reset(incoming: &Incoming, group: &str, partitions: usize) {
     audit!(incoming, "share group offsets reset", group, partitions);
 }
 
-/// A share group's offsets in some topics were deleted.
+/// Audits the deletion of a share group's offsets in some topics.
 pub(crate) fn share_offsets_deleted(incoming: &Incoming, group: &str, topics: usize) {
     audit!(incoming, "share group offsets deleted", group, topics);
 }
 
-/// A delegation token was made, renewed, or is about to end.
+/// Audits that a delegation token was created, renewed, or set to expire.
 pub(crate) fn token_changed(incoming: &Incoming, change: &str, token: &DelegationToken) {
     audit!(incoming, "delegation token changed", change, token = &token.id, owner = &token.owner);
 }
 
-/// A rule was added or removed.
+/// Audits the creation or deletion of an ACL.
 pub(crate) fn acl_changed(incoming: &Incoming, change: &str, acl: &Acl) {
     let Acl { name, principal: of, host, .. } = acl;
     let (permission, operation) = (acl.permission.name(), acl.operation.name());
@@ -351,17 +353,17 @@ pub(crate) fn acl_changed(incoming: &Incoming, change: &str, acl: &Acl) {
     );
 }
 
-/// A user has no password any more.
+/// Audits the deletion of a user, which happens when its last password is deleted.
 pub(crate) fn user_deleted(incoming: &Incoming, user: &str) {
     audit!(incoming, "user deleted", user);
 }
 
-/// A user's password for some mechanism was set or deleted.
+/// Audits that a user's password for one SCRAM mechanism was set or deleted.
 pub(crate) fn password_changed(incoming: &Incoming, user: &str) {
     audit!(incoming, "password changed", user);
 }
 
-/// Clients may do more or less.
+/// Audits a change of the client quotas of one entity.
 pub(crate) fn quotas_changed(incoming: &Incoming, entry: &RequestEntryData<'_>) {
     let part = |part: &RequestEntityData<'_>| {
         format!("{}={}", part.entity_type, part.entity_name.as_deref().unwrap_or("(default)"))
@@ -375,8 +377,8 @@ pub(crate) fn quotas_changed(incoming: &Incoming, entry: &RequestEntryData<'_>) 
     audit!(incoming, "quotas changed", of, quotas);
 }
 
-/// What differs, as in `retention.ms=1000, cleanup.policy=(default)`; None if nothing does.
-fn changes(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> Option<String> {
+/// Formats the differences between two configurations, as in `retention.ms=1000, cleanup.policy=(default)`. Returns None if they are equal.
+fn config_diff(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> Option<String> {
     let set = after.iter().filter(|(name, value)| before.get(*name) != Some(value));
     let unset = before.keys().filter(|name| !after.contains_key(*name));
     let set = set.map(|(name, value)| format!("{name}={value}"));
@@ -386,12 +388,12 @@ fn changes(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) 
 
 #[cfg(test)]
 #[test]
-fn changes_are_told() {
+fn config_diff_lists_set_and_removed_keys() {
     let configs = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     };
     let before = configs(&[("a", "1"), ("b", "2"), ("c", "3")]);
     let after = configs(&[("a", "1"), ("b", "4"), ("d", "5")]);
-    assert_eq!(changes(&before, &after).as_deref(), Some("b=4, d=5, c=(default)"));
-    assert_eq!(changes(&after, &after), None);
+    assert_eq!(config_diff(&before, &after).as_deref(), Some("b=4, d=5, c=(default)"));
+    assert_eq!(config_diff(&after, &after), None);
 }

@@ -1,6 +1,7 @@
-//! The audit events that wait for the audit topic, and the macro that reports an event to both the log and that queue.
+//! The queue of audit events that wait to be written to the audit topic, and the macro that reports an event to both the log and that
+//! queue.
 //!
-//! Contract: reporting never blocks a request. Events that do not fit are counted, and are still in the log.
+//! Contract: reporting never blocks a request. If the queue is full, the event is dropped and counted, but it still appears in the log.
 
 use std::{
     collections::VecDeque,
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::ocsf::Event;
 
-/// The target of all audit lines. Users name it in `klamm.log`.
+/// The `tracing` target of all audit lines. Users refer to it in `klamm.log` filters.
 pub(super) const TARGET: &str = "klamm_broker::audit";
 const QUEUE_BYTES_MAX: usize = 8 << 20;
 
@@ -40,20 +41,20 @@ macro_rules! report {
 }
 pub(super) use report;
 
-/// The events of one broker.
+/// One broker's audit events that have not been written to the audit topic yet.
 pub(crate) struct AuditQueue {
     broker: BrokerId,
     clock: Arc<dyn Clock>,
     started_ms: i64,
     topic: OnceLock<TopicName>,
     state: Mutex<State>,
-    /// Whether events wait. It changes only under the lock of `state`.
+    /// True while the queue is not empty. It is updated only under the lock of `state`.
     has_events: watch::Sender<bool>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The time of each event, and its JSON.
+    /// The timestamp in milliseconds and the OCSF JSON of each event.
     events: VecDeque<(i64, Bytes)>,
     bytes: usize,
     sequence: u64,
@@ -67,7 +68,7 @@ impl AuditQueue {
         Self { broker, clock, started_ms, topic: OnceLock::new(), state: Mutex::default(), has_events }
     }
 
-    /// The audit topic. Without one, nothing is queued.
+    /// Returns the name of the audit topic. If none is configured, no events are queued.
     pub(crate) fn topic(&self) -> Option<&TopicName> {
         self.topic.get()
     }
@@ -94,7 +95,7 @@ impl AuditQueue {
         self.has_events.send_replace(true);
     }
 
-    /// The oldest events, up to the one that reaches `bytes_max`. They stay queued until [`Self::remove`].
+    /// Returns the oldest events, up to and including the one that reaches `bytes_max`. They stay queued until [`Self::remove`].
     pub(super) fn oldest(&self, bytes_max: usize) -> Vec<(i64, Bytes)> {
         let mut bytes = 0;
         let fits = |(_, json): &&(i64, Bytes)| {
@@ -104,7 +105,7 @@ impl AuditQueue {
         self.state.lock().events.iter().take_while(fits).cloned().collect()
     }
 
-    /// Removes the oldest events. Returns how many events were dropped since the last call.
+    /// Removes the `count` oldest events. Returns the number of events that were dropped since the last call because the queue was full.
     pub(super) fn remove(&self, count: usize) -> u64 {
         let mut state = self.state.lock();
         let freed: usize = state.events.drain(..count).map(|(_, json)| json.len()).sum();
@@ -113,7 +114,7 @@ impl AuditQueue {
         mem::take(&mut state.dropped)
     }
 
-    /// Waits until the queue has events, or until it has none.
+    /// Waits until the queue is non-empty if `has_events` is true, and until it is empty otherwise.
     pub(super) async fn wait_until(&self, has_events: bool) {
         let _ = self.has_events.subscribe().wait_for(|now| *now == has_events).await;
     }
@@ -121,7 +122,7 @@ impl AuditQueue {
 
 #[cfg(test)]
 #[test]
-fn full_queue_counts_what_it_drops() {
+fn full_queue_counts_dropped_events() {
     let queue = AuditQueue::new(1, klamm_env::Env::os().clock);
     let fields = [("why".to_owned(), "x".repeat(QUEUE_BYTES_MAX / 4).into())].into_iter().collect();
     let event = Event { kind: super::ocsf::Kind::Change, message: "changed", fields };

@@ -20,12 +20,12 @@ use crate::{Broker, cluster::topics::TopicError, offsets_topic};
 
 const BATCH_BYTES: usize = 256 << 10;
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
-/// Failures are logged after so many in a row, since leaders change and the topic takes a moment to appear.
+/// A warning is logged only after this many consecutive failures, because leaders change and a new topic takes a moment to appear.
 const FAILURES_BEFORE_WARNING: u32 = 20;
 /// The retention of a new audit topic: 90 days.
 const RETENTION_MS: i64 = 90 * 24 * 60 * 60 * 1000;
 
-/// The reason why events did not reach the audit topic.
+/// An error from writing audit events to the audit topic.
 #[derive(Debug, thiserror::Error)]
 enum WriteError {
     #[error("the controller has not created the topic; set audit.topic on all brokers")]
@@ -33,17 +33,17 @@ enum WriteError {
     #[error("Kafka reserves that name; choose another audit.topic")]
     ReservedName,
     /// The topic can't be created, or is read-only.
-    #[error("{why} ({})", .code.name())]
-    Refused { code: ErrorCode, why: String },
+    #[error("{reason} ({})", .code.name())]
+    Refused { code: ErrorCode, reason: String },
     #[error(transparent)]
     Batch(#[from] BatchError),
-    #[error("the append got {0}")]
+    #[error("the append failed with {0}")]
     Append(ErrorCode),
 }
 
 impl From<TopicError> for WriteError {
-    fn from((code, why): TopicError) -> Self {
-        Self::Refused { code, why }
+    fn from((code, reason): TopicError) -> Self {
+        Self::Refused { code, reason }
     }
 }
 
@@ -53,13 +53,13 @@ impl Broker {
         self.audit.topic().map(TopicName::as_str)
     }
 
-    /// Queues audit events for this topic from now on. The returned task writes them.
+    /// Starts queueing audit events for the topic `name`. Returns the future that writes them, which the caller must spawn.
     pub fn start_audit_topic(self: &Arc<Self>, name: TopicName) -> impl Future<Output = ()> + use<> {
         self.audit.set_topic(name.clone());
         Box::pin(Arc::clone(self).write_audit_events(name))
     }
 
-    /// Queues the event of an operator's request for a change of the cluster. The store that received the request has logged it.
+    /// Queues the audit event for an operator's request to change the cluster. The store that received the request has already logged it.
     pub fn queue_cluster_change(&self, change: &str, broker: Option<BrokerId>, address: &str, time_ms: i64) {
         let mut fields = Map::new();
         fields.insert("change".to_owned(), change.into());
@@ -105,7 +105,7 @@ impl Broker {
         let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(WriteError::Append)?;
         self.require_writable(&topic)?;
         let events = self.audit.oldest(BATCH_BYTES);
-        let batch = batch_of(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()))?;
+        let batch = build_batch(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()))?;
         let partition = PartitionId { topic: topic.id, index: 0 };
         self.append_own(partition, batch).await.map_err(WriteError::Append)?;
         let count = self.audit.remove(events.len());
@@ -133,7 +133,7 @@ impl Broker {
     }
 }
 
-fn batch_of(events: &[(i64, Bytes)]) -> Result<Bytes, BatchError> {
+fn build_batch(events: &[(i64, Bytes)]) -> Result<Bytes, BatchError> {
     let mut batch = BatchBuilder::new(Compression::default());
     for (time_ms, json) in events {
         batch.push(*time_ms, None, Some(json), &[]);

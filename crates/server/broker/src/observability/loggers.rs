@@ -1,4 +1,4 @@
-//! How much each part of the broker logs. Clients change it while the broker runs (KIP-412); a restart forgets that.
+//! The log level of each of the broker's loggers. Clients can change levels at run time (KIP-412); the changes are lost on restart.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 
 use crate::config::entries::{ConfigType, Refusal, Row, SOURCE_LOGGER};
 
-/// The name of what holds for all parts that have no level of their own.
+/// The name of the root logger, whose level applies to all loggers without a level of their own.
 const ROOT: &str = "root";
 
-/// The parts of the broker.
-const PARTS: [&str; 17] = [
+/// The loggers that clients can configure. Each is the `tracing` target of a crate.
+const LOGGER_NAMES: [&str; 17] = [
     "klamm",
     "klamm_broker",
     "klamm_client",
@@ -32,7 +32,7 @@ const PARTS: [&str; 17] = [
     "klamm_store_tikv",
 ];
 
-/// Kafka's names of levels, and ours.
+/// Maps Kafka's log level names to those of `tracing`.
 const LEVELS: [(&str, &str); 6] = [
     ("TRACE", "trace"),
     ("DEBUG", "debug"),
@@ -42,52 +42,52 @@ const LEVELS: [(&str, &str); 6] = [
     ("FATAL", "error"),
 ];
 
-/// The levels that clients changed.
+/// The broker's log levels: the configured filter, and the overrides that clients have set at run time.
 pub struct Loggers {
-    /// What is configured (`klamm.log`).
+    /// The filter from the configuration key `klamm.log`.
     configured: Mutex<String>,
     changed: Mutex<BTreeMap<&'static str, &'static str>>,
     filter: watch::Sender<String>,
 }
 
-/// A change: a part, and its level; None for that of the root.
+/// A logger's name and its new level. None removes the logger's override.
 pub(crate) type Change = (&'static str, Option<&'static str>);
 
-fn level_in(filter: &str, part: &str) -> Option<String> {
+fn level_in(filter: &str, logger: &str) -> Option<String> {
     let directives = filter.split(',').map(str::trim);
-    let mut of_part = directives.filter_map(|directive| match directive.split_once('=') {
-        Some((name, level)) => (name == part).then_some(level),
-        None => (part == ROOT).then_some(directive),
+    let mut levels = directives.filter_map(|directive| match directive.split_once('=') {
+        Some((name, level)) => (name == logger).then_some(level),
+        None => (logger == ROOT).then_some(directive),
     });
-    of_part.next_back().map(str::to_ascii_uppercase)
+    levels.next_back().map(str::to_ascii_uppercase)
 }
 
-/// What a client asks for.
+/// Validates a client's request to set a logger's level, or to remove its override if `level` is None.
 ///
 /// # Errors
-/// If there is no such part, or no such level.
+/// If the logger or the level is unknown, or the request removes the level of the root logger.
 pub(crate) fn change(name: &str, level: Option<&str>) -> Result<Change, Refusal> {
-    let part = PARTS.into_iter().chain([ROOT]).find(|part| *part == name);
-    let part = part.ok_or_else(|| {
+    let logger = LOGGER_NAMES.into_iter().chain([ROOT]).find(|logger| *logger == name);
+    let logger = logger.ok_or_else(|| {
         (ErrorCode::INVALID_CONFIG, format!("Logger {} does not exist!", name.escape_debug()))
     })?;
     let Some(level) = level else {
-        let why = "Removing the log level of the root logger is not allowed";
-        return if part == ROOT {
-            Err((ErrorCode::INVALID_REQUEST, why.to_owned()))
+        let message = "Removing the log level of the root logger is not allowed";
+        return if logger == ROOT {
+            Err((ErrorCode::INVALID_REQUEST, message.to_owned()))
         } else {
-            Ok((part, None))
+            Ok((logger, None))
         };
     };
     let known = LEVELS.into_iter().find(|(kafka, _)| *kafka == level);
-    let why = || {
+    let message = || {
         format!(
-            "Cannot set the log level of {part} to {} as it is not a supported log level. Valid log levels are DEBUG, ERROR, FATAL, \
+            "Cannot set the log level of {logger} to {} as it is not a supported log level. Valid log levels are DEBUG, ERROR, FATAL, \
              INFO, TRACE, WARN",
             level.escape_debug()
         )
     };
-    known.map(|(_, own)| (part, Some(own))).ok_or_else(|| (ErrorCode::INVALID_CONFIG, why()))
+    known.map(|(_, own)| (logger, Some(own))).ok_or_else(|| (ErrorCode::INVALID_CONFIG, message()))
 }
 
 impl Default for Loggers {
@@ -98,12 +98,12 @@ impl Default for Loggers {
 }
 
 impl Loggers {
-    /// What is logged now, as `klamm.log` says it. Changes are seen by the receiver.
+    /// Returns a receiver of the effective log filter, in the syntax of `klamm.log`. The receiver is notified of each change.
     pub fn filter(&self) -> watch::Receiver<String> {
         self.filter.subscribe()
     }
 
-    /// `klamm.log` has this value.
+    /// Sets the configured filter, which is the value of `klamm.log`. The clients' overrides still apply on top of it.
     pub fn configure(&self, filter: &str) {
         filter.clone_into(&mut self.configured.lock());
         self.tell();
@@ -112,10 +112,10 @@ impl Loggers {
     pub(crate) fn change(&self, changes: Vec<Change>) {
         {
             let mut changed = self.changed.lock();
-            for (part, level) in changes {
+            for (logger, level) in changes {
                 match level {
-                    Some(level) => drop(changed.insert(part, level)),
-                    None => drop(changed.remove(part)),
+                    Some(level) => drop(changed.insert(logger, level)),
+                    None => drop(changed.remove(logger)),
                 }
             }
         }
@@ -124,18 +124,18 @@ impl Loggers {
 
     fn tell(&self) {
         let mut filter = self.configured.lock().clone();
-        for (part, level) in &*self.changed.lock() {
-            let directive = if *part == ROOT { (*level).to_owned() } else { format!("{part}={level}") };
+        for (logger, level) in &*self.changed.lock() {
+            let directive = if *logger == ROOT { (*level).to_owned() } else { format!("{logger}={level}") };
             filter = format!("{filter},{directive}");
         }
-        self.filter.send_if_modified(|known| {
-            let is_new = *known != filter;
-            *known = filter;
+        self.filter.send_if_modified(|current| {
+            let is_new = *current != filter;
+            *current = filter;
             is_new
         });
     }
 
-    /// Each part and its level.
+    /// Returns each logger and its effective level, as rows for DescribeConfigs.
     pub(crate) fn rows(&self) -> Vec<Row> {
         let filter = self.filter.borrow().clone();
         let root = level_in(&filter, ROOT).unwrap_or_else(|| "INFO".to_owned());
@@ -149,13 +149,13 @@ impl Loggers {
             kind: ConfigType::Unknown,
             doc: "",
         };
-        PARTS.into_iter().chain([ROOT]).map(row).collect()
+        LOGGER_NAMES.into_iter().chain([ROOT]).map(row).collect()
     }
 }
 
 #[cfg(test)]
 #[test]
-fn levels_are_laid_over_the_configuration() {
+fn runtime_levels_override_the_configured_filter() {
     let loggers = Loggers::default();
     loggers.configure("warn,klamm_net=debug");
     let levels = |loggers: &Loggers| {

@@ -1,5 +1,4 @@
-//! Figures about a broker, for those who watch it. Requests are counted as they are answered; everything else is looked up when
-//! somebody asks.
+//! A broker's metrics for monitoring. Requests are counted as they complete; all other metrics are computed on demand.
 
 use std::{
     sync::{
@@ -17,84 +16,84 @@ use klamm_shard::{Progress, ShardState};
 
 use crate::{Broker, request::apis::served};
 
-/// Counts of the requests of an API.
+/// The error count and the latency histogram of one API.
 #[derive(Debug, Default)]
-struct OfApi {
+struct ApiCounters {
     errors: AtomicU64,
-    times: LatencyHistogram,
+    latency: LatencyHistogram,
 }
 
-/// Counts of all requests.
-pub(crate) struct Requests(Vec<OfApi>);
+/// The request counters of each served API, in the order of `served()`.
+pub(crate) struct Requests(Vec<ApiCounters>);
 
-/// The requests of an API since the broker started.
+/// The metrics of one API's requests since the broker started.
 #[derive(Debug, Clone)]
-pub struct RequestFigures {
-    /// The API.
+pub struct RequestMetrics {
+    /// The Kafka API that the requests belong to.
     pub api: ApiKey,
-    /// How many were answered with an error.
+    /// The number of requests whose response had an error.
     pub errors: u64,
-    /// How long they took, without waiting for records or for other members.
-    pub times: Counted,
+    /// The histogram of request latencies, excluding time spent waiting for records or for other group members.
+    pub latency: Counted,
 }
 
 impl Requests {
     pub(crate) fn new() -> Self {
-        Self(served().iter().map(|_| OfApi::default()).collect())
+        Self(served().iter().map(|_| ApiCounters::default()).collect())
     }
 
     pub(crate) fn count(&self, api: ApiKey, took: Duration, is_error: bool) {
-        let Ok(at) = served().binary_search_by_key(&api.key(), |served| served.key.key()) else { return };
-        let of_api = &self.0[at];
-        of_api.times.count(took);
-        of_api.errors.fetch_add(is_error.into(), Relaxed);
+        let Ok(index) = served().binary_search_by_key(&api.key(), |served| served.key.key()) else { return };
+        let counters = &self.0[index];
+        counters.latency.count(took);
+        counters.errors.fetch_add(is_error.into(), Relaxed);
     }
 }
 
-/// A partition that this broker leads.
+/// The metrics of a partition that this broker leads.
 #[derive(Debug, Clone)]
-pub struct PartitionFigures {
-    /// Its index.
+pub struct PartitionMetrics {
+    /// The partition's index in its topic.
     pub index: i32,
-    /// This broker.
+    /// The partition's leader, which is always this broker.
     pub leader: BrokerId,
-    /// Its first offset.
-    pub begin: i64,
-    /// The offset after its last record.
-    pub end: i64,
-    /// The last stable offset: readers of committed records get nothing from here on.
-    pub stable: i64,
-    /// What it takes in its store.
+    /// The log start offset.
+    pub log_start: i64,
+    /// The high watermark, which is the offset after the last record.
+    pub high_watermark: i64,
+    /// The last stable offset. `read_committed` consumers get no records at or above it.
+    pub last_stable_offset: i64,
+    /// The partition's size in its store.
     pub bytes: u64,
-    /// How many brokers have a copy or can lead it.
+    /// The number of brokers that hold a replica of the partition or can lead it.
     pub replicas: usize,
-    /// How many of them have all that was acknowledged.
+    /// The number of replicas that have all acknowledged records.
     pub in_sync: usize,
 }
 
-/// A topic.
+/// The metrics of a topic.
 #[derive(Debug, Clone)]
-pub struct TopicFigures {
-    /// Its name.
+pub struct TopicMetrics {
+    /// The topic's name.
     pub name: String,
-    /// How many partitions it has.
+    /// The topic's total number of partitions, on all brokers.
     pub partition_count: usize,
-    /// Those that this broker leads.
-    pub partitions: Vec<PartitionFigures>,
+    /// The metrics of the partitions that this broker leads.
+    pub partitions: Vec<PartitionMetrics>,
 }
 
-/// A classic group or a consumer group that this broker coordinates.
+/// The metrics of a classic group or a consumer group that this broker coordinates.
 #[derive(Debug, Clone)]
-pub struct GroupFigures {
-    /// Its name.
+pub struct GroupMetrics {
+    /// The group id.
     pub name: String,
-    /// Its type, as ListGroups names it.
+    /// The group's type, as ListGroups reports it.
     pub group_type: &'static str,
-    /// Its state, likewise. That of a classic group is the result of its last completed rebalance.
+    /// The group's state, as ListGroups names it. For a classic group, this is the result of its last completed rebalance.
     pub state: &'static str,
-    /// How many members it has.
+    /// The number of members in the group.
     pub members: usize,
-    /// Topic, partition, committed offset, and by how much the partition's end is above it, if this broker leads the partition.
+    /// The topic, partition, offset and lag of each committed offset. The lag is None unless this broker leads the partition.
     pub offsets: Vec<(String, i32, i64, Option<i64>)>,
 }
 
@@ -107,36 +106,36 @@ fn type_and_state(group: &Group) -> (GroupType, GroupState) {
 }
 
 impl Broker {
-    /// The requests that were answered, by API.
-    pub fn request_figures(&self) -> Vec<RequestFigures> {
-        let figures = |(of_api, served): (&OfApi, &crate::Served)| RequestFigures {
+    /// Returns the request metrics of each served API.
+    pub fn request_metrics(&self) -> Vec<RequestMetrics> {
+        let metrics = |(counters, served): (&ApiCounters, &crate::Served)| RequestMetrics {
             api: served.key,
-            errors: of_api.errors.load(Relaxed),
-            times: of_api.times.read(),
+            errors: counters.errors.load(Relaxed),
+            latency: counters.latency.read(),
         };
-        self.requests.0.iter().zip(served()).map(figures).collect()
+        self.requests.0.iter().zip(served()).map(metrics).collect()
     }
 
-    /// The topics, by name.
-    pub fn topic_figures(&self) -> Vec<TopicFigures> {
+    /// Returns the metrics of all topics, ordered by name.
+    pub fn topic_metrics(&self) -> Vec<TopicMetrics> {
         let image = self.local_shards.image.load();
         let topic = |topic: &Arc<klamm_cluster::Topic>| {
-            let partition = |(index, place): (i32, &klamm_cluster::TopicPartition)| {
+            let partition = |(index, assignment): (i32, &klamm_cluster::TopicPartition)| {
                 let id = PartitionId { topic: topic.id, index };
-                let view = self.local_shards.shard(place.shard)?.view.get(id)?;
-                let (marks, led) = (view.watermarks(), self.led(id, place));
-                Some(PartitionFigures {
+                let view = self.local_shards.shard(assignment.shard)?.view.get(id)?;
+                let (marks, led) = (view.watermarks(), self.led(id, assignment));
+                Some(PartitionMetrics {
                     index,
                     leader: self.config.id,
-                    begin: marks.log_start,
-                    end: marks.high_watermark,
-                    stable: marks.last_stable_offset,
+                    log_start: marks.log_start,
+                    high_watermark: marks.high_watermark,
+                    last_stable_offset: marks.last_stable_offset,
                     bytes: view.bytes(),
                     replicas: led.replicas.len(),
                     in_sync: led.in_sync.len(),
                 })
             };
-            TopicFigures {
+            TopicMetrics {
                 name: topic.name.to_string(),
                 partition_count: topic.partitions.len(),
                 partitions: (0..).zip(&topic.partitions).filter_map(partition).collect(),
@@ -145,26 +144,26 @@ impl Broker {
         image.topics().map(topic).collect()
     }
 
-    /// How the shards that are served here write: the metadata's if this broker is the controller, then the others.
-    pub fn shard_figures(&self) -> Vec<(ShardId, Arc<Progress>)> {
+    /// Returns the write progress of each shard that this broker serves: shard 0 first if this broker is the controller, then the others.
+    pub fn shard_metrics(&self) -> Vec<(ShardId, Arc<Progress>)> {
         let cluster = self.local_shards.cluster().ok().map(|cluster| (ShardId::CLUSTER, cluster.progress()));
         let (partitions, groups) = (self.local_shards.shards(), self.local_shards.groups());
         let partitions = partitions.iter().map(|(id, shard)| (*id, shard.shard.progress()));
         cluster
             .into_iter()
             .chain(partitions)
-            .chain(groups.iter().map(|(id, of)| (*id, of.shard.progress())))
+            .chain(groups.iter().map(|(id, group_shard)| (*id, group_shard.shard.progress())))
             .collect()
     }
 
-    /// The classic groups and consumer groups, by shard and name.
-    pub fn group_figures(&self) -> Vec<GroupFigures> {
+    /// Returns the metrics of the classic groups and consumer groups that this broker coordinates, ordered by shard and name.
+    pub fn group_metrics(&self) -> Vec<GroupMetrics> {
         let mut all = Vec::new();
         for shard in self.local_shards.groups().values() {
             let image = shard.image();
             for (name, group) in image.groups.iter() {
                 let offsets = image.groups.offsets(name.as_str()).map(|(topic, partition, committed)| {
-                    let end = self.end_of(topic.as_str(), partition);
+                    let end = self.high_watermark_of(topic.as_str(), partition);
                     (
                         topic.to_string(),
                         partition,
@@ -173,7 +172,7 @@ impl Broker {
                     )
                 });
                 let (group_type, state) = type_and_state(group);
-                all.push(GroupFigures {
+                all.push(GroupMetrics {
                     name: name.as_str().to_owned(),
                     group_type: group_type.name(),
                     state: state.name(),
@@ -185,39 +184,39 @@ impl Broker {
         all
     }
 
-    /// Where a partition ends that this broker leads.
-    fn end_of(&self, topic: &str, partition: i32) -> Option<i64> {
+    /// Returns a partition's high watermark, if this broker leads the partition.
+    fn high_watermark_of(&self, topic: &str, partition: i32) -> Option<i64> {
         let located = self.locate(self.topic(topic, Uuid::ZERO).ok()?, partition).ok()?;
         Some(located.shard.view.get(located.id)?.watermarks().high_watermark)
     }
 
-    /// The brokers that are live, and the controller.
-    pub fn broker_figures(&self) -> (usize, BrokerId) {
+    /// Returns the number of live brokers, and the controller's id.
+    pub fn broker_metrics(&self) -> (usize, BrokerId) {
         (
             self.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count().max(1),
             self.controller_id(),
         )
     }
 
-    /// What keeps this broker from its work; nothing if it does all of it.
-    pub fn unready(&self) -> Vec<String> {
-        let mut why = Vec::new();
+    /// Returns the reasons why this broker is not ready. The list is empty if it is ready.
+    pub fn unready_reasons(&self) -> Vec<String> {
+        let mut reasons = Vec::new();
         if self.local_shards.is_cut_off() {
-            why.push("the controller gets no heartbeats from this broker".to_owned());
+            reasons.push("the controller gets no heartbeats from this broker".to_owned());
         }
         let (image, groups) = (self.local_shards.image.load(), self.local_shards.groups());
         let is_served = |shard| {
             let serves_groups =
-                groups.get(&shard).is_some_and(|of| matches!(of.shard.state(), ShardState::Serving(_)));
+                groups.get(&shard).is_some_and(|group_shard| matches!(group_shard.shard.state(), ShardState::Serving(_)));
             self.local_shards.serves(shard) || serves_groups
         };
-        let own = image.shards().filter(|(_, shard)| shard.owner == Some(self.config.id));
-        why.extend(
-            own.filter(|(id, _)| !is_served(*id)).map(|(id, _)| format!("shard {} is not served yet", id.0)),
+        let owned = image.shards().filter(|(_, shard)| shard.owner == Some(self.config.id));
+        reasons.extend(
+            owned.filter(|(id, _)| !is_served(*id)).map(|(id, _)| format!("shard {} is not served yet", id.0)),
         );
-        why.extend(crate::request::restoring::unfinished(self));
+        reasons.extend(crate::request::restoring::unfinished(self));
         let behind = self.local_shards.catching_up().into_iter();
-        why.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
-        why
+        reasons.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
+        reasons
     }
 }

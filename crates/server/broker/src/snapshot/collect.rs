@@ -49,13 +49,13 @@ impl Broker {
         let host = self.host.get().map(|host| host()).unwrap_or_default();
         let disk = self.fullest_disk(host.space).await;
         let sees: Sees<'_> = &|resource| self.may(principal, from, Operation::Describe, resource);
-        let requests = self.request_figures();
-        let latency = |api| requests.iter().find(|of| of.api == api).map(|of| of.times.steps.clone());
+        let requests = self.request_metrics();
+        let latency = |api| requests.iter().find(|of| of.api == api).map(|of| of.latency.steps.clone());
         let (storage, topics, lost_records) = self.led_partitions(sees);
         let mut snapshot = Snapshot {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: self.env.clock.monotonic().saturating_sub(self.started).as_millis() as u64,
-            unready: self.unready(),
+            unready: self.unready_reasons(),
             connections: host.connections,
             disk,
             produce_latency: latency(ApiKey::Produce).unwrap_or_default(),
@@ -154,7 +154,7 @@ impl Broker {
             }
             all.push(group);
         };
-        for group in self.group_figures() {
+        for group in self.group_metrics() {
             // A negative offset stands for none.
             let committed = group.offsets.into_iter().filter(|(_, _, offset, _)| *offset >= 0);
             let mut positions = committed.map(|(topic, index, offset, lag)| {

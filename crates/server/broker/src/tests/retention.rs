@@ -26,13 +26,13 @@ async fn records_stay_that_a_new_configuration_keeps() {
     };
 
     keep_for("1000").await;
-    let mut walk = Box::pin(broker.retain());
+    let mut walk = Box::pin(broker.apply_retention());
     assert!((&mut walk).now_or_never().is_none(), "it has judged the partition, and goes on to the next");
     keep_for("-1").await;
     walk.await;
     assert_eq!(log_start(), 0);
 
     keep_for("1000").await;
-    broker.retain().await;
+    broker.apply_retention().await;
     assert_eq!(log_start(), 2);
 }

@@ -1,5 +1,5 @@
-//! Has each shard remove the bytes of batches that retention, DeleteRecords, DeleteTopics or a move deleted
-//! (`klamm.erase.interval.ms`). Merging alone leaves them for as long as they take little space.
+//! Periodically makes each shard erase the bytes of batches that were deleted by retention, DeleteRecords, DeleteTopics or a partition move
+//! (`klamm.erase.interval.ms`). Segment merging alone leaves these bytes in the store as long as they take little space.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,9 +8,9 @@ use tokio::time::sleep;
 
 use crate::Broker;
 
-/// The first pass comes so soon, or a broker that restarts within each interval would never erase.
+/// The longest delay before the first pass. Without it, a broker that restarts more often than the interval would never erase.
 const FIRST_DELAY_MAX: Duration = Duration::from_secs(3600);
-/// A shard whose pass failed is tried again after this time.
+/// The delay before the erasure of a shard is retried after a failure.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(300));
 
 pub(super) async fn run(broker: Arc<Broker>, interval: Duration) {

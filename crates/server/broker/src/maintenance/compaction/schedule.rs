@@ -1,5 +1,6 @@
-//! Decides when a partition is compacted: by its dirty ratio, by `max.compaction.lag.ms` (KIP-354), or because tombstones have
-//! expired (KIP-534). None of these needs a further write. Nothing here is persisted: a new owner reads it from the log.
+//! Decides when a partition is compacted: by its dirty ratio, by `max.compaction.lag.ms` (KIP-354), or because tombstones have expired
+//! (KIP-534). Each of these also triggers on a partition that receives no further writes. Schedules are not persisted: a new owner derives
+//! them from the log.
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -11,43 +12,43 @@ use klamm_shard::{PartitionView, Partitions};
 use crate::LogConfig;
 
 /// The default of `segment.ms`.
-const SEGMENT_MS: i64 = 7 * 86_400_000;
+const DEFAULT_SEGMENT_MS: i64 = 7 * 86_400_000;
 
-/// Why a partition is compacted, in the order of urgency.
+/// The reason why a partition is due for compaction. The most urgent reason sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Due {
-    /// It has uncompacted records from this time, which is longer ago than `max.compaction.lag.ms`.
+pub(super) enum DueReason {
+    /// The oldest uncompacted record has this timestamp, which is older than `max.compaction.lag.ms` allows.
     Lag(i64),
-    /// So many thousandths of it are new.
+    /// The partition's dirty ratio, in thousandths, exceeds the configured minimum.
     Ratio(Reverse<u32>),
     /// Tombstones may have expired.
     Tombstones,
 }
 
-/// The deadlines of a compacted partition. Times are of the wall clock.
+/// The compaction deadlines of one partition. All times are wall-clock milliseconds.
 pub(super) struct Schedule {
     pub(super) view: Arc<PartitionView>,
     pub(super) log: LogConfig,
-    /// When the first tombstone expires; `i64::MIN` until the log was searched for them.
+    /// The time at which the first tombstone expires; `i64::MIN` until the log has been searched for tombstones.
     pub(super) horizon_ms: i64,
     topic: Arc<Topic>,
-    /// The first offset that is not compacted, and its time. Known only for topics with `max.compaction.lag.ms`.
+    /// The first uncompacted offset and its timestamp. Tracked only for topics with `max.compaction.lag.ms`.
     first_dirty: Option<(Offset, i64)>,
-    /// The first offset that is not sealed, and when it was first seen.
+    /// The first offset that is not in a segment yet, and the time when this schedule first saw it.
     first_unsealed: Option<(Offset, i64)>,
     fork_is_reported: bool,
 }
 
 impl Schedule {
-    /// Keeps the known deadlines, unless the shard was loaded again.
+    /// Returns the schedule for the next round. It inherits the deadlines of `previous`, unless the shard has been reloaded since.
     pub(super) fn renew(
-        known: Option<Self>,
+        previous: Option<Self>,
         view: Arc<PartitionView>,
         topic: Arc<Topic>,
         log: LogConfig,
     ) -> Self {
-        match known.filter(|known| Arc::ptr_eq(&known.view, &view)) {
-            Some(known) => Self { topic, log, ..known },
+        match previous.filter(|previous| Arc::ptr_eq(&previous.view, &view)) {
+            Some(previous) => Self { topic, log, ..previous },
             None => Self {
                 view,
                 log,
@@ -60,7 +61,7 @@ impl Schedule {
         }
     }
 
-    /// Notes new records. Reads one batch after each compaction.
+    /// Updates the first unsealed offset and the first dirty offset. After each compaction, this reads one batch to get its timestamp.
     pub(super) async fn observe(&mut self, partitions: &Partitions, now_ms: i64) {
         let (stable_end, dirt) = (self.view.watermarks().last_stable_offset, self.view.dirt());
         let known = self.first_unsealed.filter(|(offset, _)| *offset == dirt.sealed_end);
@@ -72,7 +73,7 @@ impl Schedule {
         {
             return;
         }
-        // An extent has the time of its youngest batch only. Compaction reports a batch that can't be read.
+        // An extent stores only the timestamp of its newest batch, so read the batch itself. Read errors are left for compaction to report.
         let first = partitions.read(&self.view, dirt.compacted, 0, true).await.unwrap_or_default();
         let header = first.pieces.first().and_then(|head| BatchHeader::parse(head.first_chunk()?).ok());
         let timestamp = header.map(|header| header.max_timestamp).filter(|timestamp| *timestamp >= 0);
@@ -86,31 +87,31 @@ impl Schedule {
         (now_ms.saturating_sub(since_ms) >= self.log.compaction_lag_max_ms).then_some(since_ms)
     }
 
-    /// Whether the journal's active file has to be sealed, since only segments are compacted.
+    /// Returns true if the journal's active file must be sealed, because only segments can be compacted.
     pub(super) fn needs_roll(&self, now_ms: i64) -> bool {
         let Some((_, since_ms)) = self.first_unsealed else { return false };
-        let configured = self.topic.configs.get("segment.ms").and_then(|value| value.trim().parse().ok());
-        now_ms.saturating_sub(since_ms) >= configured.unwrap_or(SEGMENT_MS)
+        let segment_ms = self.topic.configs.get("segment.ms").and_then(|value| value.trim().parse().ok());
+        now_ms.saturating_sub(since_ms) >= segment_ms.unwrap_or(DEFAULT_SEGMENT_MS)
             || self.overdue_since(now_ms).is_some()
     }
 
     pub(super) fn has_expired_tombstones(&self, now_ms: i64) -> bool {
-        // A log start that passed the compacted part may lie within a batch whose keys were never learned.
+        // If the log start offset has passed the compacted range, it may lie inside a batch whose keys were never in an offset map.
         now_ms >= self.horizon_ms && self.view.dirt().compacted > self.view.watermarks().log_start
     }
 
-    pub(super) fn due(&self, now_ms: i64) -> Option<Due> {
+    pub(super) fn due(&self, now_ms: i64) -> Option<DueReason> {
         let dirt = self.view.dirt();
         match self.overdue_since(now_ms) {
-            Some(since_ms) if dirt.dirty_bytes > 0 => Some(Due::Lag(since_ms)),
+            Some(since_ms) if dirt.dirty_bytes > 0 => Some(DueReason::Lag(since_ms)),
             _ if dirt.ratio() > self.log.dirty_ratio_min => {
-                Some(Due::Ratio(Reverse((dirt.ratio() * 1000.0) as u32)))
+                Some(DueReason::Ratio(Reverse((dirt.ratio() * 1000.0) as u32)))
             }
-            _ => self.has_expired_tombstones(now_ms).then_some(Due::Tombstones),
+            _ => self.has_expired_tombstones(now_ms).then_some(DueReason::Tombstones),
         }
     }
 
-    /// Warns once that compaction is due and can't run.
+    /// Warns, once per schedule, that the partition is due for compaction but can't be compacted because a fork shares its records.
     pub(super) fn report_fork(&mut self) {
         if !std::mem::replace(&mut self.fork_is_reported, true) {
             tracing::warn!(topic = %self.topic.name, partition = self.view.id.index,

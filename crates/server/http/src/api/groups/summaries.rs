@@ -59,7 +59,7 @@ impl<'a> Summaries<'a> {
         let visible =
             groups.iter().filter(|group| caller.may(Operation::Describe, Resource::Group(&group.id)));
         let mut missing: BTreeMap<_, _> = visible.map(|group| (group.id.as_str(), group)).collect();
-        for group in caller.watched.broker.group_figures() {
+        for group in caller.watched.broker.group_metrics() {
             if missing.remove(group.name.as_str()).is_some() {
                 let offsets = group.offsets.into_iter().map(|(topic, partition, offset, lag)| Progress {
                     of: TopicPartition { topic, partition },
