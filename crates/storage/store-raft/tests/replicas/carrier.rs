@@ -20,7 +20,7 @@ const SHARDS_MAX: u32 = 10;
 
 /// The test harness, which gives each scenario a new shard in a shared cluster.
 struct Replicated {
-    three: Arc<Mutex<TestCluster>>,
+    cluster: Arc<Mutex<TestCluster>>,
     shard: ShardId,
     handles: AtomicU32,
 }
@@ -35,29 +35,29 @@ impl Harness for Replicated {
     const MOMENTS_EVERY: usize = 16;
 
     async fn fresh() -> Self {
-        let mut cluster = CLUSTER.lock().await;
-        if cluster.as_ref().is_none_or(|(_, shards)| *shards == SHARDS_MAX) {
-            *cluster = Some((Arc::new(Mutex::new(TestCluster::new().await)), 0));
+        let mut current = CLUSTER.lock().await;
+        if current.as_ref().is_none_or(|(_, shards)| *shards == SHARDS_MAX) {
+            *current = Some((Arc::new(Mutex::new(TestCluster::new().await)), 0));
         }
-        let (three, shards) = cluster.as_mut().expect("there is one");
+        let (cluster, shards) = current.as_mut().expect("there is one");
         *shards += 1;
-        Self { three: Arc::clone(three), shard: ShardId(*shards), handles: AtomicU32::new(0) }
+        Self { cluster: Arc::clone(cluster), shard: ShardId(*shards), handles: AtomicU32::new(0) }
     }
 
     /// Returns a driver on the next broker, in round-robin order.
     async fn handle(&self) -> Arc<Arc<dyn Driver>> {
         let number = self.handles.fetch_add(1, Ordering::Relaxed) as usize % 3;
-        Arc::new(self.three.lock().await.backend(number).driver(self.shard))
+        Arc::new(self.cluster.lock().await.backend(number).driver(self.shard))
     }
 
     /// Stops all brokers, and then starts them again.
     async fn restart(&self) -> Result<(), String> {
-        let mut three = self.three.lock().await;
+        let mut cluster = self.cluster.lock().await;
         for number in 0..3 {
-            three.stop(number).await;
+            cluster.stop(number).await;
         }
         for number in 0..3 {
-            three.restart(number).await;
+            cluster.restart(number).await;
         }
         Ok(())
     }
@@ -70,7 +70,7 @@ async fn passes_the_journal_suite() {
 
 #[tokio::test]
 async fn passes_the_blob_suite() {
-    let three = TestCluster::new().await;
+    let cluster = TestCluster::new().await;
     let next = AtomicU32::new(0);
-    suite::blobs(|| async { three.backend(next.fetch_add(1, Ordering::Relaxed) as usize % 3).blobs() }).await;
+    suite::blobs(|| async { cluster.backend(next.fetch_add(1, Ordering::Relaxed) as usize % 3).blobs() }).await;
 }
