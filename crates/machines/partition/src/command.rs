@@ -3,7 +3,7 @@
 use klamm_model::{Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 use klamm_records::ValidBatch;
 
-use crate::{EndError, Ending, Fork, MirrorError, MirrorStep, Mirrored, Move, SequenceError, Standing};
+use crate::{EndError, TransactionEnd, Fork, MirrorError, MirrorStep, MirrorProgress, Move, SequenceError, MoveState};
 
 /// A command to append one batch to a partition.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ pub enum Command {
         /// The partition.
         partition: PartitionId,
         /// The transaction, and whether it commits or aborts.
-        ending: Ending,
+        ending: TransactionEnd,
     },
     /// Record that the batches before an offset have been compacted.
     Compacted {
@@ -166,11 +166,11 @@ pub enum Reply {
     Moved(Result<Offset, MoveError>),
     /// The reply to [`Command::Move`]: the partition's state after the step. None if the partition is no longer in this shard, or if the
     /// step is out of order: it is stale, or other steps must come first.
-    Standing(Option<Standing>),
+    MoveState(Option<MoveState>),
     /// The reply to a [`Command::Move`] step that imported a batch.
     Imported,
     /// The reply to [`Command::Mirror`]: the partition's state after the step.
-    Mirrored(Result<Mirrored, MirrorError>),
+    MirrorProgress(Result<MirrorProgress, MirrorError>),
     /// The reply to [`Command::End`].
     Ended(Result<(), EndError>),
     /// The reply to [`Command::DescribeProducers`], ordered by producer id; None if the shard has no such partition.

@@ -1,29 +1,29 @@
-//! Ends transactions in a partition: a marker is appended, as in Kafka also where the partition has no record of the
-//! transaction. What comes again, or too late, changes nothing.
+//! Commits or aborts a transaction in a partition by appending a marker. As in Kafka, the marker is appended even if the partition has no
+//! record of the transaction. A repeated or stale command changes nothing.
 
 use klamm_machine::{Corrupt, DecideContext, Decision, PayloadReader, PayloadWriter};
 use klamm_model::{Bug, PartitionId, ProducerEpoch, ProducerId, planted};
 use klamm_records::{EndTxnMarker, PatchedHead};
 
-use crate::{Partition, PartitionRecord, Partitions, Phase, ProduceError, Reply, StoredBatch};
+use crate::{Partition, PartitionRecord, Partitions, MovePhase, ProduceError, Reply, StoredBatch};
 
-/// The end of a transaction.
+/// A request to commit or abort a producer's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ending {
-    /// Whose transaction it is.
+pub struct TransactionEnd {
+    /// The producer that owns the transaction.
     pub producer_id: ProducerId,
-    /// Writes with a lower epoch come too late.
+    /// The producer epoch of the marker. Later writes with a lower epoch are fenced.
     pub producer_epoch: ProducerEpoch,
-    /// The transaction's number; None for whatever is open, if an administrator ends it.
+    /// The transaction's number. None if an administrator ends whichever transaction the producer has open.
     pub number: Option<u64>,
-    /// Whether it takes effect.
+    /// True to commit, false to abort.
     pub commit: bool,
-    /// The epoch of the coordinator.
+    /// The epoch of the transaction coordinator.
     pub coordinator_epoch: i32,
 }
 
-impl Ending {
-    /// Writes what [`Self::decode`] reads.
+impl TransactionEnd {
+    /// Encodes the request in the format that [`Self::decode`] reads.
     pub fn encode(&self, out: &mut PayloadWriter) {
         out.i64(self.producer_id);
         out.i32(self.producer_epoch.into());
@@ -33,10 +33,10 @@ impl Ending {
         out.i32(self.coordinator_epoch);
     }
 
-    /// Reads an ending.
+    /// Decodes a request that `encode` wrote.
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the input is truncated or malformed.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (producer_id, epoch) = (input.i64()?, input.i32()?);
         let producer_epoch = epoch.try_into().map_err(|_| Corrupt::Malformed("a producer's epoch"))?;
@@ -47,34 +47,34 @@ impl Ending {
     }
 }
 
-/// Why a transaction was not ended.
+/// The reason that a transaction marker was not appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndError {
     /// The shard has no such partition.
     UnknownPartition,
-    /// Another shard is about to serve the partition.
+    /// The partition is being moved to another shard.
     Moving,
-    /// A newer instance of the producer has written.
+    /// The producer has already written with a higher epoch.
     StaleEpoch,
-    /// A newer coordinator has ended a transaction of the producer.
+    /// A coordinator with a higher epoch has already ended a transaction of this producer.
     StaleCoordinator,
-    /// The reserved offsets are used up; reserve more and try again.
+    /// The reserved offsets are used up. The caller must reserve more and retry.
     Unreserved,
 }
 
 impl Partition {
-    /// Whether a batch fits the transaction that its producer has here.
-    pub(crate) fn transaction_admits(
+    /// Checks a batch's transaction number (None if it is not transactional) against its producer's open and ended transactions.
+    pub(crate) fn check_transaction(
         &self,
         producer: ProducerId,
         number: Option<u64>,
     ) -> Result<(), ProduceError> {
         let open = self.transactions.open(producer);
-        let ended = self.producers.get(&producer).map_or(0, |producer| producer.ended);
+        let last_ended = self.producers.get(&producer).map_or(0, |producer| producer.last_ended_transaction);
         match (number, open) {
             (None, None) => Ok(()),
             (None, Some(_)) => Err(ProduceError::InTransaction),
-            (Some(number), _) if number <= ended => Err(ProduceError::TransactionOver),
+            (Some(number), _) if number <= last_ended => Err(ProduceError::TransactionOver),
             (Some(number), Some(open)) if number != open.number => Err(ProduceError::TransactionOver),
             (Some(_), _) => Ok(()),
         }
@@ -85,27 +85,27 @@ impl Partitions {
     pub(crate) fn end(
         &self,
         id: PartitionId,
-        ending: Ending,
+        ending: TransactionEnd,
         now: DecideContext,
     ) -> Decision<PartitionRecord, Reply> {
         let refuse = |error| Decision::reply(Reply::Ended(Err(error)));
         let Some(partition) = self.get(id) else { return refuse(EndError::UnknownPartition) };
-        if partition.phase != Phase::Serving {
+        if partition.phase != MovePhase::Serving {
             return refuse(EndError::Moving);
         }
-        let Ending { producer_id, producer_epoch, number, commit, coordinator_epoch } = ending;
-        let known = partition.producers.get(&producer_id);
+        let TransactionEnd { producer_id, producer_epoch, number, commit, coordinator_epoch } = ending;
+        let producer_state = partition.producers.get(&producer_id);
         let open = partition.transactions.open(producer_id);
-        let ended = known.map_or(0, |known| known.ended);
+        let last_ended = producer_state.map_or(0, |producer_state| producer_state.last_ended_transaction);
         match number {
-            Some(number) if number <= ended && !planted(Bug::EndAgain) => {
+            Some(number) if number <= last_ended && !planted(Bug::EndAgain) => {
                 return Decision::reply(Reply::Ended(Ok(())));
             }
             Some(_) => {}
-            None if known.is_some_and(|known| known.epoch > producer_epoch) => {
+            None if producer_state.is_some_and(|producer_state| producer_state.epoch > producer_epoch) => {
                 return Decision::proven(Reply::Ended(Err(EndError::StaleEpoch)));
             }
-            None if known.is_some_and(|known| known.coordinator_epoch > coordinator_epoch) => {
+            None if producer_state.is_some_and(|producer_state| producer_state.coordinator_epoch > coordinator_epoch) => {
                 return Decision::proven(Reply::Ended(Err(EndError::StaleCoordinator)));
             }
             None => {}
@@ -125,7 +125,7 @@ impl Partitions {
             rest,
             producer_expiration_ms: i64::MAX,
             foreign_producer: false,
-            transaction: Some(number.or(open.map(|open| open.number)).unwrap_or(ended)),
+            transaction: Some(number.or(open.map(|open| open.number)).unwrap_or(last_ended)),
             is_mirrored: false,
         };
         Decision::record(PartitionRecord::Batch(batch), Reply::Ended(Ok(())))

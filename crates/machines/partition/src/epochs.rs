@@ -1,17 +1,18 @@
-//! Leader epochs of a partition (KIP-101, KIP-279): where each began. Invariant: sorted by both epoch and offset.
+//! A partition's leader epoch cache (KIP-101, KIP-279): the first offset of each epoch. Invariant: the list is sorted by both epoch and
+//! offset.
 
 use klamm_model::{Epoch, Offset};
 
-/// An epoch and its first offset.
+/// A leader epoch and its first offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochStart {
-    /// The epoch.
+    /// The leader epoch.
     pub epoch: Epoch,
-    /// The first offset that was written in it.
+    /// The first offset that was written in this epoch.
     pub start_offset: Offset,
 }
 
-/// Forgets what ended before `log_start`; the epoch that holds it begins there.
+/// Removes the epochs that ended before `log_start`, and advances the start of the first remaining epoch to `log_start`.
 pub fn trim(epochs: &mut Vec<EpochStart>, log_start: Offset) {
     let after = epochs.partition_point(|epoch| epoch.start_offset <= log_start);
     epochs.drain(..after.saturating_sub(1));
@@ -20,8 +21,8 @@ pub fn trim(epochs: &mut Vec<EpochStart>, log_start: Offset) {
     }
 }
 
-/// Notes that a batch of `epoch` begins at `offset`.
-pub fn note(epochs: &mut Vec<EpochStart>, epoch: Epoch, offset: Offset) {
+/// Records that a batch of leader epoch `epoch` starts at `offset`. The list grows only if the epoch is new.
+pub fn record_batch(epochs: &mut Vec<EpochStart>, epoch: Epoch, offset: Offset) {
     match epochs.last() {
         Some(last) if last.epoch == epoch => {}
         Some(last) => {
@@ -32,9 +33,10 @@ pub fn note(epochs: &mut Vec<EpochStart>, epoch: Epoch, offset: Offset) {
     }
 }
 
-/// Where `wanted` ended, for a leader of epoch `current` whose log ends at `end`: the epoch itself or the one before it
-/// that has records, and the offset after its last record. None for an epoch above `current`. Kafka's rules.
-pub fn end_of(epochs: &[EpochStart], wanted: Epoch, current: Epoch, end: Offset) -> Option<(Epoch, Offset)> {
+/// Looks up the end offset of leader epoch `requested` by Kafka's rules, for a leader in epoch `current` whose log ends at `end`. Returns
+/// the latest epoch up to `requested` that has records, and the offset after its last record. Returns None if `requested` is above
+/// `current`.
+pub fn end_offset_for(epochs: &[EpochStart], wanted: Epoch, current: Epoch, end: Offset) -> Option<(Epoch, Offset)> {
     if wanted == current {
         return Some((wanted, end));
     }
@@ -42,7 +44,7 @@ pub fn end_of(epochs: &[EpochStart], wanted: Epoch, current: Epoch, end: Offset)
         return None;
     }
     let after = epochs.partition_point(|epoch| epoch.epoch <= wanted);
-    // A leader's epoch begins where the log ended then, also before it writes.
+    // A leader's epoch starts at the log end offset at the time of the takeover, even if the leader has not written yet.
     let next = epochs.get(after).map_or(end, |epoch| epoch.start_offset);
     let floor = after.checked_sub(1).map_or(wanted, |at| epochs[at].epoch);
     Some((floor, next))

@@ -1,22 +1,24 @@
-//! Forks: a partition that has the batches of another one up to an offset, without a copy, and then goes on by itself.
+//! Forks. A fork is a partition that shares a source partition's batches up to an offset, without copying them, and is independent from
+//! that offset on.
 
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
 use klamm_model::{Offset, PartitionId, ProducerId};
 
 use crate::{Partition, PartitionRecord, Partitions, Reply, layers};
 
-/// A partition to fork.
+/// The parameters for creating a fork of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fork {
-    /// The partition that has the batches.
+    /// The partition whose batches the fork inherits.
     pub source: PartitionId,
     /// The new partition.
     pub partition: PartitionId,
-    /// The new partition's first offset of its own; a batch of the source begins there, or its log ends.
+    /// The fork point: the first offset that the fork does not inherit. It is the base offset of a batch of the source, or the source's log
+    /// end offset.
     pub end: Offset,
-    /// Offsets of the new partition from here on may not be given out yet.
+    /// The exclusive end of the offsets that the new partition may assign before it must reserve more.
     pub reserved_end: Offset,
-    /// See [`Partition::forgotten_below`].
+    /// The new partition's [`Partition::forgotten_below`]: producers with lower ids may start at any sequence number.
     pub forgotten_below: ProducerId,
 }
 
@@ -50,7 +52,7 @@ impl Partitions {
 
     pub(crate) fn replay_fork(&mut self, fork: &Fork) {
         let mut new = Partition::new(fork.end, fork.reserved_end, fork.forgotten_below);
-        // Without its source (a topic that was deleted before anything of it was forked) it begins empty.
+        // If the source is gone (its topic was deleted before any of its partitions was forked), the fork starts empty.
         if let Some(source) = self.get(fork.source) {
             let start = source.log_start_offset.min(fork.end);
             new.log_start_offset = start;

@@ -1,29 +1,29 @@
-//! Under which ids segments have the batches of a partition: its **layers**, oldest first.
+//! A partition's **layers**, oldest first. A layer is a range of offsets whose batches are stored in segments under one partition id.
 //!
-//! Most partitions have one layer, which has their own id; then the list is empty. A partition that came from another shard has one
-//! with an id that was never used before. A fork has the layers of its source up to the offset where it began, then one of its own.
+//! Most partitions have a single layer with their own id, which an empty list represents. A partition that was moved from another shard has
+//! one layer with an id that was never used before. A fork has its source's layers up to the fork point, followed by a layer of its own.
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{Offset, PartitionId};
 
-/// Batches of a partition that segments have under one id.
+/// A range of a partition's offsets whose batches are stored in segments under one partition id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Layer {
-    /// The id.
-    pub stored: PartitionId,
-    /// The offset after its last batch; `i64::MAX` in the last layer.
+    /// The partition id under which segments store the batches.
+    pub stored_id: PartitionId,
+    /// The offset after the layer's last batch; `i64::MAX` for the last layer.
     pub end: Offset,
 }
 
-/// All layers of a partition, also where the list is empty.
+/// Returns a partition's layers. An empty list is expanded to a single layer with the partition's own `id`.
 pub fn all(layers: &[Layer], id: PartitionId) -> Vec<Layer> {
     match layers {
-        [] => vec![Layer { stored: id, end: Offset::MAX }],
+        [] => vec![Layer { stored_id: id, end: Offset::MAX }],
         layers => layers.to_vec(),
     }
 }
 
-/// The layers of a fork that has its source's batches below `end`.
+/// Returns the layers of a fork that inherits its source's batches in `start..end`.
 pub fn fork(source: &[Layer], fork: PartitionId, start: Offset, end: Offset) -> Vec<Layer> {
     let mut layers = Vec::new();
     let mut from = start;
@@ -35,15 +35,15 @@ pub fn fork(source: &[Layer], fork: PartitionId, start: Offset, end: Offset) -> 
         }
     }
     if !layers.is_empty() {
-        layers.push(Layer { stored: fork, end: Offset::MAX });
+        layers.push(Layer { stored_id: fork, end: Offset::MAX });
     }
     layers
 }
 
-/// Forgets layers without batches from `log_start` on.
+/// Removes the layers that end at or before `log_start`.
 pub(crate) fn trim(layers: &mut Vec<Layer>, id: PartitionId, log_start: Offset) {
     layers.retain(|layer| layer.end > log_start);
-    if layers[..] == [Layer { stored: id, end: Offset::MAX }] {
+    if layers[..] == [Layer { stored_id: id, end: Offset::MAX }] {
         layers.clear();
     }
 }
@@ -51,13 +51,13 @@ pub(crate) fn trim(layers: &mut Vec<Layer>, id: PartitionId, log_start: Offset) 
 pub(crate) fn encode(out: &mut PayloadWriter, layers: &[Layer]) {
     out.u32(layers.len() as u32);
     for layer in layers {
-        out.raw(&layer.stored.to_bytes());
+        out.raw(&layer.stored_id.to_bytes());
         out.i64(layer.end);
     }
 }
 
 pub(crate) fn decode(input: &mut PayloadReader) -> Result<Vec<Layer>, Corrupt> {
     let count = input.count(PartitionId::BYTES + 8)?;
-    let layer = |_| Ok(Layer { stored: PartitionId::from_bytes(input.array()?), end: input.i64()? });
+    let layer = |_| Ok(Layer { stored_id: PartitionId::from_bytes(input.array()?), end: input.i64()? });
     (0..count).map(layer).collect()
 }

@@ -1,4 +1,4 @@
-//! Replays a journal from which records were lost (`docs/adr/0027`). Without a loss, the result is that of `replay`.
+//! Replays a journal from which records were lost (`docs/adr/0027`). If nothing was lost, the result is the same as that of `replay`.
 
 use klamm_machine::{Machine as _, ReplayContext};
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
@@ -6,7 +6,8 @@ use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
 use crate::{Partition, PartitionRecord, Partitions, StoredBatch};
 
 impl Partitions {
-    /// Replays a record, after making up for what it presupposes. False if it contradicts the state and was skipped.
+    /// Replays a record after repairing the state that it depends on, such as a missing partition. Returns false if the record contradicts
+    /// the state and was skipped.
     pub fn replay_after_loss(&mut self, record: &PartitionRecord, at: ReplayContext) -> bool {
         match record {
             PartitionRecord::Batch(batch) => {
@@ -14,7 +15,7 @@ impl Partitions {
                 if batch.header().base_offset < next_offset {
                     return false;
                 }
-                self.make_room_for(batch);
+                self.repair_state_for(batch);
             }
             PartitionRecord::Created { topic, partitions, forgotten_below } => {
                 let (topic, mut partitions) = (*topic, partitions.clone());
@@ -66,7 +67,7 @@ impl Partitions {
         }
     }
 
-    /// The partition, which exists and has all offsets below `end` afterwards.
+    /// Returns the partition, after creating it if it is missing and advancing its log end offset to at least `end`.
     fn extend_to(&mut self, id: PartitionId, end: Offset) -> &mut Partition {
         if self.get(id).is_none() {
             self.insert(id, Partition::new(0, Offset::MAX, ProducerId::MAX));
@@ -76,7 +77,7 @@ impl Partitions {
         partition
     }
 
-    fn make_room_for(&mut self, batch: &StoredBatch) {
+    fn repair_state_for(&mut self, batch: &StoredBatch) {
         let header = batch.header();
         let partition = self.extend_to(batch.partition, header.base_offset);
         partition.reserved_end = partition.reserved_end.max(header.next_offset());
@@ -84,9 +85,9 @@ impl Partitions {
         while partition.epochs.last().is_some_and(|last| last.epoch > epoch) {
             partition.epochs.pop();
         }
-        // Its expiry was lost.
-        let known = partition.producers.get(&header.producer_id);
-        let is_stale = known.is_some_and(|known| known.epoch > header.producer_epoch);
+        // If the stored producer epoch is higher than the batch's, the record that expired the producer was lost.
+        let producer = partition.producers.get(&header.producer_id);
+        let is_stale = producer.is_some_and(|producer| producer.epoch > header.producer_epoch);
         if is_stale && batch.marker().zip(batch.transaction).is_none() {
             partition.producers.remove(&header.producer_id);
         }
@@ -94,7 +95,7 @@ impl Partitions {
 }
 
 impl Partition {
-    /// The ids of the remembered producers that got their id from this cluster.
+    /// Returns the ids of the producers that the partition has state for, except those that another cluster issued.
     pub fn own_producer_ids(&self) -> impl Iterator<Item = ProducerId> {
         self.producers.values().filter(|producer| !producer.foreign).map(|producer| producer.id)
     }

@@ -1,8 +1,9 @@
-//! The partition machine: batches, offsets, leader epochs, idempotent producers and their transactions. It has no I/O. One
-//! machine holds all partitions of a shard.
+//! The partition state machine: batches, offsets, leader epochs, idempotent producers and their transactions. It does no I/O. One machine
+//! holds all partitions of a shard.
 //!
-//! `replay` asserts these invariants: the batches of a partition are contiguous, unless they are copies; log start <= next offset.
-//! Another invariant: a duplicate within a producer's window gets its first offset again.
+//! `replay` asserts two invariants: a partition's batches are contiguous, unless they were copied from another log; and the log start
+//! offset is never above the log end offset. A third invariant is that a duplicate within a producer's window is acknowledged with its
+//! original offset.
 
 mod command;
 mod compaction;
@@ -26,14 +27,14 @@ mod wire;
 
 pub use command::{Command, MoveError, Produce, ProduceError, Produced, ProducerSummary, Reply};
 pub use compaction::{Compaction, LastOffsets};
-pub use ending::{EndError, Ending};
+pub use ending::{EndError, TransactionEnd};
 pub use epochs::EpochStart;
 pub use forking::Fork;
 pub use layers::Layer;
 pub use machine::Partitions;
-pub use mirroring::{MirrorError, MirrorStep, Mirrored};
-pub use moving::{Move, Phase, Standing, Step};
-pub use producer::{BATCHES_KEPT, SequenceError};
+pub use mirroring::{MirrorError, MirrorStep, MirrorProgress};
+pub use moving::{Move, MovePhase, MoveState, MoveStep};
+pub use producer::{WINDOW_BATCHES_MAX, SequenceError};
 pub use record::{PartitionRecord, StoredBatch};
 pub use state::Partition;
 pub use transactions::{AbortedTransaction, OpenTransaction, Transactions};

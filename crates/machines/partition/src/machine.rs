@@ -1,4 +1,4 @@
-//! All partitions of a shard: decide and replay. Cloning shares the partitions (copy on write).
+//! The `decide` and `replay` steps for all partitions of a shard. A clone shares the partitions (copy on write).
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -10,37 +10,37 @@ use klamm_model::{Bug, Epoch, Offset, PartitionId, TopicId, planted};
 use klamm_records::PatchedHead;
 
 use crate::{
-    Command, MirrorStep, Move, MoveError, Partition, PartitionRecord, Phase, Produce, ProduceError, Produced,
-    Reply, Step, StoredBatch, epochs,
-    producer::{Admission, Producer, Written},
+    Command, MirrorStep, Move, MoveError, Partition, PartitionRecord, MovePhase, Produce, ProduceError, Produced,
+    Reply, MoveStep, StoredBatch, epochs,
+    producer::{Admission, Producer, BatchMetadata},
     snapshot,
 };
 
-/// Partitions whose silent producers go at once.
-const EXPIRED_AT_ONCE: usize = 10_000;
+/// The maximum number of partitions whose idle producers one record expires.
+const EXPIRY_PARTITIONS_MAX: usize = 10_000;
 
-/// The partitions of a shard.
+/// The state machine that holds all partitions of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Partitions {
     partitions: BTreeMap<PartitionId, Arc<Partition>>,
 }
 
-fn all_of(topic: TopicId) -> RangeInclusive<PartitionId> {
+fn topic_range(topic: TopicId) -> RangeInclusive<PartitionId> {
     PartitionId { topic, index: i32::MIN }..=PartitionId { topic, index: i32::MAX }
 }
 
 impl Partitions {
-    /// One partition.
+    /// Returns a partition's state, or None if the shard has no such partition.
     pub fn get(&self, id: PartitionId) -> Option<&Partition> {
         self.partitions.get(&id).map(Arc::as_ref)
     }
 
-    /// All partitions, sorted.
+    /// Iterates over all partitions, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
         self.partitions.iter().map(|(id, partition)| (*id, partition.as_ref()))
     }
 
-    pub(crate) fn shared(&self, id: PartitionId) -> Option<&Arc<Partition>> {
+    pub(crate) fn get_arc(&self, id: PartitionId) -> Option<&Arc<Partition>> {
         self.partitions.get(&id)
     }
 
@@ -48,7 +48,7 @@ impl Partitions {
         self.partitions.get_mut(&id).map(Arc::make_mut)
     }
 
-    /// Begins a partition.
+    /// Adds a partition. Panics if it already exists.
     pub(crate) fn insert(&mut self, id: PartitionId, partition: Partition) {
         let old = self.partitions.insert(id, Arc::new(partition));
         assert!(old.is_none(), "a partition begins once");
@@ -59,11 +59,11 @@ impl Partitions {
         let Some(partition) = self.get(produce.partition) else {
             return refuse(ProduceError::UnknownPartition);
         };
-        if partition.phase != Phase::Serving {
+        if partition.phase != MovePhase::Serving {
             return refuse(ProduceError::Moving);
         }
         let header = produce.batch.header();
-        let done = |base_offset: Offset, next_offset: Offset, append_time_ms: i64| {
+        let success = |base_offset: Offset, next_offset: Offset, append_time_ms: i64| {
             Reply::Produced(Ok(Produced {
                 base_offset,
                 next_offset,
@@ -73,20 +73,20 @@ impl Partitions {
             }))
         };
         if header.has_producer_id() && !planted(Bug::ForgetProducerWindow) {
-            let known = partition.producers.get(&header.producer_id);
+            let producer = partition.producers.get(&header.producer_id);
             let expired = |p: &&Producer| {
-                let is_silent = now.wall_ms - p.last_time_ms >= produce.producer_expiration_ms;
-                is_silent && partition.transactions.open(p.id).is_none()
+                let is_idle = now.wall_ms - p.last_time_ms >= produce.producer_expiration_ms;
+                is_idle && partition.transactions.open(p.id).is_none()
             };
-            let forgotten =
-                known.is_some() || header.producer_id < partition.forgotten_below || produce.foreign_producer;
-            match Producer::admit(known.filter(|p| !expired(p)), forgotten, header) {
-                // Clients give up upon this.
+            let may_be_forgotten =
+                producer.is_some() || header.producer_id < partition.forgotten_below || produce.foreign_producer;
+            match Producer::admit(producer.filter(|p| !expired(p)), may_be_forgotten, header) {
+                // A sequence error is fatal for the client, so an owner with stale state must not report it.
                 Err(error) => {
                     return Decision::proven(Reply::Produced(Err(ProduceError::Sequence(error))));
                 }
                 Ok(Admission::Duplicate(first)) => {
-                    return Decision::reply(done(
+                    return Decision::reply(success(
                         first.base_offset,
                         first.last_offset + 1,
                         first.append_time_ms,
@@ -94,7 +94,7 @@ impl Partitions {
                 }
                 Ok(Admission::Append) => {}
             }
-            if let Err(error) = partition.transaction_admits(header.producer_id, produce.transaction) {
+            if let Err(error) = partition.check_transaction(header.producer_id, produce.transaction) {
                 return Decision::proven(Reply::Produced(Err(error)));
             }
         }
@@ -119,7 +119,7 @@ impl Partitions {
             transaction: produce.transaction,
             is_mirrored: false,
         };
-        Decision::record(PartitionRecord::Batch(batch), done(base_offset, next_offset, append_time_ms))
+        Decision::record(PartitionRecord::Batch(batch), success(base_offset, next_offset, append_time_ms))
     }
 
     fn move_log_start(&self, id: PartitionId, to: Option<Offset>) -> Decision<PartitionRecord, Reply> {
@@ -127,7 +127,7 @@ impl Partitions {
         let Some(partition) = self.get(id) else {
             return Decision::reply(moved(Err(MoveError::UnknownPartition)));
         };
-        if partition.phase != Phase::Serving {
+        if partition.phase != MovePhase::Serving {
             return Decision::reply(moved(Err(MoveError::Moving)));
         }
         let to = to.unwrap_or(partition.next_offset);
@@ -147,27 +147,27 @@ impl Partitions {
             .get_mut(&batch.partition)
             .expect("a batch is decided for a partition that is there");
         let partition = Arc::make_mut(slot);
-        // Compaction leaves gaps, which a copy of the log has, too.
-        let fits = match partition.phase == Phase::Arriving || batch.is_mirrored {
+        // Compaction leaves offset gaps, so a moved or mirrored copy of a log can have them too.
+        let fits = match partition.phase == MovePhase::Arriving || batch.is_mirrored {
             true => header.base_offset >= partition.next_offset,
             false => header.base_offset == partition.next_offset,
         };
         assert!(fits, "the batches of a partition are contiguous");
         assert!(header.next_offset() <= partition.reserved_end, "offsets are reserved before they are used");
-        epochs::note(&mut partition.epochs, Epoch(header.partition_leader_epoch as u32), header.base_offset);
+        epochs::record_batch(&mut partition.epochs, Epoch(header.partition_leader_epoch as u32), header.base_offset);
         partition.next_offset = header.next_offset();
         if batch.is_mirrored {
             partition.mirrored.end = partition.next_offset;
             return partition.transactions.append(batch);
         }
-        // The producers of a partition that arrives come with its state.
-        if !header.has_producer_id() || partition.phase == Phase::Arriving {
+        // A partition that is moving to this shard receives its producer state later, in the `Serve` step.
+        if !header.has_producer_id() || partition.phase == MovePhase::Arriving {
             return;
         }
         partition.transactions.append(batch);
-        partition.expire_sometimes(at.time_ms, batch.producer_expiration_ms);
+        partition.expire_producers_if_due(at.time_ms, batch.producer_expiration_ms);
         let append_time = header.attributes.timestamp_type() == klamm_records::TimestampType::LogAppendTime;
-        let written = Written {
+        let metadata = BatchMetadata {
             base_sequence: header.base_sequence,
             last_sequence: header.last_sequence(),
             base_offset: header.base_offset,
@@ -177,14 +177,14 @@ impl Partitions {
         let producer = partition.producers.entry(header.producer_id);
         let producer = producer.or_insert_with(|| Producer::new(header.producer_id, header.producer_epoch));
         if let Some((marker, number)) = batch.marker().zip(batch.transaction) {
-            return producer.end(header.producer_epoch, number, marker.coordinator_epoch, at.time_ms);
+            return producer.record_marker(header.producer_epoch, number, marker.coordinator_epoch, at.time_ms);
         }
-        let is_open = partition.transactions.open(header.producer_id);
-        let goes_on = is_open.is_some_and(|open| open.first_offset < header.base_offset);
-        if at.time_ms - producer.last_time_ms >= batch.producer_expiration_ms && !goes_on {
+        let open_transaction = partition.transactions.open(header.producer_id);
+        let continues_transaction = open_transaction.is_some_and(|open| open.first_offset < header.base_offset);
+        if at.time_ms - producer.last_time_ms >= batch.producer_expiration_ms && !continues_transaction {
             *producer = Producer::new(header.producer_id, header.producer_epoch);
         }
-        producer.note(header.producer_epoch, written, at.time_ms);
+        producer.record_append(header.producer_epoch, metadata, at.time_ms);
         producer.foreign = batch.foreign_producer;
     }
 }
@@ -207,13 +207,13 @@ impl Machine for Partitions {
                 }
                 Decision::record(PartitionRecord::Created { topic, partitions, forgotten_below }, Reply::Done)
             }
-            Command::Drop { topic } => match self.partitions.range(all_of(topic)).next() {
+            Command::Drop { topic } => match self.partitions.range(topic_range(topic)).next() {
                 None => Decision::reply(Reply::Done),
                 Some(_) => Decision::record(PartitionRecord::Dropped { topic }, Reply::Done),
             },
             Command::MoveLogStart { partition, to } => self.move_log_start(partition, to),
             Command::Reserve { partition, end } => match self.get(partition) {
-                Some(known) if known.reserved_end < end => {
+                Some(state) if state.reserved_end < end => {
                     Decision::record(PartitionRecord::Reserved { partition, end }, Reply::Done)
                 }
                 _ => Decision::reply(Reply::Done),
@@ -221,27 +221,27 @@ impl Machine for Partitions {
             Command::Fork(fork) => self.fork(fork),
             Command::Move(step) => self.step(step, now),
             Command::Mirror { partition, step } => self.mirror(partition, step, now),
-            Command::End { partition, ending } => self.end(partition, ending, now),
+            Command::End { partition, ending } => self.end_transaction(partition, ending, now),
             Command::Compacted { partition, until } => match self.get(partition) {
-                Some(known) if known.compacted < until && until <= known.next_offset => {
+                Some(state) if state.compacted < until && until <= state.next_offset => {
                     Decision::record(PartitionRecord::Compacted { partition, until }, Reply::Done)
                 }
                 _ => Decision::reply(Reply::Done),
             },
             Command::ExpireProducers { expiration_ms } => {
-                // What arrives gets its producers later; what leaves keeps them for the other shard.
+                // An arriving partition has no producers yet, and a leaving one must keep them for the destination shard.
                 let is_due = |partition: &Partition| {
-                    partition.phase == Phase::Serving && partition.has_silent(now.wall_ms, expiration_ms)
+                    partition.phase == MovePhase::Serving && partition.has_idle_producers(now.wall_ms, expiration_ms)
                 };
                 let due = self.iter().filter(|(_, partition)| is_due(partition)).map(|(id, _)| id);
-                let partitions: Vec<_> = due.take(EXPIRED_AT_ONCE).collect();
+                let partitions: Vec<_> = due.take(EXPIRY_PARTITIONS_MAX).collect();
                 if partitions.is_empty() {
                     return Decision::reply(Reply::Done);
                 }
                 Decision::record(PartitionRecord::ProducersExpired { partitions, expiration_ms }, Reply::Done)
             }
             Command::DescribeProducers { partition } => {
-                Decision::reply(Reply::Producers(self.get(partition).map(Partition::summaries)))
+                Decision::reply(Reply::Producers(self.get(partition).map(Partition::producer_summaries)))
             }
         }
     }
@@ -250,24 +250,24 @@ impl Machine for Partitions {
         match command {
             Command::Produce(produce) => Some(produce.batch.bytes().len() as u64 + 64),
             Command::Reserve { .. } => Some(64),
-            Command::Move(Move { step: Step::Import(batch), .. }) => Some(batch.bytes().len() as u64 + 64),
-            Command::Move(Move { step: Step::Serve { from, .. }, .. }) => {
+            Command::Move(Move { step: MoveStep::Import(batch), .. }) => Some(batch.bytes().len() as u64 + 64),
+            Command::Move(Move { step: MoveStep::Serve { from, .. }, .. }) => {
                 Some(snapshot::encode(&from.partition).len() as u64 + 128)
             }
             Command::Mirror { step: MirrorStep::Append { batch, .. }, .. } => {
                 Some(batch.bytes().len() as u64 + 64)
             }
             Command::Move(_) | Command::Fork(_) | Command::Mirror { .. } => None,
-            // Shard 0 decided the creation, with space for it there: it is owed, from the reserve if need be.
+            // Shard 0 has already committed the creation, so it must succeed here, even if it uses the reserve of a full disk.
             Command::Create { .. } | Command::Drop { .. } | Command::MoveLogStart { .. } => None,
-            // What was begun must come to an end.
+            // Work that has started must be able to finish on a full disk.
             Command::End { .. } | Command::Compacted { .. } | Command::ExpireProducers { .. } => None,
             Command::DescribeProducers { .. } => None,
         }
     }
 
-    fn refuse(reply: Reply, why: SpaceError) -> Reply {
-        match (reply, why) {
+    fn refuse(reply: Reply, reason: SpaceError) -> Reply {
+        match (reply, reason) {
             (Reply::Produced(_), SpaceError::Full) => Reply::Produced(Err(ProduceError::Full)),
             (Reply::Produced(_), SpaceError::TooLarge) => Reply::Produced(Err(ProduceError::TooLarge)),
             (_, SpaceError::Full) => Reply::Full,
@@ -285,16 +285,16 @@ impl Machine for Partitions {
                 }
             }
             PartitionRecord::Dropped { topic } => {
-                let ids: Vec<_> = self.partitions.range(all_of(*topic)).map(|(id, _)| *id).collect();
+                let ids: Vec<_> = self.partitions.range(topic_range(*topic)).map(|(id, _)| *id).collect();
                 ids.iter().for_each(|id| drop(self.partitions.remove(id)));
             }
             PartitionRecord::Forked(fork) => self.replay_fork(fork),
-            PartitionRecord::Arriving { partition, number, stored, start } => {
-                self.insert(*partition, Partition::arriving(*number, *stored, *start));
+            PartitionRecord::Arriving { partition, number, stored_id, start } => {
+                self.insert(*partition, Partition::arriving(*number, *stored_id, *start));
             }
             PartitionRecord::PhaseSet { partition, phase, number } => {
                 if let Some(partition) = self.partitions.get_mut(partition).map(Arc::make_mut) {
-                    (partition.phase, partition.number) = (*phase, *number);
+                    (partition.phase, partition.move_number) = (*phase, *number);
                 }
             }
             PartitionRecord::Served { partition, state } => {
@@ -303,7 +303,7 @@ impl Machine for Partitions {
             PartitionRecord::Forgotten(partition) => drop(self.partitions.remove(partition)),
             PartitionRecord::LogStartMoved { partition: id, to } => {
                 if let Some(partition) = self.partitions.get_mut(id).map(Arc::make_mut) {
-                    partition.start_at(*id, *to);
+                    partition.advance_log_start(*id, *to);
                 }
             }
             PartitionRecord::Skipped { partition: id, to } => {
@@ -325,7 +325,7 @@ impl Machine for Partitions {
             PartitionRecord::ProducersExpired { partitions, expiration_ms } => {
                 for id in partitions {
                     if let Some(partition) = self.partitions.get_mut(id) {
-                        Arc::make_mut(partition).expire(at.time_ms, *expiration_ms);
+                        Arc::make_mut(partition).expire_producers(at.time_ms, *expiration_ms);
                     }
                 }
             }

@@ -1,69 +1,71 @@
-//! A partition that is a copy of another cluster's (`docs/adr/0045`). Its batches keep their offsets, and get this cluster's leader epoch.
+//! Mirrored partitions, which copy a partition of another cluster (`docs/adr/0045`). The batches keep their offsets, and get this cluster's
+//! leader epoch.
 //!
-//! Invariants: A mirror appends only where a mirror appended last, and never after the seal. So a late or repeated step overwrites
-//! nothing, and adds nothing behind a producer's record. No producer of the source is remembered. The source has decided each batch, so
-//! only its aborted transactions are open here, until their markers come.
+//! Invariants: A mirror appends only directly after its own last append, and never after the partition is sealed. So a stale or repeated
+//! step overwrites nothing, and appends nothing after a local producer's record. The partition stores no state for the source's producers.
+//! The outcome of each batch's transaction is already known at the source, so only aborted transactions are open here, until their markers
+//! arrive.
 
 use klamm_machine::{DecideContext, Decision};
 use klamm_model::{Offset, PartitionId};
 use klamm_records::{EndTxnMarker, PatchedHead, ValidBatch};
 
-use crate::{Partition, PartitionRecord, Partitions, Phase, Reply, StoredBatch, Transactions};
+use crate::{Partition, PartitionRecord, Partitions, MovePhase, Reply, StoredBatch, Transactions};
 
-/// The number of every mirrored transaction. Coordinators count from 1.
+/// The transaction number of all mirrored transactions. Coordinators number theirs from 1.
 const UNNUMBERED: u64 = 0;
 
-/// What a mirror has done to a partition.
+/// The progress of mirroring into a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Mirrored {
-    /// The offsets below are the source's. They may have gaps.
+pub struct MirrorProgress {
+    /// The exclusive end of the offsets that were copied from the source. They may have gaps.
     pub end: Offset,
-    /// Whether the partition was promoted.
+    /// Whether the partition was promoted, so that it accepts no more mirrored batches.
     pub is_sealed: bool,
 }
 
-/// A step of a mirror.
+/// One step of mirroring a partition from another cluster.
 #[derive(Debug)]
 pub enum MirrorStep {
-    /// Append a batch of the source.
+    /// Append a batch that was copied from the source cluster.
     Append {
-        /// Where the partition must end.
+        /// The expected log end offset. The step is rejected if the actual one differs.
         after: Offset,
-        /// The batch, which begins there or later.
+        /// The batch, whose base offset is at least `after`.
         batch: ValidBatch,
-        /// Whether it has records of an aborted transaction, or is the marker of one.
+        /// Whether the batch has the records or the marker of an aborted transaction.
         is_aborted: bool,
     },
-    /// Begin anew at a later offset: the source has nothing before it.
+    /// Discard the log and restart it at a later offset, because the source has no records before that offset.
     Skip {
-        /// Where the partition must end.
+        /// The expected log end offset. The step is rejected if the actual one differs.
         after: Offset,
-        /// The new start.
+        /// The new log start offset, which is also the new log end offset.
         to: Offset,
     },
-    /// Forget the records before an offset, as the source has.
+    /// Advance the log start offset, to follow a deletion at the source.
     Start {
-        /// Where the partition must end.
+        /// The expected log end offset. The step is rejected if the actual one differs.
         after: Offset,
-        /// The new start, up to the end.
+        /// The new log start offset, which is at most the log end offset.
         to: Offset,
     },
-    /// Abort one open transaction, or if there is none, take no more steps.
+    /// Abort one open transaction. If none is open, seal the partition against further mirror steps.
     Seal,
 }
 
-/// Why a step was not taken.
+/// The reason that a mirror step was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MirrorError {
-    /// This shard does not serve the partition, or it ends elsewhere.
+    /// This shard does not serve the partition, or the step does not match the log end offset.
     Stale,
-    /// It was sealed, or has offsets that no mirror gave it.
+    /// The partition is sealed, or has records that a mirror did not write.
     NotMirrored,
-    /// The reserved offsets are used up; reserve more and try again.
+    /// The reserved offsets are used up. The caller must reserve more and retry.
     Unreserved,
 }
 
-type Decided = Result<(Option<PartitionRecord>, Mirrored), MirrorError>;
+type MirrorOutcome = Result<(Option<PartitionRecord>, MirrorProgress), MirrorError>;
 
 impl Partitions {
     pub(crate) fn mirror(
@@ -72,29 +74,29 @@ impl Partitions {
         step: MirrorStep,
         now: DecideContext,
     ) -> Decision<PartitionRecord, Reply> {
-        let partition = self.get(id).filter(|partition| partition.phase == Phase::Serving);
+        let partition = self.get(id).filter(|partition| partition.phase == MovePhase::Serving);
         match partition.ok_or(MirrorError::Stale).and_then(|partition| partition.mirror(id, step, now)) {
-            Ok((Some(record), after)) => Decision::record(record, Reply::Mirrored(Ok(after))),
-            Ok((None, after)) => Decision::reply(Reply::Mirrored(Ok(after))),
-            Err(error) => Decision::reply(Reply::Mirrored(Err(error))),
+            Ok((Some(record), after)) => Decision::record(record, Reply::MirrorProgress(Ok(after))),
+            Ok((None, after)) => Decision::reply(Reply::MirrorProgress(Ok(after))),
+            Err(error) => Decision::reply(Reply::MirrorProgress(Err(error))),
         }
     }
 }
 
 impl Partition {
-    fn mirror(&self, id: PartitionId, step: MirrorStep, now: DecideContext) -> Decided {
+    fn mirror(&self, id: PartitionId, step: MirrorStep, now: DecideContext) -> MirrorOutcome {
         match step {
             MirrorStep::Append { after, batch, is_aborted } => {
                 let base_offset = batch.header().base_offset;
-                self.check_end(after, base_offset >= after)?;
-                self.place(id, &batch, base_offset, is_aborted, now)
+                self.check_log_end(after, base_offset >= after)?;
+                self.decide_append(id, &batch, base_offset, is_aborted, now)
             }
             MirrorStep::Skip { after, to } => {
-                self.check_end(after, to > after)?;
+                self.check_log_end(after, to > after)?;
                 Ok((Some(PartitionRecord::Skipped { partition: id, to }), self.mirrored_until(to)?))
             }
             MirrorStep::Start { after, to } => {
-                self.check_end(after, to <= after)?;
+                self.check_log_end(after, to <= after)?;
                 let moved = PartitionRecord::LogStartMoved { partition: id, to };
                 Ok(((to > self.log_start_offset).then_some(moved), self.mirrored))
             }
@@ -103,7 +105,7 @@ impl Partition {
                 Some((producer, open)) => {
                     let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 };
                     let marker = marker.batch(producer, open.epoch, now.wall_ms);
-                    self.place(
+                    self.decide_append(
                         id,
                         &marker.expect("a transaction has a producer"),
                         self.next_offset,
@@ -112,35 +114,35 @@ impl Partition {
                     )
                 }
                 None => {
-                    Ok((Some(PartitionRecord::Sealed(id)), Mirrored { is_sealed: true, ..self.mirrored }))
+                    Ok((Some(PartitionRecord::Sealed(id)), MirrorProgress { is_sealed: true, ..self.mirrored }))
                 }
             },
         }
     }
 
-    fn check_end(&self, after: Offset, fits: bool) -> Result<(), MirrorError> {
+    fn check_log_end(&self, after: Offset, is_in_range: bool) -> Result<(), MirrorError> {
         if self.mirrored.is_sealed || self.mirrored.end != self.next_offset {
             return Err(MirrorError::NotMirrored);
         }
-        if after == self.next_offset && fits { Ok(()) } else { Err(MirrorError::Stale) }
+        if after == self.next_offset && is_in_range { Ok(()) } else { Err(MirrorError::Stale) }
     }
 
-    fn mirrored_until(&self, end: Offset) -> Result<Mirrored, MirrorError> {
+    fn mirrored_until(&self, end: Offset) -> Result<MirrorProgress, MirrorError> {
         if end <= self.reserved_end {
-            Ok(Mirrored { end, is_sealed: false })
+            Ok(MirrorProgress { end, is_sealed: false })
         } else {
             Err(MirrorError::Unreserved)
         }
     }
 
-    fn place(
+    fn decide_append(
         &self,
         id: PartitionId,
         batch: &ValidBatch,
         at: Offset,
         is_aborted: bool,
         now: DecideContext,
-    ) -> Decided {
+    ) -> MirrorOutcome {
         let (head, rest) = PatchedHead::assign_offset(batch, at, self.leader_epoch(now.epoch).leader_epoch());
         let after = self.mirrored_until(head.header().next_offset())?;
         let batch = StoredBatch {
@@ -158,6 +160,6 @@ impl Partition {
     pub(crate) fn replay_skip(&mut self, id: PartitionId, to: Offset) {
         (self.next_offset, self.mirrored.end) = (to, to);
         self.transactions = Transactions::default();
-        self.start_at(id, to);
+        self.advance_log_start(id, to);
     }
 }

@@ -1,11 +1,11 @@
-//! Moves a partition from one shard to another, step by step. Every step may be repeated.
+//! Moves a partition from one shard to another, step by step. Every step is idempotent.
 //!
-//! The new shard takes a copy of the batches with their offsets and epochs ([`Step::Arrive`], [`Step::Import`]). Then the old
-//! shard takes no more records ([`Step::Leave`]), the rest is copied, and the new shard serves the partition with the state that
-//! it had ([`Step::Serve`]). Until then nothing is lost if the move is given up.
+//! The destination shard imports a copy of the batches, with their offsets and epochs ([`MoveStep::Arrive`], [`MoveStep::Import`]). Then the source
+//! shard stops accepting records ([`MoveStep::Leave`]), the remaining batches are copied, and the destination serves the partition with the
+//! source's state ([`MoveStep::Serve`]). Until that step, the move can be canceled without loss.
 //!
-//! Each step carries the number of its move, or of the effect that asks for it; the cluster gives out rising numbers. A partition
-//! remembers the highest number that it heard of, and ignores steps with lower ones: they come too late.
+//! Each step carries the number of its move, or of the outbox effect that requests it. The controller assigns these numbers in increasing
+//! order. A partition stores the highest number that it has seen, and ignores steps with a lower one as stale.
 
 use std::sync::Arc;
 
@@ -15,98 +15,99 @@ use klamm_records::{PatchedHead, ValidBatch};
 
 use crate::{Layer, Partition, PartitionRecord, Partitions, Reply, StoredBatch};
 
-/// Whether a partition takes records of producers.
+/// A partition's phase in a move between shards, which determines whether it accepts records from producers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Phase {
-    /// It does.
+pub enum MovePhase {
+    /// The partition is not moving, and accepts records from producers.
     #[default]
     Serving,
-    /// It takes copies of the batches of another shard, which serves the partition.
+    /// The partition imports batches from the source shard, which still serves it.
     Arriving,
-    /// It takes nothing: another shard is about to serve the partition.
+    /// The partition accepts no records, because the destination shard is about to serve it.
     Leaving,
 }
 
-/// A command to a partition that moves.
+/// A command that performs one step of moving a partition between shards.
 #[derive(Debug)]
 pub struct Move {
-    /// The partition.
+    /// The partition that is being moved.
     pub partition: PartitionId,
-    /// The number of the move, or of a later effect.
+    /// The number of the move, or of a later outbox effect. A step with a lower number than the partition has seen is ignored.
     pub number: u64,
-    /// What to do.
-    pub step: Step,
+    /// The step to perform.
+    pub step: MoveStep,
 }
 
 impl Move {
-    /// The bytes of the batch that it carries.
+    /// Returns the size of the batch that an `Import` step carries, or 0 for other steps.
     pub fn bytes(&self) -> usize {
         match &self.step {
-            Step::Import(batch) => batch.bytes().len(),
+            MoveStep::Import(batch) => batch.bytes().len(),
             _ => 0,
         }
     }
 }
 
-/// A step of a move.
+/// One step of moving a partition between shards.
 #[derive(Debug)]
-pub enum Step {
-    /// Take batches of another shard from this offset on.
+pub enum MoveStep {
+    /// On the destination: create the partition, ready to import batches from offset `start` on.
     Arrive {
-        /// The id under which segments have the batches. Never used before, so that what an earlier stay left is not taken for it.
-        stored: PartitionId,
-        /// The first offset.
+        /// The partition id under which segments store the batches. It was never used before, so batches from an earlier time in this shard
+        /// can't be mistaken for them.
+        stored_id: PartitionId,
+        /// The first offset to import.
         start: Offset,
     },
-    /// Append a copy of a batch, which has its offset and its epoch.
+    /// On the destination: append a copied batch, with its original offset and leader epoch.
     Import(ValidBatch),
-    /// Take no more records.
+    /// On the source: stop accepting records.
     Leave,
-    /// Take records again: the move was given up.
+    /// On the source: accept records again, because the move was canceled.
     Stay,
-    /// Serve the partition.
+    /// On the destination: start serving the partition.
     Serve {
-        /// The partition as it left the other shard.
-        from: Standing,
-        /// Offsets from here on may not be given out yet.
+        /// The partition's final state in the source shard.
+        from: MoveState,
+        /// The exclusive end of the offsets that the partition may assign before it must reserve more.
         reserved_end: Offset,
     },
-    /// Forget the partition: another shard serves it.
+    /// Remove the partition from this shard, because another shard serves it.
     Forget,
 }
 
-/// A partition as a step leaves it.
+/// A partition's state and leader epoch after a step of a move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
-    /// Its state.
+pub struct MoveState {
+    /// The partition's state.
     pub partition: Arc<Partition>,
-    /// Its leader epoch.
+    /// The partition's leader epoch in the shard that performed the step.
     pub leader_epoch: Epoch,
 }
 
 impl Partitions {
-    pub(crate) fn step(&self, asked: Move, now: DecideContext) -> Decision<PartitionRecord, Reply> {
-        let Move { partition: id, number, step } = asked;
-        let nothing = || Decision::reply(Reply::Standing(None));
-        let known = match (self.shared(id), &step) {
-            (Some(known), _) if known.number <= number || planted(Bug::RepeatLateStep) => known,
-            (Some(_), _) => return nothing(),
-            (None, Step::Arrive { .. }) => return arrive(id, number, step, now),
-            (None, _) => return nothing(),
+    pub(crate) fn step(&self, command: Move, now: DecideContext) -> Decision<PartitionRecord, Reply> {
+        let Move { partition: id, number, step } = command;
+        let ignore = || Decision::reply(Reply::MoveState(None));
+        let current = match (self.get_arc(id), &step) {
+            (Some(current), _) if current.move_number <= number || planted(Bug::RepeatLateStep) => current,
+            (Some(_), _) => return ignore(),
+            (None, MoveStep::Arrive { .. }) => return arrive(id, number, step, now),
+            (None, _) => return ignore(),
         };
-        let is_of_move = known.number == number;
-        let set = |phase| {
-            let after = Partition { phase, number, ..Partition::clone(known) };
-            Decision::record(PartitionRecord::PhaseSet { partition: id, phase, number }, standing(after, now))
+        let is_same_move = current.move_number == number;
+        let set_phase = |phase| {
+            let after = Partition { phase, move_number: number, ..Partition::clone(current) };
+            Decision::record(PartitionRecord::PhaseSet { partition: id, phase, number }, state_reply(after, now))
         };
         match step {
-            Step::Arrive { .. } if is_of_move => Decision::reply(standing(Arc::clone(known), now)),
-            // A copy that an earlier try began: the log that it is a copy of has not changed.
-            Step::Arrive { .. } if known.phase == Phase::Arriving => set(Phase::Arriving),
-            Step::Import(batch)
-                if is_of_move
-                    && known.phase == Phase::Arriving
-                    && known.next_offset <= batch.header().base_offset =>
+            MoveStep::Arrive { .. } if is_same_move => Decision::reply(state_reply(Arc::clone(current), now)),
+            // Resume the copy that an earlier attempt started. The source's log has not changed.
+            MoveStep::Arrive { .. } if current.phase == MovePhase::Arriving => set_phase(MovePhase::Arriving),
+            MoveStep::Import(batch)
+                if is_same_move
+                    && current.phase == MovePhase::Arriving
+                    && current.next_offset <= batch.header().base_offset =>
             {
                 let (head, rest) = PatchedHead::split(&batch);
                 let batch = StoredBatch {
@@ -120,62 +121,62 @@ impl Partitions {
                 };
                 Decision::record(PartitionRecord::Batch(batch), Reply::Imported)
             }
-            Step::Leave if is_of_move && known.phase == Phase::Leaving || planted(Bug::MoveTakesMore) => {
-                Decision::reply(standing(Arc::clone(known), now))
+            MoveStep::Leave if is_same_move && current.phase == MovePhase::Leaving || planted(Bug::MoveTakesMore) => {
+                Decision::reply(state_reply(Arc::clone(current), now))
             }
-            Step::Leave if known.phase != Phase::Arriving => set(Phase::Leaving),
-            // Of a partition that does not leave, too: an earlier move that comes late must find that it is over.
-            Step::Stay if known.phase == Phase::Leaving || known.phase == Phase::Serving && !is_of_move => {
-                set(Phase::Serving)
+            MoveStep::Leave if current.phase != MovePhase::Arriving => set_phase(MovePhase::Leaving),
+            // A partition that is not leaving stores the new number too, so that a delayed step of the canceled move is ignored.
+            MoveStep::Stay if current.phase == MovePhase::Leaving || current.phase == MovePhase::Serving && !is_same_move => {
+                set_phase(MovePhase::Serving)
             }
-            Step::Serve { from, reserved_end }
-                if is_of_move
-                    && (known.next_offset == from.partition.next_offset || planted(Bug::MoveForgetsRest)) =>
+            MoveStep::Serve { from, reserved_end }
+                if is_same_move
+                    && (current.next_offset == from.partition.next_offset || planted(Bug::MoveForgetsRest)) =>
             {
-                known.serve(id, &from, reserved_end, now)
+                current.serve(id, &from, reserved_end, now)
             }
-            Step::Forget => Decision::record(PartitionRecord::Forgotten(id), Reply::Standing(None)),
-            _ => nothing(),
+            MoveStep::Forget => Decision::record(PartitionRecord::Forgotten(id), Reply::MoveState(None)),
+            _ => ignore(),
         }
     }
 }
 
-fn standing(partition: impl Into<Arc<Partition>>, now: DecideContext) -> Reply {
+fn state_reply(partition: impl Into<Arc<Partition>>, now: DecideContext) -> Reply {
     let partition = partition.into();
     let leader_epoch = partition.leader_epoch(now.epoch);
-    Reply::Standing(Some(Standing { partition, leader_epoch }))
+    Reply::MoveState(Some(MoveState { partition, leader_epoch }))
 }
 
-fn arrive(id: PartitionId, number: u64, step: Step, now: DecideContext) -> Decision<PartitionRecord, Reply> {
-    let Step::Arrive { stored, start } = step else { return Decision::reply(Reply::Standing(None)) };
-    let record = PartitionRecord::Arriving { partition: id, number, stored, start };
-    Decision::record(record, standing(Partition::arriving(number, stored, start), now))
+fn arrive(id: PartitionId, number: u64, step: MoveStep, now: DecideContext) -> Decision<PartitionRecord, Reply> {
+    let MoveStep::Arrive { stored_id, start } = step else { return Decision::reply(Reply::MoveState(None)) };
+    let record = PartitionRecord::Arriving { partition: id, number, stored_id, start };
+    Decision::record(record, state_reply(Partition::arriving(number, stored_id, start), now))
 }
 
 impl Partition {
-    pub(crate) fn arriving(number: u64, stored: PartitionId, start: Offset) -> Self {
-        let layers = vec![Layer { stored, end: Offset::MAX }];
-        Self { phase: Phase::Arriving, number, layers, ..Self::new(start, Offset::MAX, 0) }
+    pub(crate) fn arriving(number: u64, stored_id: PartitionId, start: Offset) -> Self {
+        let layers = vec![Layer { stored_id, end: Offset::MAX }];
+        Self { phase: MovePhase::Arriving, move_number: number, layers, ..Self::new(start, Offset::MAX, 0) }
     }
 
     fn serve(
         self: &Arc<Self>,
         id: PartitionId,
-        from: &Standing,
+        from: &MoveState,
         reserved_end: Offset,
         now: DecideContext,
     ) -> Decision<PartitionRecord, Reply> {
-        // Clients take a lower leader epoch for an old one.
-        if self.phase == Phase::Serving && self.leader_epoch(now.epoch) > from.leader_epoch {
-            return Decision::reply(standing(Arc::clone(self), now));
+        // A repeated step succeeds only if the leader epoch is above the source's, because clients treat a lower one as stale.
+        if self.phase == MovePhase::Serving && self.leader_epoch(now.epoch) > from.leader_epoch {
+            return Decision::reply(state_reply(Arc::clone(self), now));
         }
         let mut after = Self {
-            phase: Phase::Serving,
-            number: self.number,
+            phase: MovePhase::Serving,
+            move_number: self.move_number,
             epoch_lead: (from.leader_epoch.0 + 1).saturating_sub(now.epoch.0),
             layers: self.layers.clone(),
             reserved_end,
-            // The copy may have begun before the last compaction.
+            // The import may have started before the source's last compaction, so the copy counts as uncompacted.
             compacted: from.partition.log_start_offset,
             ..Self::clone(&from.partition)
         };
@@ -184,6 +185,6 @@ impl Partition {
         }
         let after = Arc::new(after);
         let record = PartitionRecord::Served { partition: id, state: Arc::clone(&after) };
-        Decision::record(record, standing(after, now))
+        Decision::record(record, state_reply(after, now))
     }
 }

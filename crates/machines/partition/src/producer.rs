@@ -1,34 +1,35 @@
-//! Idempotent producers (KIP-98): the window of the last five batches of each producer id.
-//! Invariant: the batches of a window follow each other in sequence and offset.
+//! The state of idempotent producers (KIP-98), with a deduplication window of each producer's last five batches. Invariant: the batches of
+//! a window are in order of both sequence number and offset.
 
 use std::collections::VecDeque;
 
 use klamm_model::{Offset, ProducerEpoch, ProducerId};
 use klamm_records::{BatchHeader, next_sequence};
 
-/// How many batches of a producer are remembered, as in Kafka: clients keep at most five requests in flight.
-pub const BATCHES_KEPT: usize = 5;
+/// The number of batches in a producer's deduplication window. As in Kafka, it is five, because clients have at most five requests in
+/// flight.
+pub const WINDOW_BATCHES_MAX: usize = 5;
 
-/// Why a producer's batch does not fit what came before it.
+/// The reason that a batch's producer epoch or sequence number was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SequenceError {
-    /// A newer incarnation of the producer has written.
+    /// The producer has already written with a higher epoch.
     StaleEpoch {
-        /// The epoch that is current.
+        /// The producer's current epoch.
         current: ProducerEpoch,
     },
-    /// A gap, or a repetition from before the window.
+    /// The sequence number leaves a gap, or repeats a batch that is older than the deduplication window.
     OutOfOrder {
-        /// The sequence that would fit.
+        /// The next valid sequence number.
         expected: i32,
-        /// The sequence that came.
+        /// The base sequence number of the rejected batch.
         got: i32,
     },
 }
 
-/// A batch that a producer wrote.
+/// The sequence numbers and offsets of an appended batch, which are retained to detect duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Written {
+pub(crate) struct BatchMetadata {
     pub(crate) base_sequence: i32,
     pub(crate) last_sequence: i32,
     pub(crate) base_offset: Offset,
@@ -36,65 +37,65 @@ pub(crate) struct Written {
     pub(crate) append_time_ms: i64,
 }
 
-/// What a partition remembers of a producer.
+/// A partition's state for one idempotent producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
     pub(crate) last_time_ms: i64,
-    /// Whether its id is none of this cluster's.
+    /// Whether the producer id was issued by another cluster.
     pub(crate) foreign: bool,
-    /// The number of its last transaction that ended, or 0.
-    pub(crate) ended: u64,
-    /// The epoch of the coordinator that ended it, or -1.
+    /// The number of the producer's last committed or aborted transaction, or 0.
+    pub(crate) last_ended_transaction: u64,
+    /// The epoch of the coordinator that ended that transaction, or -1.
     pub(crate) coordinator_epoch: i32,
-    pub(crate) window: VecDeque<Written>,
+    pub(crate) window: VecDeque<BatchMetadata>,
 }
 
-/// What to do with a batch.
+/// The result of a successful sequence check: the batch is new, or it is a duplicate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Admission {
     Append,
-    Duplicate(Written),
+    Duplicate(BatchMetadata),
 }
 
 impl Producer {
     pub(crate) fn new(id: ProducerId, epoch: ProducerEpoch) -> Self {
         let window = VecDeque::with_capacity(1);
-        Self { id, epoch, last_time_ms: 0, foreign: false, ended: 0, coordinator_epoch: -1, window }
+        Self { id, epoch, last_time_ms: 0, foreign: false, last_ended_transaction: 0, coordinator_epoch: -1, window }
     }
 
-    /// Whether a batch of this producer may be appended. One that may have been forgotten may go on anywhere; one that
-    /// never wrote begins with 0: what comes first otherwise is the successor of a batch that was refused.
+    /// Checks a batch's producer epoch and sequence number. An unknown producer whose state may have been dropped can start at any sequence
+    /// number. A producer that has never written must start at 0, because any other first batch is the successor of a rejected one.
     pub(crate) fn admit(
-        known: Option<&Self>,
-        forgotten: bool,
+        producer: Option<&Self>,
+        may_be_forgotten: bool,
         batch: &BatchHeader,
     ) -> Result<Admission, SequenceError> {
         let got = batch.base_sequence;
-        let Some(known) = known else {
-            return if forgotten || got == 0 {
+        let Some(producer) = producer else {
+            return if may_be_forgotten || got == 0 {
                 Ok(Admission::Append)
             } else {
                 Err(SequenceError::OutOfOrder { expected: 0, got })
             };
         };
-        if batch.producer_epoch < known.epoch {
-            return Err(SequenceError::StaleEpoch { current: known.epoch });
+        if batch.producer_epoch < producer.epoch {
+            return Err(SequenceError::StaleEpoch { current: producer.epoch });
         }
-        if batch.producer_epoch > known.epoch {
+        if batch.producer_epoch > producer.epoch {
             return if got == 0 {
                 Ok(Admission::Append)
             } else {
                 Err(SequenceError::OutOfOrder { expected: 0, got })
             };
         }
-        let same = |w: &&Written| w.base_sequence == got && w.last_sequence == batch.last_sequence();
-        if let Some(written) = known.window.iter().find(same) {
-            return Ok(Admission::Duplicate(*written));
+        let same = |w: &&BatchMetadata| w.base_sequence == got && w.last_sequence == batch.last_sequence();
+        if let Some(metadata) = producer.window.iter().find(same) {
+            return Ok(Admission::Duplicate(*metadata));
         }
-        match known.window.back() {
-            // Its last transaction ended, and its epoch rose.
+        match producer.window.back() {
+            // The window is empty because a transaction marker raised the producer's epoch, or was its first write.
             None if got == 0 => Ok(Admission::Append),
             None => Err(SequenceError::OutOfOrder { expected: 0, got }),
             Some(last) => match next_sequence(last.last_sequence, 1) {
@@ -111,25 +112,25 @@ impl Producer {
         }
     }
 
-    /// Remembers the end of a transaction.
-    pub(crate) fn end(&mut self, epoch: ProducerEpoch, number: u64, coordinator_epoch: i32, time_ms: i64) {
+    /// Updates the producer's state for a commit or abort marker.
+    pub(crate) fn record_marker(&mut self, epoch: ProducerEpoch, number: u64, coordinator_epoch: i32, time_ms: i64) {
         self.raise_epoch(epoch);
-        self.ended = self.ended.max(number);
+        self.last_ended_transaction = self.last_ended_transaction.max(number);
         self.coordinator_epoch = coordinator_epoch;
         self.last_time_ms = self.last_time_ms.max(time_ms);
     }
 
-    /// Remembers an appended batch.
-    pub(crate) fn note(&mut self, epoch: ProducerEpoch, written: Written, time_ms: i64) {
+    /// Adds an appended batch to the deduplication window, and evicts the oldest batch if the window is full.
+    pub(crate) fn record_append(&mut self, epoch: ProducerEpoch, metadata: BatchMetadata, time_ms: i64) {
         assert!(epoch >= self.epoch, "a producer's epoch never goes back");
         self.raise_epoch(epoch);
-        if self.window.len() == BATCHES_KEPT {
+        if self.window.len() == WINDOW_BATCHES_MAX {
             self.window.pop_front();
         }
         if let Some(last) = self.window.back() {
-            assert!(last.last_offset < written.base_offset, "a window's offsets rise");
+            assert!(last.last_offset < metadata.base_offset, "a window's offsets rise");
         }
-        self.window.push_back(written);
+        self.window.push_back(metadata);
         self.last_time_ms = self.last_time_ms.max(time_ms);
     }
 }

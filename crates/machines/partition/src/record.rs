@@ -1,4 +1,4 @@
-//! The persisted records of the partition machine, version by tag. One enum, one file.
+//! The journal records of the partition state machine, and their codec. A new version of a record gets a new tag.
 
 use std::{ops::Range, sync::Arc};
 
@@ -7,7 +7,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, TopicId, use_format_level};
 use klamm_records::{BatchHeader, EndTxnMarker, HEAD_BYTES, PatchedHead, RecordIter};
 
-use crate::{Fork, Partition, Phase, snapshot};
+use crate::{Fork, Partition, MovePhase, snapshot};
 
 const BATCH: u8 = 1;
 const CREATED: u8 = 2;
@@ -32,132 +32,134 @@ const MIRRORED_ABORTED_BATCH: u8 = 17;
 const SKIPPED: u8 = 18;
 /// Since format level 2.
 const SEALED: u8 = 19;
-/// Tag, partition, producer expiry, length: what stands before a batch's own bytes.
+/// The size of the fields that precede a batch in its record: tag, partition id, producer expiration and length.
 const BATCH_PREFIX_BYTES: usize = 1 + PartitionId::BYTES + 8 + 4;
 
-/// A batch as it is stored and served: its head with offset and epoch filled in, and the rest as the producer sent it.
+/// A batch as it is stored and served: a header with the offset and leader epoch filled in, and the remaining bytes as the producer sent
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredBatch {
-    /// The partition.
+    /// The partition that the batch belongs to.
     pub partition: PartitionId,
-    /// The patched head.
+    /// The batch header, with the base offset and leader epoch filled in.
     pub head: PatchedHead,
-    /// Everything after the head.
+    /// The batch's bytes after the header.
     pub rest: Bytes,
-    /// How long a silent producer is remembered, in milliseconds.
+    /// How long the state of an idle producer is retained, in milliseconds.
     pub producer_expiration_ms: i64,
-    /// Whether the producer's id is none of this cluster's. Older versions did not record it.
+    /// Whether the producer id was issued by another cluster. Older versions did not record this.
     pub foreign_producer: bool,
-    /// The number of the transaction that the batch is part of, or that it ends. Not known of a copy that moves between shards.
+    /// The number of the transaction that the batch belongs to or ends. None for a batch that a move imported.
     pub transaction: Option<u64>,
-    /// Whether a mirror copied it from another cluster. Then it may leave a gap, and is in a transaction only if that was aborted.
+    /// Whether a mirror copied the batch from another cluster. Such a batch may follow an offset gap, and has a `transaction` only if that
+    /// was aborted.
     pub is_mirrored: bool,
 }
 
 impl StoredBatch {
-    /// The head's fields.
+    /// Returns the parsed batch header.
     pub fn header(&self) -> BatchHeader {
         self.head.header()
     }
 
-    /// How it ends a transaction, if it does.
+    /// Returns the commit or abort marker, if this is a control batch that has one.
     pub fn marker(&self) -> Option<EndTxnMarker> {
         let is_control = self.header().attributes.is_control();
         let record = is_control.then(|| RecordIter::new(&self.rest, 1).next()).flatten()?;
         EndTxnMarker::read(&record.ok()?)
     }
 
-    /// The bytes of head and rest.
+    /// Returns the size of the complete batch, in bytes.
     pub fn bytes(&self) -> usize {
         HEAD_BYTES + self.rest.len()
     }
 }
 
-/// A change of the partitions' state.
+/// A journal record: one change of the partition state machine's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PartitionRecord {
     /// A batch was appended.
     Batch(StoredBatch),
-    /// Partitions began.
+    /// Partitions of a topic were created.
     Created {
         /// The topic.
         topic: TopicId,
-        /// Index, first offset, end of reserved offsets.
+        /// For each new partition: its index, its first offset, and the end of its reserved offsets.
         partitions: Vec<(i32, Offset, Offset)>,
-        /// See [`crate::Partition::forgotten_below`]; `i64::MAX` where it was not recorded.
+        /// The new partitions' [`crate::Partition::forgotten_below`]; `i64::MAX` in older records, which lack this field.
         forgotten_below: ProducerId,
     },
-    /// A topic's partitions are gone.
+    /// A topic's partitions were deleted.
     Dropped {
         /// The topic.
         topic: TopicId,
     },
-    /// Records before an offset are gone.
+    /// A partition's log start offset advanced, which deleted the records before it.
     LogStartMoved {
         /// The partition.
         partition: PartitionId,
-        /// The first offset that is there.
+        /// The new log start offset.
         to: Offset,
     },
-    /// A partition began with batches of another one.
+    /// A partition was created as a fork, which inherits the batches of a source partition.
     Forked(Fork),
-    /// A partition began that takes batches of another shard.
+    /// A partition was created as the destination of a move, to import batches from another shard.
     Arriving {
         /// The partition.
         partition: PartitionId,
         /// The move's number.
         number: u64,
-        /// The id under which segments have its batches.
-        stored: PartitionId,
-        /// Its first offset.
+        /// The partition id under which segments store the imported batches.
+        stored_id: PartitionId,
+        /// The first offset to import.
         start: Offset,
     },
-    /// A partition takes records again, or no more.
+    /// A moving partition changed its phase, so it stopped or resumed accepting records.
     PhaseSet {
         /// The partition.
         partition: PartitionId,
-        /// Its phase.
-        phase: Phase,
-        /// The number of what asked for it.
+        /// The new phase.
+        phase: MovePhase,
+        /// The number of the move or outbox effect that requested the change.
         number: u64,
     },
-    /// A partition that arrived is served from here, with this state.
+    /// A move to this shard completed, and the shard now serves the partition.
     Served {
         /// The partition.
         partition: PartitionId,
-        /// Its whole state.
+        /// The partition's complete state, which replaces the state that the import built.
         state: Arc<Partition>,
     },
-    /// A partition is gone: another shard serves it.
+    /// A partition was removed from this shard, because another shard serves it.
     Forgotten(PartitionId),
-    /// Batches before an offset were compacted: of aborted transactions nothing is left there.
+    /// The batches before an offset were compacted, so no records of aborted transactions remain there.
     Compacted {
         /// The partition.
         partition: PartitionId,
-        /// The offset.
+        /// The exclusive end of the compacted offsets.
         until: Offset,
     },
-    /// Silent producers of these partitions were forgotten.
+    /// The state of idle producers was dropped in these partitions.
     ProducersExpired {
         /// The partitions.
         partitions: Vec<PartitionId>,
-        /// How long they were silent, in milliseconds.
+        /// The idle time after which a producer expires, in milliseconds.
         expiration_ms: i64,
     },
-    /// A mirrored partition is empty, and begins at a later offset.
+    /// A mirrored partition discarded its log, and restarted it at a later offset.
     Skipped {
         /// The partition.
         partition: PartitionId,
-        /// The offset.
+        /// The new log start offset, which is also the new log end offset.
         to: Offset,
     },
-    /// A mirrored partition takes no more copies.
+    /// A mirrored partition was promoted, and accepts no more mirrored batches.
     Sealed(PartitionId),
-    /// Offsets were reserved.
+    /// A partition's offset reservation was extended.
     Reserved {
         /// The partition.
         partition: PartitionId,
-        /// The reservation's end.
+        /// The exclusive end of the reserved offsets.
         end: Offset,
     },
 }
@@ -204,11 +206,11 @@ impl Record for PartitionRecord {
                 out.u8(FORKED);
                 fork.encode(out);
             }
-            Self::Arriving { partition, number, stored, start } => {
+            Self::Arriving { partition, number, stored_id, start } => {
                 out.u8(ARRIVING);
                 out.raw(&partition.to_bytes());
                 out.u64(*number);
-                out.raw(&stored.to_bytes());
+                out.raw(&stored_id.to_bytes());
                 out.i64(*start);
             }
             Self::PhaseSet { partition, phase, number } => {
@@ -321,12 +323,12 @@ impl Record for PartitionRecord {
             ARRIVING => Ok(Self::Arriving {
                 partition: PartitionId::from_bytes(input.array()?),
                 number: input.u64()?,
-                stored: PartitionId::from_bytes(input.array()?),
+                stored_id: PartitionId::from_bytes(input.array()?),
                 start: input.i64()?,
             }),
             PHASE_SET => Ok(Self::PhaseSet {
                 partition: PartitionId::from_bytes(input.array()?),
-                phase: snapshot::phase_of(input.u8()?)?,
+                phase: snapshot::phase_from_tag(input.u8()?)?,
                 number: input.u64()?,
             }),
             SERVED => Ok(Self::Served {

@@ -1,8 +1,8 @@
-//! The persisted form of a partition's state in snapshots, version 6.
+//! The encoding of a partition's state in snapshots, version 6.
 //!
-//! An earlier version is written if it can express the same state, so that older checkpoints keep their
-//! hashes. Version 5 knows no mirrors. Version 4 has no transactions. Version 3 has only partitions that began in their shard. Version 2 has no foreign producers. Version 1 also does not record which producers may have been
-//! forgotten.
+//! The encoder uses the lowest version that can express the state, so that older checkpoints keep their hashes. Version 5 lacks mirroring,
+//! version 4 also transactions, version 3 also moves and forks, and version 2 also foreign producers. Version 1 also lacks
+//! `forgotten_below`.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{Epoch, FormatLevel, ProducerId, use_format_level};
 
 use crate::{
-    EpochStart, Mirrored, Phase, Transactions, layers,
-    producer::{Producer, Written},
+    EpochStart, MirrorProgress, MovePhase, Transactions, layers,
+    producer::{Producer, BatchMetadata},
     state::Partition,
 };
 
@@ -24,32 +24,32 @@ const VERSION_5: u8 = 5;
 /// Since format level 2.
 const VERSION: u8 = 6;
 
-pub(crate) fn phase_tag(phase: Phase) -> u8 {
+pub(crate) fn phase_tag(phase: MovePhase) -> u8 {
     match phase {
-        Phase::Serving => 0,
-        Phase::Arriving => 1,
-        Phase::Leaving => 2,
+        MovePhase::Serving => 0,
+        MovePhase::Arriving => 1,
+        MovePhase::Leaving => 2,
     }
 }
 
-pub(crate) fn phase_of(tag: u8) -> Result<Phase, Corrupt> {
+pub(crate) fn phase_from_tag(tag: u8) -> Result<MovePhase, Corrupt> {
     match tag {
-        0 => Ok(Phase::Serving),
-        1 => Ok(Phase::Arriving),
-        2 => Ok(Phase::Leaving),
+        0 => Ok(MovePhase::Serving),
+        1 => Ok(MovePhase::Arriving),
+        2 => Ok(MovePhase::Leaving),
         _ => Err(Corrupt::Unknown("an unknown phase of a partition")),
     }
 }
 
 pub(crate) fn encode(partition: &Partition) -> Bytes {
     let mut out = PayloadWriter::default();
-    let began_here = partition.number == 0 && partition.epoch_lead == 0 && partition.layers.is_empty();
+    let is_original = partition.move_number == 0 && partition.epoch_lead == 0 && partition.layers.is_empty();
     let has_gaps = partition.compacted > partition.log_start_offset;
-    let ended = partition.producers.values().any(|producer| producer.coordinator_epoch >= 0);
+    let has_ended_transaction = partition.producers.values().any(|producer| producer.coordinator_epoch >= 0);
     let version = match partition.forgotten_below {
-        _ if partition.mirrored != Mirrored::default() => VERSION,
-        _ if ended || !partition.transactions.is_empty() || has_gaps => VERSION_5,
-        _ if !began_here => VERSION_4,
+        _ if partition.mirrored != MirrorProgress::default() => VERSION,
+        _ if has_ended_transaction || !partition.transactions.is_empty() || has_gaps => VERSION_5,
+        _ if !is_original => VERSION_4,
         _ if partition.producers.values().any(|producer| producer.foreign) => VERSION_3,
         ProducerId::MAX => VERSION_1,
         _ => VERSION_2,
@@ -58,13 +58,13 @@ pub(crate) fn encode(partition: &Partition) -> Bytes {
     out.i64(partition.log_start_offset);
     out.i64(partition.next_offset);
     out.i64(partition.reserved_end);
-    out.i64(partition.expired_at_ms);
+    out.i64(partition.last_expiry_check_ms);
     if version >= VERSION_2 {
         out.i64(partition.forgotten_below);
     }
     if version >= VERSION_4 {
         out.u8(phase_tag(partition.phase));
-        out.u64(partition.number);
+        out.u64(partition.move_number);
         out.u32(partition.epoch_lead);
         layers::encode(&mut out, &partition.layers);
     }
@@ -91,16 +91,16 @@ pub(crate) fn encode(partition: &Partition) -> Bytes {
             out.u8(producer.foreign.into());
         }
         if version >= VERSION_5 {
-            out.u64(producer.ended);
+            out.u64(producer.last_ended_transaction);
             out.i32(producer.coordinator_epoch);
         }
         out.u32(producer.window.len() as u32);
-        for written in &producer.window {
-            out.i32(written.base_sequence);
-            out.i32(written.last_sequence);
-            out.i64(written.base_offset);
-            out.i64(written.last_offset);
-            out.i64(written.append_time_ms);
+        for metadata in &producer.window {
+            out.i32(metadata.base_sequence);
+            out.i32(metadata.last_sequence);
+            out.i64(metadata.base_offset);
+            out.i64(metadata.last_offset);
+            out.i64(metadata.append_time_ms);
         }
     }
     Bytes::from(out.finish().concat())
@@ -115,13 +115,13 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Partition, Corrupt> {
     let mut partition = Partition::new(input.i64()?, 0, ProducerId::MAX);
     partition.next_offset = input.i64()?;
     partition.reserved_end = input.i64()?;
-    partition.expired_at_ms = input.i64()?;
+    partition.last_expiry_check_ms = input.i64()?;
     if version >= VERSION_2 {
         partition.forgotten_below = input.i64()?;
     }
     if version >= VERSION_4 {
-        partition.phase = phase_of(input.u8()?)?;
-        partition.number = input.u64()?;
+        partition.phase = phase_from_tag(input.u8()?)?;
+        partition.move_number = input.u64()?;
         partition.epoch_lead = input.u32()?;
         partition.layers = layers::decode(&mut input)?;
     }
@@ -130,7 +130,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Partition, Corrupt> {
         partition.transactions = Transactions::decode(&mut input)?;
     }
     if version >= VERSION {
-        partition.mirrored = Mirrored { end: input.i64()?, is_sealed: input.u8()? == 1 };
+        partition.mirrored = MirrorProgress { end: input.i64()?, is_sealed: input.u8()? == 1 };
     }
     for _ in 0..input.count(12)? {
         partition.epochs.push(EpochStart { epoch: Epoch(input.u32()?), start_offset: input.i64()? });
@@ -148,11 +148,11 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Partition, Corrupt> {
             };
         }
         if version >= VERSION_5 {
-            producer.ended = input.u64()?;
+            producer.last_ended_transaction = input.u64()?;
             producer.coordinator_epoch = input.i32()?;
         }
         for _ in 0..input.count(32)? {
-            producer.window.push_back(Written {
+            producer.window.push_back(BatchMetadata {
                 base_sequence: input.i32()?,
                 last_sequence: input.i32()?,
                 base_offset: input.i64()?,

@@ -1,46 +1,47 @@
-//! The state of one partition. Its size does not depend on the data: epochs, producers and aborted transactions.
+//! The state of one partition: offsets, leader epochs, producers and transactions. It contains no batches, so it does not grow with the
+//! data.
 
 use std::collections::BTreeMap;
 
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
 
 use crate::{
-    EpochStart, Layer, Mirrored, Phase, ProducerSummary, Transactions, epochs, layers, producer::Producer,
+    EpochStart, Layer, MirrorProgress, MovePhase, ProducerSummary, Transactions, epochs, layers, producer::Producer,
 };
 
-/// How often silent producers are looked for, in milliseconds of the partition's own time.
-const EXPIRY_EVERY_MS: i64 = 60_000;
+/// The interval between checks for idle producers, in milliseconds. It is measured by the times of the partition's journal records.
+const EXPIRY_INTERVAL_MS: i64 = 60_000;
 
-/// One partition.
+/// The state of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
-    /// The first offset that is still there.
+    /// The first offset that has not been deleted.
     pub log_start_offset: Offset,
     /// The offset that the next record gets (the log end offset).
     pub next_offset: Offset,
-    /// Offsets from here on may not be given out yet.
+    /// The exclusive end of the offsets that the partition may assign before it must reserve more.
     pub reserved_end: Offset,
-    /// Where each leader epoch began.
+    /// The first offset of each leader epoch.
     pub epochs: Vec<EpochStart>,
-    /// A producer with an id below this one that is not remembered may have been forgotten, and may go on anywhere. One
-    /// from here on never wrote here: it begins with sequence 0.
+    /// The state of a producer with an id below this one may have been dropped, so such a producer may start at any sequence number if it
+    /// is unknown. An unknown producer with this or a higher id has never written here, and must start at sequence 0.
     pub forgotten_below: ProducerId,
-    /// Whether it takes records.
-    pub phase: Phase,
-    /// The highest number of a move, or of an effect on its place, that it heard of ([`crate::Move`]).
-    pub number: u64,
-    /// By how much its leader epoch is above the epoch of its shard: it came from a shard with higher epochs.
+    /// The partition's phase in a move between shards. Only `Serving` accepts records from producers.
+    pub phase: MovePhase,
+    /// The highest number that the partition has seen in a [`crate::Move`] command. Steps with a lower number are stale.
+    pub move_number: u64,
+    /// The partition's leader epoch minus its shard's epoch. It is above zero after a move from a shard with a higher epoch.
     pub epoch_lead: u32,
-    /// Under which ids segments have its batches; empty if under its own.
+    /// The partition ids under which segments store the batches; empty if all are stored under the partition's own id.
     pub layers: Vec<Layer>,
-    /// Batches before this offset were compacted, with all keys up to there.
+    /// The exclusive end of the compacted offsets. The last compaction took all keys up to this offset into account.
     pub compacted: Offset,
-    /// Its transactions.
+    /// The partition's open and aborted transactions.
     pub transactions: Transactions,
-    /// What a mirror has done to it.
-    pub mirrored: Mirrored,
+    /// The progress of mirroring into this partition from another cluster.
+    pub mirrored: MirrorProgress,
     pub(crate) producers: BTreeMap<ProducerId, Producer>,
-    pub(crate) expired_at_ms: i64,
+    pub(crate) last_expiry_check_ms: i64,
 }
 
 impl Partition {
@@ -51,25 +52,25 @@ impl Partition {
             reserved_end,
             epochs: Vec::new(),
             forgotten_below,
-            phase: Phase::Serving,
-            number: 0,
+            phase: MovePhase::Serving,
+            move_number: 0,
             epoch_lead: 0,
             layers: Vec::new(),
             compacted: start_offset,
             transactions: Transactions::default(),
-            mirrored: Mirrored::default(),
+            mirrored: MirrorProgress::default(),
             producers: BTreeMap::new(),
-            expired_at_ms: 0,
+            last_expiry_check_ms: 0,
         }
     }
 
-    /// Its leader epoch while its shard has this one.
+    /// Returns the partition's leader epoch, given the epoch of its shard.
     pub fn leader_epoch(&self, shard: Epoch) -> Epoch {
         Epoch(shard.0 + self.epoch_lead)
     }
 
-    /// Forgets what lies before an offset.
-    pub(crate) fn start_at(&mut self, id: PartitionId, to: Offset) {
+    /// Advances the log start offset, and drops the epochs, layers and aborted transactions that end before it.
+    pub(crate) fn advance_log_start(&mut self, id: PartitionId, to: Offset) {
         assert!(to > self.log_start_offset && to <= self.next_offset, "log start never goes back");
         self.log_start_offset = to;
         epochs::trim(&mut self.epochs, to);
@@ -78,16 +79,16 @@ impl Partition {
         self.compacted = self.compacted.max(to);
     }
 
-    /// How many producers are remembered.
-    pub fn producers(&self) -> usize {
+    /// Returns the number of producers that the partition has state for.
+    pub fn producer_count(&self) -> usize {
         self.producers.len()
     }
 
-    pub(crate) fn summaries(&self) -> Vec<ProducerSummary> {
+    pub(crate) fn producer_summaries(&self) -> Vec<ProducerSummary> {
         let summary = |producer: &Producer| ProducerSummary {
             id: producer.id,
             epoch: producer.epoch,
-            last_sequence: producer.window.back().map_or(-1, |written| written.last_sequence),
+            last_sequence: producer.window.back().map_or(-1, |metadata| metadata.last_sequence),
             last_time_ms: producer.last_time_ms,
             coordinator_epoch: producer.coordinator_epoch,
             transaction_start: self.transactions.open(producer.id).map_or(-1, |open| open.first_offset),
@@ -95,34 +96,34 @@ impl Partition {
         self.producers.values().map(summary).collect()
     }
 
-    /// [`Partition::expire`], now and then.
-    pub(crate) fn expire_sometimes(&mut self, now_ms: i64, expiration_ms: i64) {
-        if now_ms.saturating_sub(self.expired_at_ms) >= EXPIRY_EVERY_MS.min(expiration_ms) {
-            self.expired_at_ms = now_ms;
-            self.expire(now_ms, expiration_ms);
+    /// Calls [`Partition::expire_producers`] if the check interval, or a shorter `expiration_ms`, has elapsed since the last check.
+    pub(crate) fn expire_producers_if_due(&mut self, now_ms: i64, expiration_ms: i64) {
+        if now_ms.saturating_sub(self.last_expiry_check_ms) >= EXPIRY_INTERVAL_MS.min(expiration_ms) {
+            self.last_expiry_check_ms = now_ms;
+            self.expire_producers(now_ms, expiration_ms);
         }
     }
 
-    fn is_silent(&self, producer: &Producer, now_ms: i64, expiration_ms: i64) -> bool {
-        let silent_ms = now_ms.saturating_sub(producer.last_time_ms);
-        silent_ms >= expiration_ms && self.transactions.open(producer.id).is_none()
+    fn is_idle(&self, producer: &Producer, now_ms: i64, expiration_ms: i64) -> bool {
+        let idle_ms = now_ms.saturating_sub(producer.last_time_ms);
+        idle_ms >= expiration_ms && self.transactions.open(producer.id).is_none()
     }
 
-    /// Whether producers were silent for `expiration_ms`.
-    pub(crate) fn has_silent(&self, now_ms: i64, expiration_ms: i64) -> bool {
-        self.producers.values().any(|producer| self.is_silent(producer, now_ms, expiration_ms))
+    /// Returns true if a producer without an open transaction has been idle for `expiration_ms`.
+    pub(crate) fn has_idle_producers(&self, now_ms: i64, expiration_ms: i64) -> bool {
+        self.producers.values().any(|producer| self.is_idle(producer, now_ms, expiration_ms))
     }
 
-    /// Forgets producers that were silent for `expiration_ms`.
-    pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
+    /// Drops the state of the producers that have been idle for `expiration_ms` and have no open transaction.
+    pub(crate) fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) {
         let mut producers = std::mem::take(&mut self.producers);
         producers.retain(|id, producer| {
-            let stays = !self.is_silent(producer, now_ms, expiration_ms);
-            // Another cluster's ids say nothing of who was here of this one's.
-            if !stays && !producer.foreign {
+            let is_active = !self.is_idle(producer, now_ms, expiration_ms);
+            // An id from another cluster says nothing about which of this cluster's producers have written here.
+            if !is_active && !producer.foreign {
                 self.forgotten_below = self.forgotten_below.max(id.saturating_add(1));
             }
-            stays
+            is_active
         });
         self.producers = producers;
     }

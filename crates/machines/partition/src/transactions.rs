@@ -1,5 +1,5 @@
-//! The transactions of a partition (KIP-98): which are open, and which were aborted. Readers and the machine both keep them,
-//! each as of its own end of the log.
+//! A partition's open and aborted transactions (KIP-98). The state machine and the readers' view each have a copy, as of their own log end
+//! offset.
 
 use std::collections::BTreeMap;
 
@@ -9,91 +9,93 @@ use klamm_model::{Bug, Offset, ProducerEpoch, ProducerId, planted};
 
 use crate::StoredBatch;
 
-/// A transaction of which the partition has records, but no end.
+/// A transaction that has records in the partition, but no marker yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenTransaction {
     /// The producer's epoch.
     pub epoch: ProducerEpoch,
-    /// The transaction's number, from its coordinator.
+    /// The transaction's number, which its coordinator assigned.
     pub number: u64,
-    /// Its first record here.
+    /// The offset of the transaction's first record in this partition.
     pub first_offset: Offset,
 }
 
-/// A transaction whose records are not to be shown to `read_committed` consumers.
+/// A transaction whose records `read_committed` consumers must skip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Who wrote it.
+    /// The producer that wrote the transaction.
     pub producer: ProducerId,
-    /// Its first record here.
+    /// The offset of the transaction's first record in this partition.
     pub first_offset: Offset,
-    /// The marker that ended it.
+    /// The offset of the abort marker.
     pub last_offset: Offset,
-    /// The last stable offset after it. Transactions that are aborted later begin there or behind.
-    stable: Offset,
+    /// The last stable offset just after the abort. Transactions that are aborted later start at or after it.
+    stable_offset: Offset,
 }
 
-/// The transactions of a partition.
+/// The open and aborted transactions of a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transactions {
     open: BTreeMap<ProducerId, OpenTransaction>,
-    /// By their last offset.
+    /// The aborted transactions, sorted by the offset of their markers.
     aborted: Vector<AbortedTransaction>,
 }
 
 impl Transactions {
-    /// Whether there are none that matter.
+    /// Returns true if there are no open and no aborted transactions.
     pub(crate) fn is_empty(&self) -> bool {
         self.open.is_empty() && self.aborted.is_empty()
     }
 
-    /// The open transaction of a producer.
+    /// Returns a producer's open transaction, if it has one.
     pub fn open(&self, producer: ProducerId) -> Option<OpenTransaction> {
         self.open.get(&producer).copied()
     }
 
-    /// The open transactions, by producer.
+    /// Iterates over the open transactions, sorted by producer id.
     pub fn all_open(&self) -> impl Iterator<Item = (ProducerId, OpenTransaction)> {
         self.open.iter().map(|(producer, open)| (*producer, *open))
     }
 
-    /// None are open, and these were aborted: each is its producer, its first offset and that of its marker.
-    pub(crate) fn of_aborted(mut all: Vec<(ProducerId, Offset, Offset)>) -> Self {
+    /// Creates the state from a list of aborted transactions, with none open. Each is given as its producer id, its first offset and the
+    /// offset of its marker.
+    pub(crate) fn from_aborted(mut all: Vec<(ProducerId, Offset, Offset)>) -> Self {
         all.sort_unstable_by_key(|(_, _, last_offset)| *last_offset);
         all.dedup_by_key(|(_, _, last_offset)| *last_offset);
         let (mut aborted, mut first_of_later) = (Vector::new(), Offset::MAX);
         for (producer, first_offset, last_offset) in all.into_iter().rev() {
-            let stable = first_of_later.min(last_offset.saturating_add(1));
-            aborted.push_front(AbortedTransaction { producer, first_offset, last_offset, stable });
+            let stable_offset = first_of_later.min(last_offset.saturating_add(1));
+            aborted.push_front(AbortedTransaction { producer, first_offset, last_offset, stable_offset });
             first_of_later = first_of_later.min(first_offset);
         }
         Self { open: BTreeMap::new(), aborted }
     }
 
-    /// Forgets a producer's open transaction, so its records count as committed.
+    /// Removes a producer's open transaction without aborting it, so its records count as committed.
     pub(crate) fn forget(&mut self, producer: ProducerId) {
         self.open.remove(&producer);
     }
 
-    /// Aborts a producer's open transaction with a marker below the log's end.
+    /// Aborts a producer's open transaction with a marker at `last_offset`, which is below the log end offset.
     pub(crate) fn abort_at(&mut self, producer: ProducerId, last_offset: Offset) {
         let Some(OpenTransaction { first_offset, .. }) = self.open.remove(&producer) else { return };
         let (Ok(at) | Err(at)) =
             self.aborted.binary_search_by_key(&last_offset, |aborted| aborted.last_offset);
-        // The last stable offset of that time is not known. A lower one only makes searches longer.
-        self.aborted.insert(at, AbortedTransaction { producer, first_offset, last_offset, stable: 0 });
+        // The last stable offset at that time is unknown. A lower value is safe, and only makes searches longer.
+        self.aborted.insert(at, AbortedTransaction { producer, first_offset, last_offset, stable_offset: 0 });
     }
 
-    /// The last stable offset of a log that ends at `end`: the first record that may still be committed or aborted, or the end.
-    pub fn stable_end(&self, end: Offset) -> Offset {
+    /// Returns the last stable offset of a log that ends at `end`: the first offset of the oldest open transaction, or `end` if none is
+    /// open.
+    pub fn last_stable_offset(&self, end: Offset) -> Offset {
         if planted(Bug::ShowUndecided) {
             return end;
         }
         self.open.values().map(|open| open.first_offset).min().unwrap_or(end)
     }
 
-    /// The aborted transactions with records or a marker from `from` on, and records before `until`, by their first offset: some
-    /// clients rely on that.
+    /// Returns the aborted transactions that overlap `from..until`, counting their markers. They are sorted by first offset, because some
+    /// clients rely on that order.
     pub fn aborted(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
         let first = match self.aborted.binary_search_by_key(&from, |aborted| aborted.last_offset) {
             Ok(at) | Err(at) => at,
@@ -101,7 +103,7 @@ impl Transactions {
         let mut found = Vec::new();
         for aborted in self.aborted.focus().narrow(first..) {
             found.extend((aborted.first_offset < until).then_some(*aborted));
-            if aborted.stable >= until {
+            if aborted.stable_offset >= until {
                 break;
             }
         }
@@ -109,7 +111,7 @@ impl Transactions {
         found
     }
 
-    /// Takes in a batch that was appended.
+    /// Updates the transactions for an appended batch or marker.
     pub fn append(&mut self, batch: &StoredBatch) {
         let Some(number) = batch.transaction else { return };
         let header = batch.header();
@@ -122,25 +124,26 @@ impl Transactions {
         if let Some(open) = self.open.remove(&producer)
             && !marker.commit
         {
-            let stable = self.stable_end(offset + 1);
+            let stable_offset = self.last_stable_offset(offset + 1);
             let first_offset = open.first_offset;
             self.aborted.push_back(AbortedTransaction {
                 producer,
                 first_offset,
                 last_offset: offset,
-                stable,
+                stable_offset,
             });
         }
     }
 
-    /// Forgets what ended before the log's start.
+    /// Drops the aborted transactions that ended before `log_start`.
     pub fn trim(&mut self, log_start: Offset) {
         while self.aborted.front().is_some_and(|aborted| aborted.last_offset < log_start) {
             self.aborted.pop_front();
         }
     }
 
-    /// What a fork has that goes on by itself at an offset: nobody will end there what is open.
+    /// Returns the transactions that a fork at offset `end` inherits. Open transactions are left out, because no coordinator would end them
+    /// in the fork.
     pub fn before(&self, end: Offset) -> Self {
         let aborted = self.aborted.iter().take_while(|aborted| aborted.last_offset < end);
         Self { open: BTreeMap::new(), aborted: aborted.copied().collect() }
@@ -161,7 +164,7 @@ impl Transactions {
             out.i64(aborted.producer);
             out.i64(aborted.first_offset);
             out.i64(aborted.last_offset);
-            out.i64(aborted.stable);
+            out.i64(aborted.stable_offset);
         }
     }
 
@@ -178,7 +181,7 @@ impl Transactions {
                 producer: input.i64()?,
                 first_offset: input.i64()?,
                 last_offset: input.i64()?,
-                stable: input.i64()?,
+                stable_offset: input.i64()?,
             });
         }
         Ok(transactions)

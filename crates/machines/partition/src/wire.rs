@@ -1,4 +1,4 @@
-//! Steps of a move as bytes, for shards that another broker serves.
+//! The wire encoding of move steps and their results, for calls to a shard that another broker owns.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{Epoch, PartitionId};
 use klamm_records::{Limits, single, validate};
 
-use crate::{Move, Standing, Step, snapshot};
+use crate::{Move, MoveState, MoveStep, snapshot};
 
 const ARRIVE: u8 = 0;
 const IMPORT: u8 = 1;
@@ -16,17 +16,17 @@ const STAY: u8 = 3;
 const SERVE: u8 = 4;
 const FORGET: u8 = 5;
 
-impl Standing {
-    /// Writes what [`Self::decode`] reads.
+impl MoveState {
+    /// Encodes the state in the format that [`Self::decode`] reads.
     pub fn encode(&self, out: &mut PayloadWriter) {
         out.u32(self.leader_epoch.0);
         out.bytes(&snapshot::encode(&self.partition));
     }
 
-    /// Reads a standing.
+    /// Decodes a state that `encode` wrote.
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the input is truncated or malformed.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let leader_epoch = Epoch(input.u32()?);
         Ok(Self { partition: Arc::new(snapshot::decode(input.bytes()?)?), leader_epoch })
@@ -34,48 +34,48 @@ impl Standing {
 }
 
 impl Move {
-    /// Writes what [`Self::decode`] reads.
+    /// Encodes the command in the format that [`Self::decode`] reads.
     pub fn encode(&self, out: &mut PayloadWriter) {
         out.raw(&self.partition.to_bytes());
         out.u64(self.number);
         match &self.step {
-            Step::Arrive { stored, start } => {
+            MoveStep::Arrive { stored_id, start } => {
                 out.u8(ARRIVE);
-                out.raw(&stored.to_bytes());
+                out.raw(&stored_id.to_bytes());
                 out.i64(*start);
             }
-            Step::Import(batch) => {
+            MoveStep::Import(batch) => {
                 out.u8(IMPORT);
                 out.bytes(batch.bytes());
             }
-            Step::Leave => out.u8(LEAVE),
-            Step::Stay => out.u8(STAY),
-            Step::Serve { from, reserved_end } => {
+            MoveStep::Leave => out.u8(LEAVE),
+            MoveStep::Stay => out.u8(STAY),
+            MoveStep::Serve { from, reserved_end } => {
                 out.u8(SERVE);
                 from.encode(out);
                 out.i64(*reserved_end);
             }
-            Step::Forget => out.u8(FORGET),
+            MoveStep::Forget => out.u8(FORGET),
         }
     }
 
-    /// Reads a step.
+    /// Decodes a command that `encode` wrote.
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the input is truncated or malformed.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (partition, number) = (PartitionId::from_bytes(input.array()?), input.u64()?);
         let step = match input.u8()? {
-            ARRIVE => Step::Arrive { stored: PartitionId::from_bytes(input.array()?), start: input.i64()? },
+            ARRIVE => MoveStep::Arrive { stored_id: PartitionId::from_bytes(input.array()?), start: input.i64()? },
             IMPORT => {
                 let bytes: Bytes = input.bytes()?;
                 let batch = single(&bytes).and_then(|batch| validate(batch, &Limits::broker()));
-                Step::Import(batch.map_err(|_| Corrupt::Malformed("a batch on its way to another shard"))?)
+                MoveStep::Import(batch.map_err(|_| Corrupt::Malformed("a batch on its way to another shard"))?)
             }
-            LEAVE => Step::Leave,
-            STAY => Step::Stay,
-            SERVE => Step::Serve { from: Standing::decode(input)?, reserved_end: input.i64()? },
-            FORGET => Step::Forget,
+            LEAVE => MoveStep::Leave,
+            STAY => MoveStep::Stay,
+            SERVE => MoveStep::Serve { from: MoveState::decode(input)?, reserved_end: input.i64()? },
+            FORGET => MoveStep::Forget,
             _ => return Err(Corrupt::Unknown("an unknown step of a move")),
         };
         Ok(Self { partition, number, step })

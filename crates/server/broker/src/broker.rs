@@ -11,7 +11,7 @@ use klamm_cluster::Topic;
 use klamm_env::{Env, LogLimit};
 use klamm_group::{GroupResponse, ClassicGroupDescription, Event, Token};
 use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass, TopicId};
-use klamm_partition::Phase;
+use klamm_partition::MovePhase;
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_registry_api::SchemaCache;
 use klamm_shard::{PartitionView, ShardError, ShardState};
@@ -330,7 +330,7 @@ impl Located {
     /// As [`Self::view`], to say where the partition ends. One that leaves may go on elsewhere already.
     pub(crate) fn leading_view(&self, client_epoch: i32) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
         let found = self.view(client_epoch)?;
-        if found.0.phase() == Phase::Serving { Ok(found) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+        if found.0.phase() == MovePhase::Serving { Ok(found) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
     /// The readers' side of the partition, once the client's idea of the leader epoch was found current.
@@ -343,7 +343,7 @@ impl Located {
         // The metadata has it, its shard does not yet or no more. As Kafka says then: look the topic up again.
         let view = view.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         // It was here before, it is about to be here again, and this broker has old news of where it is.
-        if view.phase() == Phase::Arriving {
+        if view.phase() == MovePhase::Arriving {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let epoch = view.leader_epoch(epoch);

@@ -163,7 +163,7 @@ impl Lenient for Partitions {
         let (id, header) = (batch.partition, batch.header());
         let all = self.get(id).map(|partition| layers::all(&partition.layers, id)).unwrap_or_default();
         // A partition appends to its last layer only.
-        Some((all.last().map_or(id, |layer| layer.stored), header))
+        Some((all.last().map_or(id, |layer| layer.stored_id), header))
     }
 
     fn replay_merged(&mut self, stored: PartitionId, batch: &ValidBatch, at: ReplayContext) {

@@ -5,7 +5,7 @@ use klamm_cluster::{BrokerStatus, Cluster, ConfigChange, ConfigsChange, Endpoint
 use klamm_group::{Committer, Generation, GenerationMember, NewOffset, Request, Transaction};
 use klamm_machine::{DecideContext, Machine, PayloadWriter, Record as _, ReplayContext};
 use klamm_model::{Epoch, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName};
-use klamm_partition::{Ending, Partitions, Step};
+use klamm_partition::{TransactionEnd, Partitions, MoveStep};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, single, validate};
 use klamm_transaction::{Participants, Producer};
 
@@ -228,7 +228,7 @@ fn partitions() -> Vec<klamm_partition::Command> {
     };
     let end = |number, commit| End {
         partition: PARTITION,
-        ending: Ending {
+        ending: TransactionEnd {
             producer_id: 9,
             producer_epoch: 0,
             number: Some(number),
@@ -248,9 +248,9 @@ fn partitions() -> Vec<klamm_partition::Command> {
         produce(4, false, Some(3)),
         MoveLogStart { partition: PARTITION, to: Some(1) },
         Reserve { partition: PARTITION, end: 5000 },
-        moving(ARRIVING, Step::Arrive { stored: STORED, start: 7 }),
-        moving(PARTITION, Step::Leave),
-        moving(PARTITION, Step::Stay),
+        moving(ARRIVING, MoveStep::Arrive { stored_id: STORED, start: 7 }),
+        moving(PARTITION, MoveStep::Leave),
+        moving(PARTITION, MoveStep::Stay),
         Fork(klamm_partition::Fork {
             source: PARTITION,
             partition: PartitionId { topic: TopicId([4; 16]), index: 0 },

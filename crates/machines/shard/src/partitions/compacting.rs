@@ -139,7 +139,7 @@ impl Partitions {
         let (mut users, mut forked) = (BTreeMap::new(), BTreeSet::new());
         for view in self.views.read().values() {
             for layer in &view.state.lock().layers {
-                if let Some(other) = users.insert(layer.stored, view.id) {
+                if let Some(other) = users.insert(layer.stored_id, view.id) {
                     forked.extend([other, view.id]);
                 }
             }
@@ -200,7 +200,7 @@ impl Partitions {
         // What a fork has, too, must stay as it is. Behind a damaged segment it does not go on.
         current.partitions.retain(|id, compaction| {
             let is_own = |view: Arc<PartitionView>| {
-                !view.state.lock().layers.iter().any(|layer| is_shared(layer.stored))
+                !view.state.lock().layers.iter().any(|layer| is_shared(layer.stored_id))
             };
             self.get(*id).is_some_and(is_own)
                 && next_of(*id, compaction).is_none_or(|segment| end_of(segment).is_some())
@@ -227,7 +227,7 @@ impl Partitions {
         for (id, compaction) in &current.partitions {
             if let Some(view) = self.get(*id) {
                 for layer in &view.state.lock().layers {
-                    rewrite.insert(layer.stored, Arc::new(Rewriter(Arc::clone(&compaction.rules))));
+                    rewrite.insert(layer.stored_id, Arc::new(Rewriter(Arc::clone(&compaction.rules))));
                 }
             }
         }

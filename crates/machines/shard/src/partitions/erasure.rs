@@ -41,7 +41,7 @@ impl LiveOffsets {
     pub(crate) fn add(&mut self, layers: &[Layer], log_start: Offset) {
         let mut start = log_start;
         for layer in layers {
-            self.0.entry(layer.stored).or_default().push(start..layer.end);
+            self.0.entry(layer.stored_id).or_default().push(start..layer.end);
             start = layer.end;
         }
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
-use klamm_partition::{OpenTransaction, Phase, Transactions, epochs};
+use klamm_partition::{OpenTransaction, MovePhase, Transactions, epochs};
 use parking_lot::Mutex;
 
 use super::{state::State, waiters::Waiters};
@@ -81,7 +81,7 @@ impl PartitionView {
     }
 
     /// Whether the partition is on its way to another shard, or from one. Then this is not the place to ask where it ends.
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> MovePhase {
         self.state.lock().phase
     }
 
@@ -97,10 +97,10 @@ impl PartitionView {
         Some(state.epochs[after.checked_sub(1)?].epoch)
     }
 
-    /// Where the leader epoch `wanted` ended, for a leader of epoch `current` ([`epochs::end_of`]).
+    /// Where the leader epoch `wanted` ended, for a leader of epoch `current` ([`epochs::end_offset_for`]).
     pub fn end_of_epoch(&self, wanted: Epoch, current: Epoch) -> Option<(Epoch, Offset)> {
         let state = self.state.lock();
-        epochs::end_of(&state.epochs, wanted, current, state.high_watermark)
+        epochs::end_offset_for(&state.epochs, wanted, current, state.high_watermark)
     }
 
     /// Bytes of all batches that are kept. Of a segment that reaches over the log's start all count, until its index was read

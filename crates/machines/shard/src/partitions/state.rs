@@ -10,7 +10,7 @@ use std::{
 };
 
 use klamm_model::{Epoch, Offset, PartitionId, Slot};
-use klamm_partition::{EpochStart, Layer, Phase, StoredBatch, Transactions, epochs};
+use klamm_partition::{EpochStart, Layer, MovePhase, StoredBatch, Transactions, epochs};
 use klamm_store::{BatchAt, Extent, ExtentList, Place, SegmentId};
 
 use super::held::Load;
@@ -37,7 +37,7 @@ pub(super) struct State {
     /// See [`klamm_partition::Partition::epoch_lead`].
     pub(super) epoch_lead: u32,
     /// Whether it is on its way to another shard, or from one.
-    pub(super) phase: Phase,
+    pub(super) phase: MovePhase,
     /// Under which ids segments have its batches, oldest first; never empty.
     pub(super) layers: Vec<Layer>,
     /// The newest batches, in memory.
@@ -110,7 +110,7 @@ impl State {
             mirrored_end: 0,
             transactions: Transactions::default(),
             epoch_lead: 0,
-            phase: Phase::Serving,
+            phase: MovePhase::Serving,
             layers,
             tail: VecDeque::new(),
             open: VecDeque::new(),
@@ -126,10 +126,10 @@ impl State {
         // A copy of a compacted log has gaps.
         let is_next = batch.base_offset == self.high_watermark;
         let is_copy =
-            (self.phase == Phase::Arriving || stored.is_mirrored) && batch.base_offset > self.high_watermark;
+            (self.phase == MovePhase::Arriving || stored.is_mirrored) && batch.base_offset > self.high_watermark;
         assert!(is_next || is_copy, "published batches are contiguous");
         let epoch = Epoch(stored.header().partition_leader_epoch as u32);
-        epochs::note(&mut self.epochs, epoch, batch.base_offset);
+        epochs::record_batch(&mut self.epochs, epoch, batch.base_offset);
         self.transactions.append(stored);
         self.high_watermark = batch.last_offset + 1;
         if stored.is_mirrored {
@@ -156,7 +156,7 @@ impl State {
 
     /// What belongs to this partition of an extent that others may share.
     pub(super) fn part(&self, extent: Extent) -> Option<Extent> {
-        let at = self.layers.iter().position(|layer| layer.stored == extent.partition)?;
+        let at = self.layers.iter().position(|layer| layer.stored_id == extent.partition)?;
         let (start, end) = (self.layer_start(at), self.layers[at].end);
         if start <= extent.base_offset && extent.last_offset < end {
             return Some(extent);
@@ -188,7 +188,7 @@ impl State {
             move |batch: &&BatchAt| matches!(batch.place, Place::Journal { key, .. } if key.slot < end);
         self.open.iter().take_while(inside).map(|batch| {
             let layer = self.layers.iter().find(|layer| batch.base_offset < layer.end);
-            (layer.expect("the last layer has no end").stored, *batch)
+            (layer.expect("the last layer has no end").stored_id, *batch)
         })
     }
 
@@ -199,7 +199,7 @@ impl State {
             in_file && batch.base_offset <= extent.last_offset
         };
         let sealed = self.open.partition_point(is_in);
-        let is_whole = self.layers.last().is_some_and(|own| own.stored == extent.partition);
+        let is_whole = self.layers.last().is_some_and(|own| own.stored_id == extent.partition);
         assert!(
             sealed == extent.batches as usize || (sealed < extent.batches as usize && !is_whole),
             "a segment holds every batch of its slots"
@@ -240,7 +240,7 @@ impl State {
         let mut needs: Vec<(PartitionId, Range<Offset>)> = Vec::new();
         for (_, extent) in extents {
             if needs.last().is_none_or(|(stored, _)| *stored != extent.partition) {
-                let at = self.layers.iter().position(|layer| layer.stored == extent.partition);
+                let at = self.layers.iter().position(|layer| layer.stored_id == extent.partition);
                 let at = at.expect("extents are of the partition's layers");
                 let from = self.layer_start(at).max(self.log_start);
                 needs.push((extent.partition, from..self.layers[at].end));
@@ -334,7 +334,7 @@ impl State {
 
     /// The last stable offset (KIP-98).
     pub(super) fn last_stable_offset(&self) -> Offset {
-        self.transactions.stable_end(self.high_watermark).max(self.log_start)
+        self.transactions.last_stable_offset(self.high_watermark).max(self.log_start)
     }
 
     /// Where to read from `offset` on, at most about `bytes_max`, and no batch from `end` on.

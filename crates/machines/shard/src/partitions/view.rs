@@ -12,7 +12,7 @@ use std::{
 use klamm_env::MemoryLease;
 use klamm_model::{FormatLevel, Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{
-    Fork, Partition, PartitionRecord, Partitions as Machine, Phase, StoredBatch, Transactions, layers,
+    Fork, Partition, PartitionRecord, Partitions as Machine, MovePhase, StoredBatch, Transactions, layers,
 };
 use klamm_store::{
     BatchAt, BatchTime, CompressedSegment, Extent, ExtentList, Key, Merge, Place, SegmentId, SegmentInfo,
@@ -112,8 +112,8 @@ impl PartitionsView {
 
     /// Begins a partition.
     fn begin(&mut self, id: PartitionId, state: State) {
-        for layer in state.layers.iter().filter(|layer| layer.stored != id) {
-            self.borrowers.entry(layer.stored).or_default().push(id);
+        for layer in state.layers.iter().filter(|layer| layer.stored_id != id) {
+            self.borrowers.entry(layer.stored_id).or_default().push(id);
         }
         let old = self.shared.views.write().insert(id, Arc::new(PartitionView::new(id, state)));
         assert!(old.is_none(), "a partition begins once");
@@ -127,8 +127,8 @@ impl PartitionsView {
         for (id, extent) in state.extents.iter() {
             self.release(id, Load::of(&extent, state.log_start), Load::default());
         }
-        for layer in state.layers.iter().filter(|layer| layer.stored != view.id) {
-            self.return_layer(layer.stored, view.id);
+        for layer in state.layers.iter().filter(|layer| layer.stored_id != view.id) {
+            self.return_layer(layer.stored_id, view.id);
         }
         drop(state);
         view.waiters.wake();
@@ -174,8 +174,8 @@ impl PartitionsView {
         let Some(view) = self.shared.get(partition) else { return };
         let mut state = view.state.lock();
         prepare(&mut state);
-        for layer in state.layers.iter().filter(|layer| layer.end <= to && layer.stored != partition) {
-            self.return_layer(layer.stored, partition);
+        for layer in state.layers.iter().filter(|layer| layer.end <= to && layer.stored_id != partition) {
+            self.return_layer(layer.stored_id, partition);
         }
         if let Some(gone) = state.layers.iter().rfind(|layer| layer.end <= to) {
             let orphans =
@@ -329,7 +329,7 @@ impl View<Machine> for PartitionsView {
             let mut state = view.state.lock();
             // A fork or a moved partition may have the gaps of an earlier compaction.
             let is_original =
-                state.phase == Phase::Serving && state.layers.iter().all(|layer| layer.stored == *id);
+                state.phase == MovePhase::Serving && state.layers.iter().all(|layer| layer.stored_id == *id);
             if is_original && let Some(offsets) = state.first_gap(0) {
                 state.has_lost_records = true;
                 tracing::error!(topic_id = %id.topic, partition = id.index, ?offsets,
@@ -351,9 +351,9 @@ impl View<Machine> for PartitionsView {
                     }
                 }
                 PartitionRecord::Forked(fork) => self.fork(fork),
-                PartitionRecord::Arriving { partition, stored, start, .. } => {
-                    let state = State::new(*start, layers::all(&[], *stored));
-                    self.begin(*partition, State { phase: Phase::Arriving, ..state });
+                PartitionRecord::Arriving { partition, stored_id, start, .. } => {
+                    let state = State::new(*start, layers::all(&[], *stored_id));
+                    self.begin(*partition, State { phase: MovePhase::Arriving, ..state });
                 }
                 PartitionRecord::Served { partition, state } => self.serve(*partition, state),
                 PartitionRecord::Forgotten(partition) => {

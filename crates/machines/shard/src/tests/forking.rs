@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use klamm_model::{Offset, PartitionId, TopicId};
-use klamm_partition::{Command, Fork, Move, Produce, Reply, Standing, Step};
+use klamm_partition::{Command, Fork, Move, Produce, Reply, MoveState, MoveStep};
 use klamm_records::{DecompressCap, Limits, ValidBatch, batches, validate};
 use klamm_store::{ShardStore, flatten};
 use klamm_testing::TempDir;
@@ -131,29 +131,29 @@ impl Story {
         self.shards[log.shard].shard.ask(Command::Drop { topic: partition.topic }).await.unwrap();
     }
 
-    async fn step(&self, shard: usize, partition: PartitionId, step: Step) -> Option<Standing> {
+    async fn step(&self, shard: usize, partition: PartitionId, step: MoveStep) -> Option<MoveState> {
         let command = Command::Move(Move { partition, number: self.next, step });
         match self.shards[shard].shard.ask(command).await.unwrap() {
-            Reply::Standing(standing) => standing,
+            Reply::MoveState(standing) => standing,
             other => panic!("{other:?}"),
         }
     }
 
     async fn relocate(&mut self, partition: PartitionId) {
         let from = self.logs[&partition].shard;
-        let (to, stored) = (1 - from, self.fresh());
-        let left = self.step(from, partition, Step::Leave).await.unwrap();
+        let (to, stored_id) = (1 - from, self.fresh());
+        let left = self.step(from, partition, MoveStep::Leave).await.unwrap();
         let copied = self.batches(partition).await;
         let start = copied.first().map_or(left.partition.next_offset, |batch| batch.header().base_offset);
-        self.step(to, partition, Step::Arrive { stored, start }).await.unwrap();
+        self.step(to, partition, MoveStep::Arrive { stored_id, start }).await.unwrap();
         let number = self.next;
-        let import = |batch| Command::Move(Move { partition, number, step: Step::Import(batch) });
+        let import = |batch| Command::Move(Move { partition, number, step: MoveStep::Import(batch) });
         let imports = copied.into_iter().map(import);
         for reply in self.shards[to].shard.submit(imports.collect(), Ack::Durable).await.unwrap() {
             assert!(matches!(reply, Reply::Imported));
         }
-        self.step(to, partition, Step::Serve { from: left, reserved_end: i64::MAX }).await.unwrap();
-        self.step(from, partition, Step::Forget).await;
+        self.step(to, partition, MoveStep::Serve { from: left, reserved_end: i64::MAX }).await.unwrap();
+        self.step(from, partition, MoveStep::Forget).await;
         self.logs.get_mut(&partition).unwrap().shard = to;
     }
 

@@ -1,6 +1,6 @@
 //! What readers see of transactions, wherever the batches lie.
 
-use klamm_partition::{Ending, Reply};
+use klamm_partition::{TransactionEnd, Reply};
 
 use super::*;
 use crate::Room;
@@ -21,7 +21,7 @@ async fn write(served: &Served, producer: i64, sequence: i32) -> i64 {
 
 async fn end(served: &Served, producer_id: i64, commit: bool) {
     let number = Some(producer_id as u64);
-    let ending = Ending { producer_id, producer_epoch: 0, number, commit, coordinator_epoch: 1 };
+    let ending = TransactionEnd { producer_id, producer_epoch: 0, number, commit, coordinator_epoch: 1 };
     let reply = served.shard.ask(Command::End { partition: partition(0), ending }).await.unwrap();
     assert!(matches!(reply, Reply::Ended(Ok(()))));
 }

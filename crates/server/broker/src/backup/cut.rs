@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use klamm_backup_api::{self as api, Failure};
 use klamm_cluster::ConfigOwner;
 use klamm_model::{PartitionId, ShardId};
-use klamm_partition::Phase;
+use klamm_partition::MovePhase;
 use klamm_shard::{PartitionView, ShardError, ShardState};
 use klamm_transaction::Stage;
 use tokio::time::{sleep, timeout};
@@ -164,7 +164,7 @@ pub(super) async fn ends(broker: &Broker) -> api::Ends {
             let Some(shard) = proven.get(&place.shard) else { continue };
             // The view first: one that is taken while its shard loads is not complete.
             let Some(view) = shard.view.get(PartitionId { topic: topic.id, index }) else { continue };
-            if matches!(shard.shard.state(), ShardState::Serving(_)) && view.phase() == Phase::Serving {
+            if matches!(shard.shard.state(), ShardState::Serving(_)) && view.phase() == MovePhase::Serving {
                 logs.push(log_end(&view));
             }
         }
@@ -182,7 +182,7 @@ fn log_end(view: &PartitionView) -> api::LogEnd {
     api::LogEnd {
         partition: api::PartitionKey { topic_id: view.id.topic.0.to_vec(), index: view.id.index },
         start: offsets.start,
-        stable: transactions.stable_end(offsets.end).max(offsets.start),
+        stable: transactions.last_stable_offset(offsets.end).max(offsets.start),
         end: offsets.end,
         open: open.collect(),
     }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use klamm_backup_api::{self as api, Failure};
 use klamm_group::{GroupResponse, Commit, ConsumerHeartbeat, Event, GroupError, NewOffset};
 use klamm_model::{FormatLevel, PartitionId, TopicId};
-use klamm_partition::{Command, Move, Phase, Reply, Standing, Step};
+use klamm_partition::{Command, Move, MovePhase, Reply, MoveState, MoveStep};
 use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, Limits, ValidBatch, field, validate};
 use klamm_shard::Ack;
@@ -41,19 +41,19 @@ pub(super) async fn batches(
         return Err(Failure::fatal("a partition can't begin below offset 0"));
     }
 
-    let stored = PartitionId { topic: TopicId(broker.env.entropy.bytes16()), index: id.index };
+    let stored_id = PartitionId { topic: TopicId(broker.env.entropy.bytes16()), index: id.index };
     let arrive =
-        || Move { partition: id, number: IMPORT, step: Step::Arrive { stored, start: request.start } };
-    let forget = Move { partition: id, number: CREATED, step: Step::Forget };
+        || Move { partition: id, number: IMPORT, step: MoveStep::Arrive { stored_id, start: request.start } };
+    let forget = Move { partition: id, number: CREATED, step: MoveStep::Forget };
     let mut standing = submit(&shard, vec![forget, arrive()]).await?;
-    if standing.partition.phase != Phase::Arriving || standing.partition.next_offset < request.after {
+    if standing.partition.phase != MovePhase::Arriving || standing.partition.next_offset < request.after {
         return Ok(position(&standing));
     }
     batches.retain(|batch| batch.header().base_offset >= standing.partition.next_offset);
     if !batches.is_empty() {
         let mut steps = Vec::with_capacity(batches.len() + 1);
         for batch in batches {
-            steps.push(Move { partition: id, number: IMPORT, step: Step::Import(batch) });
+            steps.push(Move { partition: id, number: IMPORT, step: MoveStep::Import(batch) });
         }
         // It changes nothing, and reports where the partition ends.
         steps.push(arrive());
@@ -76,17 +76,17 @@ pub(super) async fn batches(
         Some(_) => seal.next_producer_id,
         None => image.next_producer_id(),
     };
-    let from = Standing::restored(seal.start..seal.end, aborted, forgotten_below);
-    let step = Step::Serve { from, reserved_end: place.reserved_end };
+    let from = MoveState::restored(seal.start..seal.end, aborted, forgotten_below);
+    let step = MoveStep::Serve { from, reserved_end: place.reserved_end };
     Ok(position(&submit(&shard, vec![Move { partition: id, number: IMPORT, step }]).await?))
 }
 
-fn position(standing: &Standing) -> api::Position {
+fn position(standing: &MoveState) -> api::Position {
     let partition = &standing.partition;
-    api::Position { next_offset: partition.next_offset, is_sealed: partition.phase != Phase::Arriving }
+    api::Position { next_offset: partition.next_offset, is_sealed: partition.phase != MovePhase::Arriving }
 }
 
-/// The batches with leader epoch 0 ([`Standing::restored`]). Their CRCs do not cover it.
+/// The batches with leader epoch 0 ([`MoveState::restored`]). Their CRCs do not cover it.
 fn in_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
     let (mut copy, mut at) = (payload.to_vec(), 0);
     for batch in klamm_records::batches(payload) {
@@ -98,13 +98,13 @@ fn in_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
 }
 
 /// The partition after these steps.
-async fn submit(shard: &PartitionShard, steps: Vec<Move>) -> Result<Standing, Failure> {
+async fn submit(shard: &PartitionShard, steps: Vec<Move>) -> Result<MoveState, Failure> {
     let bytes = steps.iter().map(Move::bytes).sum();
     let commands = steps.into_iter().map(Command::Move).collect();
     let mut last = None;
     for reply in shard.shard.submit_shared(commands, Ack::Durable, bytes).await.map_err(Failure::retriable)? {
         last = match reply {
-            Reply::Standing(standing) => standing,
+            Reply::MoveState(standing) => standing,
             Reply::Imported => None,
             Reply::Full => return Err(no_space()),
             _ => return Err(Failure::fatal("a batch or a partition's state is too large for the journal")),

@@ -26,7 +26,7 @@ pub(super) async fn read(caller: &Caller, request: api::Read) -> Result<(api::Ba
 
     let compacted = view.dirt().compacted;
     let (offsets, transactions) = view.offsets_and_transactions();
-    let stable = transactions.stable_end(offsets.end).max(offsets.start);
+    let stable = transactions.last_stable_offset(offsets.end).max(offsets.start);
     let from = request.offset.max(offsets.start);
     let end = if request.until < 0 { stable } else { request.until.min(offsets.end) };
     if let Some(lost) = view.lost_offsets(from).filter(|lost| lost.start < end) {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use klamm_cluster::{Effect, SecurityChange};
 use klamm_group::{Delivered, Delivery};
 use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, ShardId, Slot};
-use klamm_partition::{Ending, Move, Standing};
+use klamm_partition::{TransactionEnd, Move, MoveState};
 use klamm_peer::{Raw, Repeated};
 use klamm_protocol::ErrorCode;
 use klamm_registry::Outcome;
@@ -34,7 +34,7 @@ klamm_peer::calls! {
         /// To the controller: reserve a block of producer ids. The response is its first id.
         ReserveProducerIds = 18: () => ProducerId,
         /// To a shard's owner: take steps of a partition's move. The response is the result of the last one.
-        TakeMoveSteps = 19: (ShardId, Repeated<Move>) => Option<Standing>,
+        TakeMoveSteps = 19: (ShardId, Repeated<Move>) => Option<MoveState>,
         /// To a shard's owner: read a partition that moves. The response has its log start, its high watermark and the batches.
         ReadBatches = 20: BatchesRequest => (Offset, Offset, Bytes),
         /// To a leader: find the offset at which a fork diverges. The response also has the first part of a batch that is split there.
@@ -120,13 +120,13 @@ pub(crate) struct Joining {
 /// The end of a transaction, for its participants in one shard.
 pub(crate) struct Endings {
     pub(crate) shard: ShardId,
-    pub(crate) ending: Ending,
+    pub(crate) ending: TransactionEnd,
     pub(crate) partitions: Vec<PartitionId>,
     pub(crate) groups: Vec<Arc<str>>,
 }
 
 impl Endings {
-    pub(crate) fn new(shard: ShardId, ending: Ending) -> Self {
+    pub(crate) fn new(shard: ShardId, ending: TransactionEnd) -> Self {
         Self { shard, ending, partitions: Vec::new(), groups: Vec::new() }
     }
 }

@@ -3,7 +3,7 @@
 use klamm_cluster::{Effect, EffectKind};
 use klamm_group::{Command as GroupCommand, Reply as GroupReply, Request};
 use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, ShardId, TopicId};
-use klamm_partition::{Command, Fork, Move, Reply, Step};
+use klamm_partition::{Command, Fork, Move, Reply, MoveStep};
 use klamm_peer::PeerError;
 use klamm_shard::{Ack, ShardError};
 
@@ -45,7 +45,7 @@ impl LocalShards {
         effect: &Effect,
         forgotten_below: ProducerId,
     ) -> Result<(), EffectError> {
-        let step = |partitions: &[i32], step: fn() -> Step| {
+        let step = |partitions: &[i32], step: fn() -> MoveStep| {
             let partitions =
                 partitions.iter().map(|index| PartitionId { topic: effect.topic, index: *index });
             partitions.map(|partition| Command::Move(Move { partition, number, step: step() })).collect()
@@ -79,8 +79,8 @@ impl LocalShards {
                 };
                 partitions.iter().map(fork).map(Command::Fork).collect()
             }
-            EffectKind::DropPartitions(partitions) => step(partitions, || Step::Forget),
-            EffectKind::CancelMoves(partitions) => step(partitions, || Step::Stay),
+            EffectKind::DropPartitions(partitions) => step(partitions, || MoveStep::Forget),
+            EffectKind::CancelMoves(partitions) => step(partitions, || MoveStep::Stay),
             EffectKind::DropTopic => vec![Command::Drop { topic: effect.topic }],
         };
         self.tell(effect.shard, commands).await

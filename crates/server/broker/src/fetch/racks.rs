@@ -12,7 +12,7 @@ use std::{
 
 use klamm_cluster::Topic;
 use klamm_model::{BrokerId, PartitionId, ShardId};
-use klamm_partition::Phase;
+use klamm_partition::MovePhase;
 use klamm_protocol::ErrorCode;
 use klamm_shard::Waiter;
 use tokio::time::timeout;
@@ -111,7 +111,7 @@ fn redirectable(
         pieces: Vec::new(),
     };
     let is_in_range = (marks.log_start..=marks.high_watermark).contains(&requested.offset);
-    (is_in_range && view.phase() == Phase::Serving).then_some((located.shard_id, result))
+    (is_in_range && view.phase() == MovePhase::Serving).then_some((located.shard_id, result))
 }
 
 /// Serves a consumer in this broker's rack. Partitions that this broker does not lead are read from its read replicas.

@@ -6,7 +6,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_model::{ShardId, TopicId};
-use klamm_partition::{AbortedTransaction, Phase, Transactions};
+use klamm_partition::{AbortedTransaction, MovePhase, Transactions};
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Fetched, PartitionRead, PartitionView, ReadError, Room, Watermarks, read_partitions};
 
@@ -243,7 +243,7 @@ impl<'a> Reader<'a> {
                     self.result_with_records(view, before, fetched)
                 }
                 // The partition is moving, and its log may already continue in another shard.
-                Err(ReadError::OutOfRange) if view.phase() != Phase::Serving => {
+                Err(ReadError::OutOfRange) if view.phase() != MovePhase::Serving => {
                     PartitionResult::error(position, ErrorCode::NOT_LEADER_OR_FOLLOWER)
                 }
                 Err(error) => PartitionResult::error(position, errors::of_read(&error)),

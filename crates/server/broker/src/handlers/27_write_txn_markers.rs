@@ -1,7 +1,7 @@
 //! WriteTxnMarkers v1-2: ends what is open in partitions, without their coordinator. Administrators use it for transactions that hang
 //! (KIP-664, `kafka-transactions abort`). Klamm's coordinators have a call of their own.
 
-use klamm_partition::{Command, EndError, Ending, Reply};
+use klamm_partition::{Command, EndError, TransactionEnd, Reply};
 use klamm_protocol::{
     ErrorCode, Uuid, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     write_txn_markers::{
@@ -27,7 +27,7 @@ pub(crate) async fn handle<'a>(
         || incoming.authorize(Operation::Alter, Resource::Cluster);
     let (mut markers, mut unknown) = (Vec::with_capacity(request.markers.len()), Unknown::default());
     for marker in request.markers {
-        let ending = Ending {
+        let ending = TransactionEnd {
             producer_id: marker.producer_id,
             producer_epoch: marker.producer_epoch,
             number: None,
@@ -57,7 +57,7 @@ pub(crate) async fn handle<'a>(
     Ok(WriteTxnMarkersResponse { markers })
 }
 
-async fn end(incoming: &Incoming, topic: &str, index: i32, ending: Ending) -> ErrorCode {
+async fn end(incoming: &Incoming, topic: &str, index: i32, ending: TransactionEnd) -> ErrorCode {
     if ending.producer_id < 0 {
         return ErrorCode::INVALID_REQUEST;
     }

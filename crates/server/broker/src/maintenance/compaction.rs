@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use klamm_env::busy;
 use klamm_model::{Offset, PartitionId, ShardId};
-use klamm_partition::{Command, Compaction as Rules, LastOffsets, Phase};
+use klamm_partition::{Command, Compaction as Rules, LastOffsets, MovePhase};
 use klamm_records::{Limits, batches, validate};
 use klamm_shard::{Ack, CompactionPlan, ReadError, Room, ShardState};
 use tokio::{sync::Mutex, task::JoinHandle};
@@ -117,7 +117,7 @@ impl Broker {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let id = PartitionId { topic: topic.id, index };
                 let view = self.local_shards.shard(partition.shard).and_then(|shard| shard.view.get(id));
-                let view = view.filter(|view| view.phase() == Phase::Serving && image.move_of(id).is_none());
+                let view = view.filter(|view| view.phase() == MovePhase::Serving && image.move_of(id).is_none());
                 let Some(view) = view else { continue };
                 let previous = old.get_mut(&partition.shard).and_then(|partitions| partitions.remove(&id));
                 let schedule = Schedule::renew(previous, view, Arc::clone(topic), log.clone().into_owned());

@@ -128,7 +128,7 @@ impl Host {
         let (shard, mut markers) = (self.locate(partition)?.1.shard, 0);
         loop {
             match shard.ask(Command::Mirror { partition, step: MirrorStep::Seal }).await.ok() {
-                Some(Reply::Mirrored(Ok(mirrored))) if mirrored.is_sealed => {
+                Some(Reply::MirrorProgress(Ok(mirrored))) if mirrored.is_sealed => {
                     return Ok(mirrored.end - markers);
                 }
                 reply => self.check_reply(partition, reply).await?,
@@ -139,13 +139,13 @@ impl Host {
 
     async fn check_reply(&self, partition: PartitionId, reply: Option<Reply>) -> Result<(), WriteError> {
         match reply {
-            Some(Reply::Mirrored(Ok(_))) => Ok(()),
-            Some(Reply::Mirrored(Err(MirrorError::Unreserved))) => {
+            Some(Reply::MirrorProgress(Ok(_))) => Ok(()),
+            Some(Reply::MirrorProgress(Err(MirrorError::Unreserved))) => {
                 let reserved = self.0.local_shards.reserve_offsets(partition).await;
                 Err(reserved
                     .map_or_else(|error| WriteError::Store(error.to_string()), |()| WriteError::Stale))
             }
-            Some(Reply::Mirrored(Err(MirrorError::NotMirrored))) => Err(NOT_MIRRORED),
+            Some(Reply::MirrorProgress(Err(MirrorError::NotMirrored))) => Err(NOT_MIRRORED),
             Some(Reply::TooLarge) => {
                 Err(WriteError::Refused("a batch is too large for this cluster's store"))
             }

@@ -8,7 +8,7 @@ use std::{
 
 use klamm_cluster::{ConfigOwner, NewTopic, Topic};
 use klamm_model::BrokerId;
-use klamm_partition::Ending;
+use klamm_partition::TransactionEnd;
 use klamm_protocol::{
     ErrorCode,
     alter_client_quotas::{OpData, RequestEntityData, RequestEntryData},
@@ -114,8 +114,8 @@ pub(crate) fn records_deleted(incoming: &Incoming, topic: &str, partition: i32, 
 }
 
 /// Audits a transaction marker that a client wrote to a partition directly, bypassing the transaction coordinator.
-pub(crate) fn marker_written(incoming: &Incoming, topic: &str, partition: i32, ending: Ending) {
-    let Ending { producer_id, commit, .. } = ending;
+pub(crate) fn marker_written(incoming: &Incoming, topic: &str, partition: i32, ending: TransactionEnd) {
+    let TransactionEnd { producer_id, commit, .. } = ending;
     audit!(incoming, "transaction marker written", topic, partition, producer_id, commit);
 }
 

@@ -14,7 +14,7 @@ use std::{
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream::FuturesUnordered};
 use klamm_env::{Backoff, Env};
 use klamm_model::{Bug, Epoch, planted};
-use klamm_partition::Ending;
+use klamm_partition::TransactionEnd;
 use klamm_shard::{Image, Shard, ShardError, ShardState};
 use klamm_transaction::{Command, Participants, Request, Stage, Transaction, TransactionalId};
 use tokio::sync::Notify;
@@ -172,7 +172,7 @@ impl MarkerSender {
         id: TransactionalId,
         transaction: Arc<Transaction>,
     ) -> ((TransactionalId, u64), Result<(), ShardError>) {
-        let ending = Ending {
+        let ending = TransactionEnd {
             producer_id: transaction.marker.id,
             producer_epoch: transaction.marker.epoch,
             number: Some(transaction.number),
@@ -208,7 +208,7 @@ impl MarkerSender {
     }
 
     /// Tells those who are left. Those who know are left no more, and those that were deleted. The error is one of those of the others.
-    async fn tell(&self, ending: Ending, left: &mut Participants) -> Result<(), EffectError> {
+    async fn tell(&self, ending: TransactionEnd, left: &mut Participants) -> Result<(), EffectError> {
         let image = self.local_shards.image.load();
         left.partitions.retain(|partition| image.partition(*partition).is_some());
         let mut by_shard = BTreeMap::new();

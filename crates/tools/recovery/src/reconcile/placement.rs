@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use klamm_cluster::{ClusterRecord, EffectKind, topic_config::STORAGE_CLASS};
 use klamm_env::Env;
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId, ShardId, TopicId};
-use klamm_partition::{Fork, PartitionRecord, Phase};
+use klamm_partition::{Fork, PartitionRecord, MovePhase};
 
 use crate::{
     Report,
@@ -51,7 +51,7 @@ pub(super) fn settle(shards: &mut Shards, env: &Env, owner: &Owner, report: &mut
                 ));
                 ends.insert(id, end);
             }
-            if copy.phase == Phase::Arriving {
+            if copy.phase == MovePhase::Arriving {
                 report.lost.push(format!(
                     "{name}: which transactions were aborted; it is an unfinished copy from a move"
                 ));
@@ -113,8 +113,8 @@ fn best_copy(shards: &Shards, id: PartitionId, home: ShardId) -> Option<ShardId>
     let ranked = shards.partitions.iter().filter_map(|(shard, state)| {
         let copy = state.machine.get(id)?;
         // A partition in memory has a durable copy only while it moves, unless the end of that move is lost.
-        let counts = is_durable || (shards.metadata.loss.is_some() && copy.phase == Phase::Serving);
-        counts.then_some((copy.next_offset, copy.phase != Phase::Arriving, *shard == home, *shard))
+        let counts = is_durable || (shards.metadata.loss.is_some() && copy.phase == MovePhase::Serving);
+        counts.then_some((copy.next_offset, copy.phase != MovePhase::Arriving, *shard == home, *shard))
     });
     ranked.max().map(|(.., shard)| shard)
 }
@@ -139,9 +139,9 @@ fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &Owner) {
 
 /// Begins an empty partition. Its batches get a new id in segments, so that none of an earlier copy is taken for them.
 fn create(shards: &mut Shards, id: PartitionId, shard: ShardId, env: &Env, owner: &Owner) {
-    let stored = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
+    let stored_id = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
     let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
-    state.amend(&PartitionRecord::Arriving { partition: id, number: 0, stored, start: 0 }, owner);
+    state.amend(&PartitionRecord::Arriving { partition: id, number: 0, stored_id, start: 0 }, owner);
     serve(shards, id, shard, owner);
 }
 
@@ -150,15 +150,15 @@ fn serve(shards: &mut Shards, id: PartitionId, shard: ShardId, owner: &Owner) {
     let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
     let before = state.machine.get(id).expect("the shard has a copy");
     let mut after = before.clone();
-    if after.phase == Phase::Arriving {
+    if after.phase == MovePhase::Arriving {
         // It remembers no producer, so each may go on with its sequence.
         after.forgotten_below = ProducerId::MAX;
     }
-    after.phase = Phase::Serving;
+    after.phase = MovePhase::Serving;
     after.epoch_lead = shards.metadata.machine.epoch_lead(id);
     if shards.metadata.loss.is_some() {
         // The metadata will give out the numbers of lost moves again.
-        after.number = 0;
+        after.move_number = 0;
     }
     if after != *before {
         state.amend(&PartitionRecord::Served { partition: id, state: Arc::new(after) }, owner);

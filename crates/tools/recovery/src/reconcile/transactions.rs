@@ -7,7 +7,7 @@ use klamm_broker::Either;
 use klamm_group::{GroupRecord, Transaction as GroupTransaction};
 use klamm_machine::Machine as _;
 use klamm_model::ProducerId;
-use klamm_partition::{Command, Ending};
+use klamm_partition::{Command, TransactionEnd};
 use klamm_transaction::{Transaction, TransactionRecord, TransactionalId};
 
 use crate::{
@@ -60,7 +60,7 @@ fn end_in_partitions(shards: &mut Shards, coordinated: &Coordinated, owner: &Own
         }
         for (partition, producer_id, one) in open {
             let commit = shards.commits.contains(&(producer_id, one.number));
-            let ending = Ending {
+            let ending = TransactionEnd {
                 producer_id,
                 producer_epoch: one.epoch,
                 number: Some(LAST),

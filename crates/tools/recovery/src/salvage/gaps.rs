@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use klamm_model::{Offset, PartitionId};
-use klamm_partition::{Partition, Partitions, Phase, layers};
+use klamm_partition::{Partition, Partitions, MovePhase, layers};
 use klamm_records::{BatchBuilder, Compression, EndTxnMarker, PatchedHead};
 
 use crate::segment::Segment;
@@ -69,13 +69,13 @@ impl Coverage {
         for (id, partition) in machine.iter() {
             let all = layers::all(&partition.layers, id);
             // A fork or a moved partition may have the gaps of a compaction that it does not know of.
-            let is_original = partition.phase == Phase::Serving && all.iter().all(|layer| layer.stored == id);
+            let is_original = partition.phase == MovePhase::Serving && all.iter().all(|layer| layer.stored_id == id);
             // A mirror copies the gaps of its source.
             let dense_from = partition.compacted.max(partition.mirrored.end);
             let mut from = partition.log_start_offset;
             for layer in all {
                 let to = layer.end.min(partition.next_offset);
-                for (mut offsets, between) in self.gaps(layer.stored, from..to, files.len() - 1) {
+                for (mut offsets, between) in self.gaps(layer.stored_id, from..to, files.len() - 1) {
                     let is_near_damage = files[between.clone()].iter().any(|file| file.has_loss);
                     if !is_near_damage {
                         offsets.start = if is_original { offsets.start.max(dense_from) } else { offsets.end };
@@ -86,7 +86,7 @@ impl Coverage {
                     // The choice depends only on the files, so a fork and its source agree on it.
                     let chosen =
                         between.clone().find(|file| files[*file].batches.is_some()).unwrap_or(*between.end());
-                    add_fillers(&mut files[chosen], layer.stored, partition, &offsets);
+                    add_fillers(&mut files[chosen], layer.stored_id, partition, &offsets);
                     let is_certain = has_log_starts && is_original && offsets.start >= dense_from;
                     found.push(Gap { partition: id, offsets, is_certain, is_near_damage });
                 }

@@ -8,7 +8,7 @@ use klamm_group::{
 };
 use klamm_machine::{DecideContext, Machine as _};
 use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
-use klamm_partition::{Command, Ending, Partition, Partitions, Phase};
+use klamm_partition::{Command, TransactionEnd, Partition, Partitions, MovePhase};
 use klamm_transaction::{Participants, Producer, TransactionRecord};
 
 use super::{GROUPS, ORDERS, OWNER, RECORDS, begun, created, metadata, orders, produce, tell};
@@ -111,7 +111,7 @@ fn open_transactions_end_as_their_coordinator_decided() {
     groups.amend(&Either::Transaction(ending), &OWNER);
 
     let (shards, report) = reconciled(metadata(), partitions, groups);
-    assert_eq!(partition(&shards).transactions.stable_end(4), 4);
+    assert_eq!(partition(&shards).transactions.last_stable_offset(4), 4);
     assert_eq!(aborted(partition(&shards)), [(11, 1, 3)]);
     assert_eq!([offset_of(&shards, "decided"), offset_of(&shards, "open")], [Some(1), None]);
     let coordinators = &shards.groups[&GROUPS].machine;
@@ -130,7 +130,7 @@ fn open_transactions_end_as_their_coordinator_decided() {
 fn a_lost_marker_does_not_join_two_transactions() {
     let end = |number, commit| Command::End {
         partition: ORDERS,
-        ending: Ending {
+        ending: TransactionEnd {
             producer_id: 10,
             producer_epoch: 0,
             number: Some(number),
@@ -163,7 +163,7 @@ fn an_offset_beyond_its_log_goes_back() {
 #[test]
 fn a_partition_that_its_shard_lacks_begins_empty() {
     let (shards, report) = reconciled(metadata(), ShardState::new(Partitions::default()), billing_at(0));
-    assert_eq!((partition(&shards).phase, partition(&shards).next_offset), (Phase::Serving, 0));
+    assert_eq!((partition(&shards).phase, partition(&shards).next_offset), (MovePhase::Serving, 0));
     assert_eq!(report.lost, ["orders-0: all records; offsets from 0 on will be assigned again"]);
 }
 

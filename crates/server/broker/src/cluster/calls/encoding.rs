@@ -4,7 +4,7 @@ use klamm_cluster::{Effect, SecurityChange};
 use klamm_group::{Delivered, Delivery};
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, Offset, PartitionId, ShardId, Slot, use_format_level};
-use klamm_partition::{Ending, Move, Standing};
+use klamm_partition::{TransactionEnd, Move, MoveState};
 use klamm_peer::Wire;
 use klamm_protocol::ErrorCode;
 use klamm_registry::Outcome;
@@ -78,7 +78,7 @@ impl Wire<Kind> for Move {
     }
 }
 
-impl Wire<Kind> for Option<Standing> {
+impl Wire<Kind> for Option<MoveState> {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u8(self.is_some().into());
         if let Some(standing) = self {
@@ -89,7 +89,7 @@ impl Wire<Kind> for Option<Standing> {
     fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
             0 => Ok(None),
-            _ => Standing::decode(input).map(Some),
+            _ => MoveState::decode(input).map(Some),
         }
     }
 }
@@ -205,7 +205,7 @@ impl Wire<Kind> for Endings {
     }
 
     fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let mut endings = Self::new(ShardId(input.u32()?), Ending::decode(input)?);
+        let mut endings = Self::new(ShardId(input.u32()?), TransactionEnd::decode(input)?);
         for _ in 0..input.count(PartitionId::BYTES)? {
             endings.partitions.push(PartitionId::from_bytes(input.array()?));
         }

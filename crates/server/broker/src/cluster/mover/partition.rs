@@ -1,5 +1,5 @@
 //! Moves one partition: copies its batches while it is served, then has its old shard take no more records, copies the rest, and has
-//! the new shard serve it. It may end at any point and begin again; `klamm_partition::Step` has the steps.
+//! the new shard serve it. It may end at any point and begin again; `klamm_partition::MoveStep` has the steps.
 //!
 //! Invariant: the old shard goes on only while the cluster has not recorded that the new one serves the partition. A step may
 //! arrive late, also from a broker that was the controller. So each try has a number, and its first steps tell it to both shards:
@@ -10,7 +10,7 @@ use std::time::Duration;
 use klamm_cluster::{Command, OFFSETS_RESERVED};
 use klamm_env::Env;
 use klamm_model::{Bug, Offset, PartitionId, ShardId, StorageClass, TopicId, planted};
-use klamm_partition::{Move, Standing, Step};
+use klamm_partition::{Move, MoveState, MoveStep};
 use klamm_shard::ShardError;
 
 use super::{
@@ -41,11 +41,11 @@ pub(super) async fn move_partition(
     let result = moving.until_served(stored, one.to, throttles).await;
     let Ok((reserved_end, served)) = result else {
         // Producers wait. If this is not heard, the next try says it again.
-        moving.step(&moving.from, Step::Stay).await?;
+        moving.step(&moving.from, MoveStep::Stay).await?;
         let image = parts.image.load();
         if image.move_of(id).is_none() && image.partition(id).is_some_and(|now| now.shard == place.shard) {
             // The cluster gave the move up. The new shard may have begun its copy after it heard of that.
-            moving.step(&moving.to, Step::Forget).await?;
+            moving.step(&moving.to, MoveStep::Forget).await?;
         }
         return result.map(|_| 0);
     };
@@ -73,11 +73,11 @@ struct Moving {
 }
 
 impl Moving {
-    fn command(&self, step: Step) -> Move {
+    fn command(&self, step: MoveStep) -> Move {
         Move { partition: self.id, number: self.number, step }
     }
 
-    async fn step(&self, site: &Site, step: Step) -> Result<Option<Standing>, MoveError> {
+    async fn step(&self, site: &Site, step: MoveStep) -> Result<Option<MoveState>, MoveError> {
         site.steps(vec![self.command(step)]).await
     }
 
@@ -88,9 +88,9 @@ impl Moving {
         stored: PartitionId,
         shard: ShardId,
         throttles: &Throttles,
-    ) -> Result<(Offset, Standing), MoveError> {
+    ) -> Result<(Offset, MoveState), MoveError> {
         // An earlier try may have left the partition without a shard that takes records.
-        self.step(&self.from, Step::Stay).await?;
+        self.step(&self.from, MoveStep::Stay).await?;
         let mut next = self.arrive(stored).await?;
         let mut was_small = false;
         loop {
@@ -109,7 +109,7 @@ impl Moving {
             was_small = is_small;
         }
         let finish = tokio::time::timeout(LEAVING_MAX, async {
-            let left = self.step(&self.from, Step::Leave).await?.ok_or(MoveError::Changed)?;
+            let left = self.step(&self.from, MoveStep::Leave).await?.ok_or(MoveError::Changed)?;
             let end = left.partition.next_offset;
             while next < end && !planted(Bug::MoveForgetsRest) {
                 let (after, _) = self.copy(next).await?;
@@ -120,7 +120,7 @@ impl Moving {
                 next = after;
             }
             let reserved_end = if self.in_memory { end + OFFSETS_RESERVED } else { Offset::MAX };
-            let serve = Step::Serve { from: left, reserved_end };
+            let serve = MoveStep::Serve { from: left, reserved_end };
             let served = self.step(&self.to, serve).await?.ok_or(MoveError::Changed)?;
             Ok((reserved_end, served))
         });
@@ -128,17 +128,17 @@ impl Moving {
     }
 
     /// Has the new shard take the partition in, or go on with the copy of an earlier try. Gives the end of what it has.
-    async fn arrive(&self, stored: PartitionId) -> Result<Offset, MoveError> {
+    async fn arrive(&self, stored_id: PartitionId) -> Result<Offset, MoveError> {
         let offsets = self.from.offset_range(self.id).await?;
         let start = *offsets.start();
-        let arrive = || Step::Arrive { stored, start };
+        let arrive = || MoveStep::Arrive { stored_id, start };
         if let Some(standing) = self.step(&self.to, arrive()).await?
             && offsets.contains(&standing.partition.next_offset)
         {
             return Ok(standing.partition.next_offset);
         }
         // An earlier move left it, or records went that it lacks.
-        self.step(&self.to, Step::Forget).await?;
+        self.step(&self.to, MoveStep::Forget).await?;
         let begun = self.step(&self.to, arrive()).await?.ok_or(MoveError::Changed)?;
         Ok(begun.partition.next_offset)
     }

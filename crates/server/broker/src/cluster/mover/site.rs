@@ -5,7 +5,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use bytes::Bytes;
 use klamm_cluster::Cluster;
 use klamm_model::{BrokerId, FormatLevel, Offset, PartitionId, ShardId, use_format_level};
-use klamm_partition::{Command, Move, Reply, Standing, Step};
+use klamm_partition::{Command, Move, Reply, MoveState, MoveStep};
 use klamm_peer::{PeerError, Refusal, Repeated};
 use klamm_records::{Limits, ValidBatch, batches, validate};
 use klamm_shard::{Ack, ReadError, ShardError};
@@ -60,7 +60,7 @@ impl Site {
     }
 
     /// Has the shard take steps, in order. Gives the answer to the last one.
-    pub(super) async fn steps(&self, steps: Vec<Move>) -> Result<Option<Standing>, MoveError> {
+    pub(super) async fn steps(&self, steps: Vec<Move>) -> Result<Option<MoveState>, MoveError> {
         let Some((others, owner)) = &self.other else {
             // A store that is down must not hold up the moves of others.
             let taken = timeout(CALL_MAX, self.local_shards.steps(self.shard, steps)).await;
@@ -93,7 +93,7 @@ impl Site {
         let Some(last) = batches.last() else { return Ok((offset, 0)) };
         let next = last.header().next_offset();
         let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
-        let step = |batch| Move { partition: id, number, step: Step::Import(batch) };
+        let step = |batch| Move { partition: id, number, step: MoveStep::Import(batch) };
         let steps: Vec<_> = batches.into_iter().map(step).collect();
         self.steps(steps).await?;
         Ok((next, bytes))
@@ -149,7 +149,7 @@ fn valid(bytes: &Bytes) -> Result<Vec<ValidBatch>, MoveError> {
 
 impl LocalShards {
     /// Has a shard that is served here take steps of a move.
-    async fn steps(&self, shard: ShardId, steps: Vec<Move>) -> Result<Option<Standing>, MoveError> {
+    async fn steps(&self, shard: ShardId, steps: Vec<Move>) -> Result<Option<MoveState>, MoveError> {
         let shard = self.shard(shard).ok_or(ShardError::NotServing)?;
         shard.shard.ready().await.map_err(|_| ShardError::NotServing)?;
         let bytes = steps.iter().map(Move::bytes).sum();
@@ -160,8 +160,8 @@ impl LocalShards {
             last = match reply {
                 Reply::Imported => None,
                 // The partition does not take this batch now.
-                Reply::Standing(_) if are_imports => return Err(MoveError::Changed),
-                Reply::Standing(standing) => standing,
+                Reply::MoveState(_) if are_imports => return Err(MoveError::Changed),
+                Reply::MoveState(standing) => standing,
                 _ => return Err(MoveError::Full),
             };
         }
@@ -192,7 +192,7 @@ impl LocalShards {
     pub(crate) async fn answer_steps(
         &self,
         (shard, Repeated(steps)): (ShardId, Repeated<Move>),
-    ) -> Result<Option<Standing>, Refusal> {
+    ) -> Result<Option<MoveState>, Refusal> {
         Ok(self.steps(shard, steps).await?)
     }
 
