@@ -1,9 +1,10 @@
-//! Snapshots of a broker's metrics, and the private API by which the broker that serves an overview gets those of the others.
+//! Snapshots of a broker's metrics, and the private API through which the broker that serves a cluster overview gets its peers' snapshots.
 //!
-//! Contract: a snapshot is made when somebody asks. It needs Describe on the cluster, and has only the topics and groups that the
-//! caller may describe. Quotas do not apply.
+//! Contract: a snapshot is created on request. It requires Describe on the cluster, and contains only the topics and groups that the caller
+//! may describe. Quotas do not apply.
 //!
-//! Code map: `messages` has what is sent, `collect` makes it, `wire` has the frames, and `topology` what every broker knows of all.
+//! Code map: `messages` defines the snapshot, `collect` builds it, `wire` handles the frames, and `topology` describes the whole cluster
+//! from the metadata that every broker has.
 
 mod collect;
 mod messages;

@@ -1,4 +1,4 @@
-//! Tests of a broker over memory carriers, without sockets, for behaviour that a client cannot observe.
+//! Tests of behavior that a client cannot observe. They run a broker on in-memory carriers, without sockets.
 
 mod authorization;
 mod concurrent;
@@ -38,7 +38,7 @@ use crate::{
 
 const TOPIC: TopicId = TopicId([7; 16]);
 
-/// What the shards of a broker are kept in; what a restart finds again.
+/// The stores of a broker's shards. They survive a simulated restart.
 #[derive(Default)]
 struct Stores(BTreeMap<ShardId, ShardStore>);
 
@@ -47,7 +47,7 @@ impl Stores {
         self.0.entry(id).or_insert_with(|| MemoryStore::open(id)).clone()
     }
 
-    /// Starts all shards. Those of topics in memory begin with nothing.
+    /// Starts all shards. The shards of in-memory topics start empty.
     async fn start(&mut self) -> LocalShards {
         self.start_in(Env::os()).await
     }
@@ -64,8 +64,8 @@ impl Stores {
             permit: klamm_shard::TakeoverPermit::default(),
         };
         let (image, view) = Image::<Cluster>::new();
-        let of_cluster = config(ShardId::CLUSTER, Epoch(0));
-        let cluster = Shard::start(env.clone(), self.of(ShardId::CLUSTER), of_cluster, view);
+        let cluster_config = config(ShardId::CLUSTER, Epoch(0));
+        let cluster = Shard::start(env.clone(), self.of(ShardId::CLUSTER), cluster_config, view);
         let epoch = cluster.ready().await.unwrap();
         cluster
             .ask(Command::Initialize {
@@ -77,11 +77,11 @@ impl Stores {
             .unwrap();
         let parts = LocalShards::new(Arc::clone(&image));
         parts.set_cluster(Some(cluster));
-        for (id, known) in image.load().shards() {
-            let in_memory = known.role == ShardRole::Partitions(StorageClass::Memory);
+        for (id, info) in image.load().shards() {
+            let in_memory = info.role == ShardRole::Partitions(StorageClass::Memory);
             let store = if in_memory { MemoryStore::open(id) } else { self.of(id) };
             let config = config(id, if in_memory { epoch } else { Epoch(0) });
-            if let ShardRole::Partitions(_) = known.role {
+            if let ShardRole::Partitions(_) = info.role {
                 let (view, filler) = Partitions::new(Arc::clone(&store.segments), 1 << 20);
                 let shard = Shard::start(env.clone(), store, config, filler);
                 shard.ready().await.unwrap();
@@ -121,19 +121,19 @@ fn new_topic(class: StorageClass, partitions: i32) -> Command {
     Command::CreateTopic(NewTopic { name, id: TOPIC, partitions, class, configs: BTreeMap::new() })
 }
 
-/// A request as a session takes it.
+/// Encodes a request as a frame without the length prefix, as `Session::call` expects it.
 fn frame<R: Request>(version: i16, request: &R) -> Bytes {
     Bytes::from(encode_request_frame(version, 1, Some("test"), request).unwrap().concat()).slice(4..)
 }
 
-/// What a session's answer says.
+/// Decodes a response frame.
 fn read<R: Request>(version: i16, frame: &[u8]) -> R::Response<'_> {
     let mut decoder = Decoder::trusting(&frame[4..]);
     decode_response_header(&mut decoder, R::API, version).unwrap();
     R::Response::decode_all(decoder, version).unwrap()
 }
 
-/// What a session answers; None if it closes the connection.
+/// Sends a request on a new session. Returns the response, or `None` if the broker closes the connection.
 async fn ask<R: Request>(broker: &Arc<Broker>, version: i16, request: &R) -> Option<R::Response<'static>> {
     match call(broker, frame(version, request)).await {
         Answer::Frame(segments) => Some(read::<R>(version, segments.concat().leak())),
@@ -143,16 +143,17 @@ async fn ask<R: Request>(broker: &Arc<Broker>, version: i16, request: &R) -> Opt
 }
 
 async fn call(broker: &Arc<Broker>, frame: Bytes) -> Answer {
-    let end = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    Session::open(Arc::clone(broker), Arc::default(), end(9092), end(50_000)).call(frame).1.await
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    Session::open(Arc::clone(broker), Arc::default(), address(9092), address(50_000)).call(frame).1.await
 }
 
-/// Appends [`two_records`].
+/// Produces [`two_records`] and returns the partition's error code.
 async fn append(broker: &Arc<Broker>, acks: i16, producer: Option<(i64, i16, i32)>) -> ErrorCode {
     ask(broker, 9, &two_records(acks, producer)).await.unwrap().responses[0].partition_responses[0].error_code
 }
 
-/// Two records of the year 1970 for the topic's first partition, of a producer (id, epoch, sequence) if there is one.
+/// Returns a request that produces two records with timestamps in 1970 to the topic's first partition. `producer` is the id, epoch and
+/// sequence of an idempotent producer.
 fn two_records(acks: i16, producer: Option<(i64, i16, i32)>) -> ProduceRequest<'static> {
     let mut batch = BatchBuilder::new(Compression::of(Codec::None));
     if let Some((id, epoch, sequence)) = producer {

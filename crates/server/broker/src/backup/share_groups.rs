@@ -44,7 +44,7 @@ pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTop
     check_level(broker)?;
     let all = positions(broker, group, topics)?;
     for some in batched(all) {
-        if let Err((code, why)) = broker.ask_share_group(group, ShareOperation::SetOffsets(some)).await {
+        if let Err((code, why)) = broker.call_share_coordinator(group, ShareOperation::SetOffsets(some)).await {
             // A member that joined just before the restore is removed once its session ends.
             let passing = [
                 ErrorCode::NOT_COORDINATOR,

@@ -53,7 +53,7 @@ async fn heartbeat<'a>(
         members_max: limits.members_max,
     };
     let progress =
-        incoming.broker.ask_share_group(&request.group_id, ShareOperation::Heartbeat(heartbeat)).await?;
+        incoming.broker.call_share_coordinator(&request.group_id, ShareOperation::Heartbeat(heartbeat)).await?;
     Ok(ShareGroupHeartbeatResponse {
         member_id: Some(request.member_id),
         member_epoch: progress.epoch,

@@ -23,7 +23,7 @@ use crate::{
         response_budget::Unknown,
     },
     share::{
-        exchange::{Bounds, Exchange, Outcome, Outcomes},
+        exchange::{FetchLimits, Exchange, Outcome, PartitionOutcomes},
         requests::{Refusal, session_key},
         sessions::{FINAL_EPOCH, OPENING_EPOCH, ShareSession},
     },
@@ -57,7 +57,7 @@ pub(crate) async fn handle<'a>(
     let (image, mut unknown) = (incoming.broker.local_shards.image.load(), Unknown::default());
     let all = named(&request).map(|(id, _)| id).chain(session.fetched());
     all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.one())?;
-    session.change(named(&request).map(|(id, _)| id), forgotten);
+    session.update_partitions(named(&request).map(|(id, _)| id), forgotten);
 
     let settings = incoming.broker.share_settings(session.group().as_str());
     let acknowledged = named(&request).map(|(id, partition)| {
@@ -76,7 +76,7 @@ pub(crate) async fn handle<'a>(
         exchange.outcomes.extend(session.fetched().into_iter().map(|id| (id, Outcome::default())));
     }
     if !is_final && request.max_records > 0 && request.max_bytes > 0 {
-        (exchange.fetched, exchange.bounds) = (session.next_turn(), bounds);
+        (exchange.fetched, exchange.bounds) = (session.rotated_partitions(), bounds);
     }
     let mut outcomes = exchange.run().await;
     if request.share_session_epoch != OPENING_EPOCH {
@@ -121,12 +121,12 @@ fn session(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Result<Arc<S
     session.map_err(|code| (code, None))
 }
 
-fn bounds(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Bounds {
+fn bounds(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> FetchLimits {
     let number = |value: i32| value.max(0).unsigned_abs();
     let bytes_max = (number(request.max_bytes) as usize)
         .min(incoming.broker.tunables().fetch_bytes_max)
         .min(incoming.fetch_bytes_max());
-    Bounds {
+    FetchLimits {
         wait: Duration::from_millis(number(request.max_wait_ms).into()),
         bytes_min: u64::from(number(request.min_bytes)).min(bytes_max as u64),
         bytes_max,
@@ -136,7 +136,7 @@ fn bounds(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Bounds {
 }
 
 /// The member holds the records already, so a client over its quota gets them, and waits afterwards.
-fn charge(incoming: &Incoming, outcomes: &Outcomes) {
+fn charge(incoming: &Incoming, outcomes: &PartitionOutcomes) {
     let mut total = 0;
     for (id, outcome) in outcomes.iter().filter(|(_, outcome)| !outcome.acquired.is_empty()) {
         let bytes = outcome.pieces.iter().map(Bytes::len).sum();
@@ -147,7 +147,7 @@ fn charge(incoming: &Incoming, outcomes: &Outcomes) {
     incoming.charge(Quota::Fetch, total as f64);
 }
 
-fn respond<'a>(incoming: &Incoming, outcomes: Outcomes) -> ShareFetchResponse<'a> {
+fn respond<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareFetchResponse<'a> {
     let (mut responses, mut hints) = (Vec::<ShareFetchableTopicResponse<'a>>::new(), Hints::new(incoming));
     for (id, outcome) in outcomes {
         let topic_id = Uuid(id.topic.0);

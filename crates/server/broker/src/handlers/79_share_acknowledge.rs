@@ -13,7 +13,7 @@ use crate::{
         response_budget::Unknown,
     },
     share::{
-        exchange::{Exchange, Outcomes},
+        exchange::{Exchange, PartitionOutcomes},
         requests::session_key,
         sessions::{FINAL_EPOCH, OPENING_EPOCH},
     },
@@ -74,7 +74,7 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-fn respond<'a>(incoming: &Incoming, outcomes: Outcomes) -> ShareAcknowledgeResponse<'a> {
+fn respond<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareAcknowledgeResponse<'a> {
     let (mut responses, mut hints) = (Vec::<ShareAcknowledgeTopicResponse<'a>>::new(), Hints::new(incoming));
     for (id, outcome) in outcomes {
         let Some(acknowledged) = outcome.acknowledged else { continue };

@@ -67,7 +67,7 @@ async fn alter<'a>(
     }
     let partitions = offsets.len();
     let offsets = offsets.into_iter().map(|(id, start)| (id, start, Vec::new())).collect();
-    incoming.broker.ask_share_group(&request.group_id, ShareOperation::SetOffsets(offsets)).await?;
+    incoming.broker.call_share_coordinator(&request.group_id, ShareOperation::SetOffsets(offsets)).await?;
     audit::share_offsets_reset(incoming, &request.group_id, partitions);
     Ok(responses)
 }

@@ -93,7 +93,7 @@ impl Broker {
     /// The log start and high watermark of those partitions that this broker leads.
     fn own_log_ranges(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, Offset, Offset)> {
         let ranges = ids.into_iter().filter_map(|id| {
-            let marks = self.leading(id).ok()?.view.watermarks();
+            let marks = self.leader_partition(id).ok()?.view.watermarks();
             Some((id, marks.log_start, marks.high_watermark))
         });
         ranges.collect()

@@ -1,5 +1,5 @@
-//! Copies records that a share group has given up to its dead-letter topic (KIP-1191). They stay in the group's window until the topic
-//! has them, so a crash in between repeats a dead letter and loses none.
+//! Copies the records that a share group has given up on to its dead-letter topic (KIP-1191). The records stay in the group's window until
+//! the topic has stored them, so a crash in between can duplicate a dead letter but never loses one.
 
 use std::{
     ops::Range,
@@ -17,7 +17,7 @@ use klamm_records::{
 };
 use klamm_shard::Room;
 
-use super::{cursor::Cursor, leading::Leading};
+use super::{cursor::Cursor, leading::LeaderPartition};
 use crate::{
     Broker, Operation,
     config::share_settings::DeadLetterTopic,
@@ -26,10 +26,10 @@ use crate::{
     request::errors,
 };
 
-/// One batch of dead letters ends at so many bytes.
+/// The size at which a batch of dead letters is full.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// Starts to copy the dead letters of a partition, if there are any and nobody does.
+/// Spawns a task that copies a partition's dead letters, unless there are none or such a task is already running.
 pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, cursor: &Arc<Cursor>) {
     if cursor.dead_letters().is_empty() || cursor.is_archiving.swap(true, Ordering::AcqRel) {
         return;
@@ -42,9 +42,9 @@ pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, curs
         }
         cursor.is_archiving.store(false, Ordering::Release);
         match result {
-            // More may have come since the last look.
+            // More dead letters may have arrived since the loop's last check.
             Ok(()) => start(&broker, &group, id, &cursor),
-            Err(error) if broker.share_sessions.lines.allows(broker.env.clock.monotonic()) => {
+            Err(error) if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) => {
                 tracing::warn!(%group, error = error.text(), "dead letters wait for the group's next fetch");
             }
             Err(_) => {}
@@ -52,18 +52,18 @@ pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, curs
     });
 }
 
-/// Copies some dead letters, and tells the coordinator.
+/// Copies one batch of dead letters, then reports their offsets to the coordinator as archived.
 async fn archive(
     broker: &Broker,
     group: &GroupId,
     id: PartitionId,
     cursor: &Cursor,
 ) -> Result<(), ErrorCode> {
-    let (leading, settings) = (broker.leading(id)?, broker.share_settings(group.as_str()));
+    let (leading, settings) = (broker.leader_partition(id)?, broker.share_settings(group.as_str()));
     let mut archived = cursor.copied.lock().clone();
     if archived.is_empty() {
         archived =
-            dispose(broker, (group, &leading), &cursor.dead_letters(), settings.dead_letter_topic.as_ref())
+            copy_or_drop(broker, (group, &leading), &cursor.dead_letters(), settings.dead_letter_topic.as_ref())
                 .await?;
         cursor.copied.lock().clone_from(&archived);
     }
@@ -84,30 +84,31 @@ async fn archive(
     Ok(())
 }
 
-/// Returns the offsets that need no dead letter any more.
-async fn dispose(
+/// Copies pending records to the dead-letter topic, or drops them if no usable topic is configured. Returns the offsets that no longer need
+/// a dead letter.
+async fn copy_or_drop(
     broker: &Broker,
-    (group, leading): (&GroupId, &Leading),
-    waiting: &[DeadLetters],
-    wanted: Option<&DeadLetterTopic>,
+    (group, leading): (&GroupId, &LeaderPartition),
+    pending: &[DeadLetters],
+    config: Option<&DeadLetterTopic>,
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
-    if let Some(wanted) = wanted {
-        match destination(broker, wanted) {
+    if let Some(config) = config {
+        match destination(broker, config) {
             Ok(topic) => {
-                return copy(broker, (group, leading), waiting, (&topic, wanted)).await;
+                return copy(broker, (group, leading), pending, (&topic, config)).await;
             }
-            Err(why) if broker.share_sessions.lines.allows(broker.env.clock.monotonic()) => {
-                let (topic, partition) = (&wanted.name, leading.view.id.index);
-                let offset = waiting.first().map(|first| first.offsets.start);
-                tracing::error!(%group, topic, partition, offset, "records are given up without dead letters: the topic {why}");
+            Err(error) if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) => {
+                let (topic, partition) = (&config.name, leading.view.id.index);
+                let offset = pending.first().map(|first| first.offsets.start);
+                tracing::error!(%group, topic, partition, offset, "records are given up without dead letters: the topic {error}");
             }
             Err(_) => {}
         }
     }
-    Ok(waiting.iter().map(|letters| letters.offsets.clone()).collect())
+    Ok(pending.iter().map(|letters| letters.offsets.clone()).collect())
 }
 
-/// Why a topic takes no dead letters. The text follows the words "the topic".
+/// The reason why a topic cannot receive dead letters. In the log, the message follows the words "the topic".
 #[derive(Debug, thiserror::Error)]
 enum DestinationError {
     #[error("lacks the prefix '{prefix}' (errors.deadletterqueue.topic.name.prefix)")]
@@ -124,18 +125,18 @@ enum DestinationError {
     NotEnabled,
 }
 
-/// A group's configuration can name any topic, so the topic has to opt in.
-fn destination(broker: &Broker, wanted: &DeadLetterTopic) -> Result<Arc<Topic>, DestinationError> {
-    if !wanted.name.starts_with(&wanted.prefix) {
-        return Err(DestinationError::MissingPrefix { prefix: wanted.prefix.clone() });
+/// Looks up and validates the dead-letter topic. A group's configuration can name any topic, so the topic has to opt in.
+fn destination(broker: &Broker, config: &DeadLetterTopic) -> Result<Arc<Topic>, DestinationError> {
+    if !config.name.starts_with(&config.prefix) {
+        return Err(DestinationError::MissingPrefix { prefix: config.prefix.clone() });
     }
-    if broker.audit_topic() == Some(wanted.name.as_str()) {
+    if broker.audit_topic() == Some(config.name.as_str()) {
         return Err(DestinationError::AuditTopic);
     }
-    if !wanted.authorize_owner(broker, Operation::Write, &wanted.name) {
+    if !config.authorize_owner(broker, Operation::Write, &config.name) {
         return Err(DestinationError::Unauthorized);
     }
-    let topic = broker.topic(&wanted.name, Uuid::ZERO).map_err(|_| DestinationError::UnknownTopic)?;
+    let topic = broker.topic(&config.name, Uuid::ZERO).map_err(|_| DestinationError::UnknownTopic)?;
     broker.require_writable(&topic).map_err(|_| DestinationError::ReadOnly)?;
     match broker.tunables().log.with(&topic.configs).accepts_dead_letters {
         true => Ok(topic),
@@ -143,20 +144,20 @@ fn destination(broker: &Broker, wanted: &DeadLetterTopic) -> Result<Arc<Topic>, 
     }
 }
 
-/// Appends one batch. Returns the offsets that it stands for.
+/// Appends one batch of dead letters to `topic`. Returns the source offsets that the batch covers.
 async fn copy(
     broker: &Broker,
-    (group, leading): (&GroupId, &Leading),
-    waiting: &[DeadLetters],
-    (topic, wanted): (&Topic, &DeadLetterTopic),
+    (group, leading): (&GroupId, &LeaderPartition),
+    pending: &[DeadLetters],
+    (topic, config): (&Topic, &DeadLetterTopic),
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
     let id = leading.view.id;
     let source = broker.topic("", Uuid(id.topic.0))?;
     let copies_records =
-        wanted.copies_records && wanted.authorize_owner(broker, Operation::Read, source.name.as_str());
+        config.copies_records && config.authorize_owner(broker, Operation::Read, source.name.as_str());
     let origin = [source.name.to_string(), id.index.to_string(), group.to_string()];
     let batch = BatchBuilder::new(Compression::default());
-    let mut letters = Letters {
+    let mut letters = DeadLetterBatch {
         broker,
         destination: topic,
         batch,
@@ -165,24 +166,24 @@ async fn copy(
         wall_ms: broker.env.clock.wall_ms(),
     };
     let mut archived = Vec::new();
-    for waiting in waiting {
-        let Range { start, end } = waiting.offsets;
+    for pending in pending {
+        let Range { start, end } = pending.offsets;
         let marks = leading.view.watermarks();
         if end > marks.high_watermark {
-            // A later leader has delivered them.
+            // These offsets are beyond this broker's high watermark, so a later leader delivered them.
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        let mut at = start.max(marks.log_start).min(end);
-        while at < end && letters.batch.bytes() < BATCH_BYTES {
+        let mut next_offset = start.max(marks.log_start).min(end);
+        while next_offset < end && letters.batch.bytes() < BATCH_BYTES {
             let fetched =
-                leading.partitions.read(&leading.view, at, Room { end, ..Room::from(0) }, true).await;
+                leading.partitions.read(&leading.view, next_offset, Room { end, ..Room::from(0) }, true).await;
             let first = batches(fetched.map_err(|error| errors::of_read(&error))?.pieces).next();
-            at = match first {
-                Some(stored) => offload(|| letters.add_batch(&stored, at..end, waiting)).await,
+            next_offset = match first {
+                Some(stored) => offload(|| letters.add_batch(&stored, next_offset..end, pending)).await,
                 None => end,
             };
         }
-        archived.extend((start < at).then_some(start..at));
+        archived.extend((start < next_offset).then_some(start..next_offset));
     }
     if letters.batch.record_count() > 0 {
         let batch = letters.batch.build().and_then(|bytes| validate(single(&bytes)?, &Limits::broker()));
@@ -197,40 +198,41 @@ async fn copy(
     Ok(archived)
 }
 
-/// A batch for the dead-letter topic.
-struct Letters<'a> {
+/// Builds one record batch for the dead-letter topic.
+struct DeadLetterBatch<'a> {
     broker: &'a Broker,
     destination: &'a Topic,
     batch: BatchBuilder,
-    /// Topic, partition and group.
+    /// The source topic, the source partition and the group id, for the headers.
     origin: [String; 3],
     copies_records: bool,
     wall_ms: i64,
 }
 
-impl Letters<'_> {
-    /// Adds a letter for each of these records that a stored batch has, until it is full. Returns how far it came.
-    fn add_batch(&mut self, stored: &Stored, offsets: Range<Offset>, why: &DeadLetters) -> Offset {
+impl DeadLetterBatch<'_> {
+    /// Adds a dead letter for each record of `stored` within `offsets`, until the batch is full. Returns the first offset that was not
+    /// processed.
+    fn add_batch(&mut self, stored: &Stored, offsets: Range<Offset>, pending: &DeadLetters) -> Offset {
         let Some(header) = stored.header() else { return offsets.end };
         let offsets = offsets.start.max(header.base_offset)..offsets.end.min(header.next_offset());
-        let mut at = offsets.start;
-        if self.add_records(stored, &header, &mut at, offsets.end, why).is_err() {
-            // Records that can't be read are a likely reason for a dead letter.
-            while at < offsets.end && self.batch.bytes() < BATCH_BYTES {
-                self.add(at, (None, None), why);
-                at += 1;
+        let mut next_offset = offsets.start;
+        if self.add_records(stored, &header, &mut next_offset, offsets.end, pending).is_err() {
+            // Unreadable records are a likely cause of dead letters, so they still get one, without key or value.
+            while next_offset < offsets.end && self.batch.bytes() < BATCH_BYTES {
+                self.add(next_offset, (None, None), pending);
+                next_offset += 1;
             }
         }
-        at
+        next_offset
     }
 
     fn add_records(
         &mut self,
         stored: &Stored,
         header: &BatchHeader,
-        at: &mut Offset,
+        next_offset: &mut Offset,
         end: Offset,
-        why: &DeadLetters,
+        pending: &DeadLetters,
     ) -> Result<(), BatchError> {
         let payload = decompress(header.attributes.codec()?, &stored.payload(), DecompressCap::default())?;
         let Self { broker, destination, .. } = *self;
@@ -248,25 +250,26 @@ impl Letters<'_> {
         for record in RecordIter::new(&payload, header.record_count) {
             let record = record?;
             let offset = record.offset(header);
-            if (*at..end).contains(&offset) {
-                // The destination's schemas hold for dead letters too. A letter without contents passes them, and names its record.
+            if (*next_offset..end).contains(&offset) {
+                // The destination's schema validation also applies to dead letters. A dead letter without key and value always passes, and
+                // its headers still identify the record.
                 let has_contents = self.copies_records && schemas.accepts(record.key, record.value);
-                self.add(offset, if has_contents { (record.key, record.value) } else { (None, None) }, why);
-                *at = offset + 1;
+                self.add(offset, if has_contents { (record.key, record.value) } else { (None, None) }, pending);
+                *next_offset = offset + 1;
                 if self.batch.bytes() >= BATCH_BYTES {
                     return Ok(());
                 }
             }
         }
-        *at = end;
+        *next_offset = end;
         Ok(())
     }
 
-    /// The headers are Kafka's.
-    fn add(&mut self, offset: Offset, (key, value): (Option<&[u8]>, Option<&[u8]>), why: &DeadLetters) {
+    /// Adds one dead letter, with the same headers as in Kafka.
+    fn add(&mut self, offset: Offset, (key, value): (Option<&[u8]>, Option<&[u8]>), pending: &DeadLetters) {
         let [topic, partition, group] = &self.origin;
-        let (offset, deliveries) = (offset.to_string(), why.deliveries.to_string());
-        let message = match why.cause {
+        let (offset, deliveries) = (offset.to_string(), pending.deliveries.to_string());
+        let message = match pending.cause {
             DeadLetterCause::Rejected => "Offset rejected by client.",
             DeadLetterCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
         };

@@ -1,5 +1,6 @@
-//! One ShareFetch or ShareAcknowledge at a leader. In each round it reads records for an offer, and sends that with the acknowledgements to
-//! the coordinator: one command, and one record of its journal. It waits and goes another round until the member has records.
+//! Runs one ShareFetch or ShareAcknowledge request on the partitions' leader. Each round reads records for an offer and sends the offer,
+//! with the acknowledgements, to the coordinator, where it becomes one command and one journal record. The request waits and repeats the
+//! round until the member has acquired records.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 use super::{
     acknowledgements::{Acknowledgements, Refusal},
     cursor::{Cursor, Reservation},
-    leading::Leading,
+    leading::LeaderPartition,
     offer::{Budget, Offer},
     sessions::ShareSession,
 };
@@ -27,14 +28,14 @@ use crate::{
     request::{context::Incoming, errors},
 };
 
-/// How long acknowledgements are tried while the group has no coordinator that responds.
-const ACKNOWLEDGING_MAX: Duration = Duration::from_secs(10);
+/// How long acknowledgements are retried while the group's coordinator does not respond.
+const ACKNOWLEDGE_RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
-const DERIVED_TOPIC: &str = "A share group can't read __consumer_offsets. Use a consumer group.";
+const OFFSETS_TOPIC_MESSAGE: &str = "A share group can't read __consumer_offsets. Use a consumer group.";
 
-/// The bounds of a fetch.
+/// The wait time and size limits of a ShareFetch request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bounds {
+pub(crate) struct FetchLimits {
     pub(crate) wait: Duration,
     pub(crate) bytes_min: u64,
     pub(crate) bytes_max: usize,
@@ -42,64 +43,65 @@ pub(crate) struct Bounds {
     pub(crate) splits_batches: bool,
 }
 
-/// What came of a partition.
+/// The result of the request for one partition.
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub(crate) fetch_error: Option<Refusal>,
-    /// None if it had no acknowledgements.
+    /// The result of the acknowledgements, or `None` if the request had none for this partition.
     pub(crate) acknowledged: Option<Result<(), Refusal>>,
-    /// With their delivery counts.
+    /// The offset ranges that the member acquired, each with its delivery count.
     pub(crate) acquired: Vec<(Range<Offset>, i16)>,
     pub(crate) pieces: Vec<Bytes>,
 }
 
-pub(crate) type Outcomes = BTreeMap<PartitionId, Outcome>;
+pub(crate) type PartitionOutcomes = BTreeMap<PartitionId, Outcome>;
 
-/// A request in its session.
+/// The state of one ShareFetch or ShareAcknowledge request within its share session.
 pub(crate) struct Exchange<'a> {
     pub(crate) incoming: &'a Incoming,
     pub(crate) session: &'a ShareSession,
     pub(crate) settings: &'a ShareSettings,
-    /// Those that have no outcome yet.
+    /// The acknowledgements that have no outcome yet.
     pub(crate) acknowledgements: BTreeMap<PartitionId, Acknowledgements>,
-    /// The partitions to take records from, the first first; none if the request only acknowledges.
+    /// The partitions to fetch from, in order of priority. Empty if the request only acknowledges.
     pub(crate) fetched: Vec<PartitionId>,
-    pub(crate) bounds: Bounds,
+    pub(crate) bounds: FetchLimits,
     pub(crate) is_final: bool,
-    pub(crate) outcomes: Outcomes,
+    pub(crate) outcomes: PartitionOutcomes,
 }
 
-/// A partition of a round.
-struct Part {
+/// A partition that takes part in one round of the request.
+struct RoundPartition {
     id: PartitionId,
-    leading: Leading,
+    leading: LeaderPartition,
     cursor: Arc<Cursor>,
     is_fetched: bool,
 }
 
 impl Exchange<'_> {
-    pub(crate) async fn run(mut self) -> Outcomes {
+    pub(crate) async fn run(mut self) -> PartitionOutcomes {
         let (incoming, clock) = (self.incoming, &self.incoming.broker.env.clock);
-        let began = clock.monotonic();
-        let (deadline, mut is_first) = (began + self.bounds.wait, true);
+        let started = clock.monotonic();
+        let (deadline, mut is_first) = (started + self.bounds.wait, true);
         loop {
             let (parts, has_failed) = self.locate();
-            // Watch first, then look: nothing is missed between the two.
+            // Register for changes before reading, so that no change in between is missed.
             let mut waiter = Waiter::default();
             parts.iter().for_each(|part| waiter.watch(Arc::clone(&part.leading.view)));
             let changes: Vec<_> = parts.iter().map(|part| Box::pin(part.cursor.changed.notified())).collect();
             let is_due = has_failed || clock.monotonic() >= deadline;
             let was_known = parts.iter().all(|part| part.cursor.is_known());
-            let Some(has_response) = self.round(&parts, is_first, is_due).await else {
-                let patience =
-                    if self.acknowledgements.is_empty() { Duration::ZERO } else { ACKNOWLEDGING_MAX };
-                if clock.monotonic() >= deadline.max(began + patience) {
+            let Some(has_response) = self.run_round(&parts, is_first, is_due).await else {
+                let retry_time =
+                    if self.acknowledgements.is_empty() { Duration::ZERO } else { ACKNOWLEDGE_RETRY_TIME_MAX };
+                if clock.monotonic() >= deadline.max(started + retry_time) {
                     break;
                 }
                 sleep(BACKOFF.initial()).await;
                 continue;
             };
-            // A fetch that does not wait still gets the round in which it can offer something.
+            // The first round may only have learned which offsets are available. Even a fetch that does not wait gets a second round, in
+            // which it can offer records.
             let has_just_learned = std::mem::take(&mut is_first) && !was_known;
             if has_response || changes.is_empty() || self.fetched.is_empty() || is_due && !has_just_learned {
                 break;
@@ -121,8 +123,8 @@ impl Exchange<'_> {
         self.outcomes
     }
 
-    /// The partitions that are led here, and whether others got an error.
-    fn locate(&mut self) -> (Vec<Part>, bool) {
+    /// Returns the request's partitions that this broker leads, and whether any fetched partition failed. Stores the errors in `outcomes`.
+    fn locate(&mut self) -> (Vec<RoundPartition>, bool) {
         let (incoming, mut others) =
             (self.incoming, self.acknowledgements.keys().copied().collect::<Vec<_>>());
         others.extend(self.is_final.then(|| self.session.used()).into_iter().flatten());
@@ -141,8 +143,8 @@ impl Exchange<'_> {
                 true => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                 false => incoming.find(Operation::Read, "", Uuid(id.topic.0)),
             };
-            match authorized.and_then(|_| incoming.broker.leading(id)) {
-                Ok(leading) => parts.push(Part {
+            match authorized.and_then(|_| incoming.broker.leader_partition(id)) {
+                Ok(leading) => parts.push(RoundPartition {
                     id,
                     leading,
                     cursor: self.session.cursor(&incoming.broker, id),
@@ -155,8 +157,8 @@ impl Exchange<'_> {
                     if is_fetched {
                         let is_derived =
                             id.topic == offsets_topic::ID && code == ErrorCode::INVALID_TOPIC_EXCEPTION;
-                        let why = is_derived.then_some(DERIVED_TOPIC);
-                        self.outcomes.entry(id).or_default().fetch_error = Some((code, why));
+                        let message = is_derived.then_some(OFFSETS_TOPIC_MESSAGE);
+                        self.outcomes.entry(id).or_default().fetch_error = Some((code, message));
                         has_failed = true;
                     }
                 }
@@ -165,25 +167,26 @@ impl Exchange<'_> {
         (parts, has_failed)
     }
 
-    /// Whether the partitions have `fetch.min.bytes` for the member.
-    fn has_enough(&self, parts: &[Part]) -> bool {
-        let enough = self.bounds.bytes_min;
-        let bytes = |part: &Part| {
+    /// Returns whether the fetched partitions together have at least `fetch.min.bytes` available for the member.
+    fn has_min_bytes(&self, parts: &[RoundPartition]) -> bool {
+        let bytes_min = self.bounds.bytes_min;
+        let bytes = |part: &RoundPartition| {
             let log = part.leading.log(self.settings);
             let first = part.cursor.candidates(&log).ranges.first().map_or(log.end, |first| first.start);
-            part.leading.view.available_bytes(first, log.end, enough)
+            part.leading.view.available_bytes(first, log.end, bytes_min)
         };
-        enough <= 1 || parts.iter().filter(|part| part.is_fetched).map(bytes).sum::<u64>() >= enough
+        bytes_min <= 1 || parts.iter().filter(|part| part.is_fetched).map(bytes).sum::<u64>() >= bytes_min
     }
 
-    /// Returns whether there is something to respond with; None if the coordinator gave no reply.
-    async fn round(&mut self, parts: &[Part], is_first: bool, is_due: bool) -> Option<bool> {
+    /// Sends one delivery with offers and acknowledgements to the coordinator. Returns whether there are records or errors to respond with,
+    /// or `None` if the coordinator did not reply.
+    async fn run_round(&mut self, parts: &[RoundPartition], is_first: bool, is_due: bool) -> Option<bool> {
         let broker = &self.incoming.broker;
-        let Bounds { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
-        let records = if is_due || self.has_enough(parts) { records_max } else { 0 };
+        let FetchLimits { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
+        let records = if is_due || self.has_min_bytes(parts) { records_max } else { 0 };
         let mut budget =
-            Budget { records, bytes, stored_bytes: STORED_BYTES_MAX, splits_batches, is_untouched: true };
-        let (mut asked, mut offers, mut has_response) = (Vec::new(), Vec::new(), false);
+            Budget { records, bytes, stored_bytes: STORED_BYTES_MAX, splits_batches, is_first_batch: true };
+        let (mut deliveries, mut offers, mut has_response) = (Vec::new(), Vec::new(), false);
         for part in parts {
             let mut delivery = part.leading.delivery();
             delivery.acknowledged = self.acknowledgements.get(&part.id).cloned().unwrap_or_default();
@@ -198,17 +201,17 @@ impl Exchange<'_> {
             let is_uncertain = part.cursor.is_stale(broker.env.clock.monotonic())
                 || part.cursor.is_unset()
                 || is_first && !part.cursor.is_known();
-            let has_business =
+            let has_work =
                 offer.is_some() || !delivery.acknowledged.is_empty() || self.session.has_unsent(part.id);
-            if has_business || self.is_final || part.is_fetched && is_uncertain {
-                asked.push(delivery);
+            if has_work || self.is_final || part.is_fetched && is_uncertain {
+                deliveries.push(delivery);
                 offers.push((part, offer));
             }
         }
-        if asked.is_empty() {
+        if deliveries.is_empty() {
             return Some(has_response);
         }
-        let delivery = self.session.delivery(self.settings.rules, asked);
+        let delivery = self.session.delivery(self.settings.rules, deliveries);
         match self
             .session
             .deliver(broker, Delivery { splits_batches, is_final: self.is_final, ..delivery })
@@ -221,7 +224,7 @@ impl Exchange<'_> {
                 Some(has_response)
             }
             Err(error) => {
-                if broker.share_sessions.lines.allows(broker.env.clock.monotonic()) {
+                if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) {
                     tracing::warn!(group = %self.session.group(), %error, "a share group can't take or acknowledge records");
                 }
                 None
@@ -229,14 +232,14 @@ impl Exchange<'_> {
         }
     }
 
-    /// Adds a start offset or an offer to a partition's delivery.
+    /// Adds to a partition's delivery the reset offset, if the cursor is still unknown, and an offer, if records are available.
     async fn prepare(
         &self,
-        part: &Part,
+        part: &RoundPartition,
         delivery: &mut PartitionDelivery,
         budget: &mut Budget,
     ) -> Result<Option<(Offer, Reservation)>, ErrorCode> {
-        let Part { leading, cursor, .. } = part;
+        let RoundPartition { leading, cursor, .. } = part;
         if part.is_fetched && !cursor.is_known() {
             let wall_ms = self.incoming.broker.env.clock.steady_ms();
             delivery.reset_offset = Some(leading.reset_offset(self.settings, wall_ms).await?);
@@ -258,11 +261,11 @@ impl Exchange<'_> {
         Ok(Some((offer, cursor.reserve(&delivery.offered))))
     }
 
-    /// Notes a partition's reply. Returns whether the member got records.
-    fn settle(&mut self, part: &Part, offer: Option<Offer>, reply: Delivered) -> bool {
+    /// Stores the coordinator's reply for one partition in `outcomes`. Returns whether the member acquired records.
+    fn settle(&mut self, part: &RoundPartition, offer: Option<Offer>, reply: Delivered) -> bool {
         let Delivered { acknowledged, acquired, availability } = reply;
         let outcome = self.outcomes.entry(part.id).or_default();
-        if let Some(said) = self.acknowledgements.remove(&part.id) {
+        if let Some(acknowledgements) = self.acknowledgements.remove(&part.id) {
             let refusal = |error| match (error, &availability) {
                 (_, Availability::Unsubscribed | Availability::Unset) => {
                     (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)
@@ -277,18 +280,18 @@ impl Exchange<'_> {
             };
             outcome.acknowledged = Some(acknowledged.map_err(refusal));
             if acknowledged.is_ok() {
-                self.incoming.broker.share_counts.acknowledged(&said);
+                self.incoming.broker.share_counts.acknowledged(&acknowledgements);
             }
         }
         if part.is_fetched && availability == Availability::Unsubscribed {
-            // Kafka's code. Java's consumer fails on those that would say more.
-            let why = "No member of a share group of this name has subscribed to the topic.";
-            outcome.fetch_error = Some((ErrorCode::UNKNOWN_SERVER_ERROR, Some(why)));
+            // Kafka uses this code too. Java's consumer fails on the more specific codes.
+            let message = "No member of a share group of this name has subscribed to the topic.";
+            outcome.fetch_error = Some((ErrorCode::UNKNOWN_SERVER_ERROR, Some(message)));
         }
         let Some(offer) = offer.filter(|_| !acquired.is_empty()) else { return false };
         self.incoming.broker.share_counts.acquired(&acquired);
         (outcome.pieces, outcome.acquired) = (offer.pieces(&acquired), acquired);
-        // Clients drop the records of a partition that has an error, and an earlier round may have left one.
+        // Clients drop the records of a partition that has an error, so clear any error from an earlier round.
         outcome.fetch_error = None;
         true
     }

@@ -14,25 +14,25 @@ use crate::{
     request::errors,
 };
 
-pub(super) struct Leading {
+pub(super) struct LeaderPartition {
     pub(super) partitions: Arc<Partitions>,
     pub(super) view: Arc<PartitionView>,
     epoch: i32,
 }
 
 impl Broker {
-    pub(super) fn leading(&self, id: PartitionId) -> Result<Leading, ErrorCode> {
+    pub(super) fn leader_partition(&self, id: PartitionId) -> Result<LeaderPartition, ErrorCode> {
         if id.topic.is_zero() {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
         let located = self.locate(self.topic("", Uuid(id.topic.0))?, id.index)?;
         let (view, epoch) = located.leading_view(-1)?;
-        Ok(Leading { partitions: located.shard.view, view, epoch: epoch.leader_epoch() })
+        Ok(LeaderPartition { partitions: located.shard.view, view, epoch: epoch.leader_epoch() })
     }
 }
 
-impl Leading {
-    /// The offsets that the group may read.
+impl LeaderPartition {
+    /// Returns the offsets that the group may read at its isolation level.
     pub(super) fn log(&self, settings: &ShareSettings) -> Range<Offset> {
         let marks = self.view.watermarks();
         marks.log_start..if settings.reads_committed {
@@ -46,7 +46,7 @@ impl Leading {
         PartitionDelivery::new(self.view.id, self.epoch, self.view.watermarks().log_start)
     }
 
-    /// Where a group begins that has no start offset.
+    /// Returns the offset at which a group without a start offset starts, according to its offset reset policy.
     pub(super) async fn reset_offset(
         &self,
         settings: &ShareSettings,

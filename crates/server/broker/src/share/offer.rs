@@ -1,4 +1,5 @@
-//! Reads the records that a leader offers to a member, and finds the offsets among them that are not for consumers.
+//! Reads the records that a leader offers to a member. It also finds the offsets to skip: control batches, aborted transactions and
+//! compaction gaps.
 
 use std::ops::Range;
 
@@ -8,33 +9,33 @@ use klamm_partition::AbortedTransaction;
 use klamm_records::BatchHeader;
 use klamm_shard::{Fetched, ReadError, Room};
 
-use super::{cursor::Candidates, leading::Leading};
+use super::{cursor::Candidates, leading::LeaderPartition};
 use crate::fetch::batches::batches;
 
-/// How often a partition is read for one offer. Its available records may be scattered.
+/// The maximum number of reads of a partition for one offer. The available records may be scattered over the log.
 const READS_MAX: usize = 64;
 
-/// What a response has room for.
+/// The number of records and bytes that still fit into the response.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Budget {
     pub(super) records: i64,
     pub(super) bytes: usize,
     pub(super) stored_bytes: usize,
-    /// Whether the records may end inside a batch (KIP-1206). Otherwise the last batch counts whole.
+    /// Whether the acquired records may end inside a batch (KIP-1206). Otherwise the whole last batch is offered.
     pub(super) splits_batches: bool,
-    /// The first batch comes whatever its size.
-    pub(super) is_untouched: bool,
+    /// True until the first record is offered. The first batch is returned even if it exceeds the budget.
+    pub(super) is_first_batch: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Offer {
     pub(super) offered: Vec<Range<Offset>>,
     pub(super) skipped: Vec<Range<Offset>>,
-    /// The batches that have the offered records.
+    /// The batches that contain the offered records, each with its offsets.
     batches: Vec<(Range<Offset>, Vec<Bytes>)>,
 }
 
-fn common(ranges: &[Range<Offset>], with: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
+fn intersect(ranges: &[Range<Offset>], with: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
     let first = ranges.partition_point(|offsets| offsets.end <= with.start);
     let parts =
         ranges[first..].iter().map(move |offsets| offsets.start.max(with.start)..offsets.end.min(with.end));
@@ -50,26 +51,26 @@ fn is_for_consumers(header: &BatchHeader, aborted: &[AbortedTransaction]) -> boo
     header.record_count > 0 && !header.attributes.is_control() && !is_aborted
 }
 
-/// Batches from an offset on, for about so many records.
+/// Reads the batches that cover `offsets`, within the budget.
 async fn read(
-    leading: &Leading,
+    leading: &LeaderPartition,
     offsets: Range<Offset>,
     log_end: Offset,
     budget: &Budget,
 ) -> Result<Fetched, ReadError> {
-    let Leading { partitions, view, .. } = leading;
+    let LeaderPartition { partitions, view, .. } = leading;
     let room = Room { bytes: budget.bytes, stored_bytes: budget.stored_bytes, end: offsets.end };
-    let fetched = partitions.read(view, offsets.start, room, budget.is_untouched).await?;
-    if fetched.bytes > 0 || !budget.is_untouched {
+    let fetched = partitions.read(view, offsets.start, room, budget.is_first_batch).await?;
+    if fetched.bytes > 0 || !budget.is_first_batch {
         return Ok(fetched);
     }
-    // Compaction has removed all of them. The next batch says where the gap ends.
+    // Compaction has removed all of these offsets. Read the next batch to find where the gap ends.
     partitions.read(view, offsets.start, Room { end: log_end, ..Room::from(0) }, true).await
 }
 
 impl Offer {
     pub(super) async fn read(
-        leading: &Leading,
+        leading: &LeaderPartition,
         candidates: &Candidates,
         (log_end, reads_committed): (Offset, bool),
         budget: &mut Budget,
@@ -77,14 +78,14 @@ impl Offer {
         let transactions = reads_committed.then(|| leading.view.transactions());
         let (mut offer, mut at, mut left) = (Self::default(), 0, budget.records.min(candidates.room));
         for _ in 0..READS_MAX {
-            let Some(next) = common(&candidates.ranges, at..log_end).next().filter(|_| left > 0) else {
+            let Some(next) = intersect(&candidates.ranges, at..log_end).next().filter(|_| left > 0) else {
                 break;
             };
             at = next.start;
             let fetched =
                 match read(leading, at..next.end.min(at.saturating_add(left)), log_end, budget).await {
                     Ok(fetched) if fetched.bytes > 0 => fetched,
-                    // Retention has moved the log's start, or the partition has left. The next look shows which.
+                    // Retention has advanced the log start offset, or the partition has moved away. The next round finds out which.
                     Ok(_) | Err(ReadError::OutOfRange) => break,
                     Err(error) if offer.offered.is_empty() && offer.skipped.is_empty() => return Err(error),
                     Err(_) => break,
@@ -96,17 +97,17 @@ impl Offer {
                 let Some(header) = batch.header().filter(|_| left > 0) else { break };
                 let offsets = header.base_offset.max(at)..header.next_offset();
                 let is_wanted = is_for_consumers(&header, &aborted);
-                offer.skip(common(
+                offer.skip(intersect(
                     &candidates.ranges,
                     at..if is_wanted { offsets.start } else { offsets.end },
                 ));
                 at = offsets.end;
                 if is_wanted {
                     let count =
-                        offer.add(common(&candidates.ranges, offsets.clone()), left, budget.splits_batches);
+                        offer.add(intersect(&candidates.ranges, offsets.clone()), left, budget.splits_batches);
                     offer.batches.extend((count > 0).then(|| (offsets, batch.pieces())));
                     (left, budget.records) = (left - count, budget.records - count);
-                    budget.is_untouched &= count == 0;
+                    budget.is_first_batch &= count == 0;
                 }
             }
         }
@@ -122,7 +123,7 @@ impl Offer {
         }
     }
 
-    /// Offers parts of a batch. Returns how many offsets that are.
+    /// Adds offset ranges of one batch to the offer. Returns the number of offsets added.
     fn add(&mut self, parts: impl Iterator<Item = Range<Offset>>, left: i64, splits_batches: bool) -> i64 {
         let mut count = 0;
         for mut part in parts {
@@ -135,13 +136,13 @@ impl Offer {
         count
     }
 
-    /// The batches that have some of the acquired records.
+    /// Returns the bytes of the batches that contain at least one acquired record.
     pub(super) fn pieces(self, acquired: &[(Range<Offset>, i16)]) -> Vec<Bytes> {
         let acquired: Vec<_> = acquired.iter().map(|(offsets, _)| offsets.clone()).collect();
         let wanted = self
             .batches
             .into_iter()
-            .filter(|(offsets, _)| common(&acquired, offsets.clone()).next().is_some());
+            .filter(|(offsets, _)| intersect(&acquired, offsets.clone()).next().is_some());
         wanted.flat_map(|(_, pieces)| pieces).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! What the handlers of share groups' APIs have in common.
+//! Code shared by the handlers of the share group APIs.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,7 +8,7 @@ use klamm_protocol::{ErrorCode, Str};
 
 use super::{
     acknowledgements::{self, RANGES_MAX, Renewal},
-    exchange::{Bounds, Exchange, Outcomes},
+    exchange::{FetchLimits, Exchange, PartitionOutcomes},
     sessions::ShareSession,
 };
 use crate::{
@@ -19,16 +19,16 @@ use crate::{
     request::{context::Incoming, errors},
 };
 
-/// The longest member id of a share session: a UUID's.
-const MEMBER_ID_MAX: usize = 36;
+/// The maximum length of a share session's member id, which is the length of a UUID.
+const MEMBER_ID_BYTES_MAX: usize = 36;
 
-/// An error, and what a person needs to know beside it.
+/// An error code with an optional error message.
 pub(crate) type Refusal = (ErrorCode, Option<String>);
 
-/// Refuses a request in a cluster without share groups, or of a principal that may not do this with the group.
+/// Checks that share groups are enabled in the cluster, and that the principal may perform `operation` on the group.
 pub(crate) fn admit(incoming: &Incoming, operation: Operation, group: &str) -> Result<(), Refusal> {
     let level = incoming.broker.local_shards.image.load().format_level();
-    let unsupported = |why: String| (ErrorCode::UNSUPPORTED_VERSION, Some(why));
+    let unsupported = |message: String| (ErrorCode::UNSUPPORTED_VERSION, Some(message));
     level
         .require(FormatLevel::SHARE_GROUPS, "a share group")
         .map_err(|error| unsupported(error.to_string()))?;
@@ -41,12 +41,12 @@ pub(crate) fn admit(incoming: &Incoming, operation: Operation, group: &str) -> R
     }
 }
 
-/// The text for the error of a topic or partition, which Kafka's tools print.
+/// Returns the error message for a topic's or partition's error code. Kafka's tools print it.
 pub(crate) fn message(code: ErrorCode) -> &'static str {
     if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION { errors::NO_PARTITION } else { code.text() }
 }
 
-/// The group and the member of a ShareFetch or ShareAcknowledge.
+/// Authorizes a ShareFetch or ShareAcknowledge request, and returns its validated group id and member id.
 pub(crate) fn session_key(
     incoming: &Incoming,
     group: Option<&Str<'_>>,
@@ -54,14 +54,14 @@ pub(crate) fn session_key(
 ) -> Result<(GroupId, MemberId), Refusal> {
     let group: &str = group.ok_or((ErrorCode::INVALID_REQUEST, None))?;
     admit(incoming, Operation::Read, group)?;
-    let member = member.filter(|member| (1..=MEMBER_ID_MAX).contains(&member.len()));
+    let member = member.filter(|member| (1..=MEMBER_ID_BYTES_MAX).contains(&member.len()));
     let member: &str = member.ok_or((ErrorCode::INVALID_REQUEST, None))?;
     Ok((group.into(), member.into()))
 }
 
 impl Broker {
-    /// Asks a share group's coordinator about its members or offsets.
-    pub(crate) async fn ask_share_group(
+    /// Sends an operation on a share group's members or offsets to the group's coordinator, and returns the result.
+    pub(crate) async fn call_share_coordinator(
         &self,
         group: &str,
         operation: ShareOperation,
@@ -81,14 +81,14 @@ impl Broker {
     }
 }
 
-/// A partition's acknowledgements on the wire: first offset, last offset and types.
-pub(crate) type Batches<'a> = Vec<(Offset, Offset, &'a [i8])>;
+/// A partition's acknowledgement batches as they are on the wire: first offset, last offset and acknowledge types.
+pub(crate) type AcknowledgementBatches<'a> = Vec<(Offset, Offset, &'a [i8])>;
 
 impl<'a> Exchange<'a> {
-    /// An exchange that only acknowledges. A partition that is named twice has the acknowledgements of both.
+    /// Creates an exchange that only acknowledges. If the request lists a partition twice, the acknowledgements are merged.
     pub(crate) fn new<'b>(
         (incoming, session, settings): (&'a Incoming, &'a ShareSession, &'a ShareSettings),
-        named: impl Iterator<Item = (PartitionId, Batches<'b>)>,
+        named: impl Iterator<Item = (PartitionId, AcknowledgementBatches<'b>)>,
         announces_renewal: bool,
         is_final: bool,
     ) -> Self {
@@ -97,11 +97,11 @@ impl<'a> Exchange<'a> {
             (true, false) => Renewal::Disabled,
             (true, true) => Renewal::Allowed,
         };
-        let mut merged = BTreeMap::<PartitionId, Batches<'b>>::new();
+        let mut merged = BTreeMap::<PartitionId, AcknowledgementBatches<'b>>::new();
         named
             .filter(|(_, batches)| !batches.is_empty())
             .for_each(|(id, batches)| merged.entry(id).or_default().extend(batches));
-        let (mut acknowledgements, mut outcomes) = (BTreeMap::new(), Outcomes::new());
+        let (mut acknowledgements, mut outcomes) = (BTreeMap::new(), PartitionOutcomes::new());
         let mut ranges_left = RANGES_MAX;
         for (id, batches) in merged {
             match acknowledgements::read(batches.into_iter(), renewal, ranges_left) {
@@ -112,7 +112,7 @@ impl<'a> Exchange<'a> {
                 Err(refusal) => outcomes.entry(id).or_default().acknowledged = Some(Err(refusal)),
             }
         }
-        let bounds = Bounds {
+        let bounds = FetchLimits {
             wait: Duration::ZERO,
             bytes_min: 0,
             bytes_max: 0,

@@ -1,5 +1,5 @@
-//! Share sessions: which partitions a member fetches from this broker. A session ends with its last request, or with the connection that
-//! opened it. Its member's records are then released.
+//! Share sessions, which track the partitions that a member fetches from this broker. A session closes with its final request, or when the
+//! connection that opened it closes. The member's acquired records are then released.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,14 +19,15 @@ use parking_lot::Mutex;
 use super::{coordinator::DeliveryError, cursor::Cursor, dead_letters};
 use crate::Broker;
 
-/// The epoch of a request that opens a session, and of one that closes it.
+/// The session epoch of a request that opens a session. `FINAL_EPOCH` closes one.
 pub(crate) const OPENING_EPOCH: i32 = 0;
 pub(crate) const FINAL_EPOCH: i32 = -1;
-/// A session without a connection of its own makes room for a new one after this time without a request.
+/// A session that is not tied to a connection may be evicted for a new one after being idle for this long.
 const IDLE_MAX: Duration = Duration::from_secs(120);
-/// Of so many offers without a reply, a session remembers the first. Later ones mostly found nothing to acquire.
-const UNSENT_MAX: usize = 128;
-/// Unused cursors are swept out once the table has doubled, and has at least so many.
+/// The maximum number of offers without a reply that a session remembers per partition. It keeps the earliest, because later offers mostly
+/// found nothing to acquire.
+const UNSENT_OFFERS_MAX: usize = 128;
+/// The table of cursors is swept for unused entries once it has doubled in size and has at least this many entries.
 const SWEEP_CURSORS_MIN: usize = 1024;
 
 type Key = (GroupId, MemberId);
@@ -35,49 +36,49 @@ type Key = (GroupId, MemberId);
 pub(crate) struct ShareSessions {
     sessions: Mutex<BTreeMap<Key, Arc<ShareSession>>>,
     cursors: Mutex<Cursors>,
-    /// Limits the log's lines about share groups.
-    pub(super) lines: LogLimit,
+    /// The rate limit for log messages about share groups.
+    pub(super) log_limit: LogLimit,
 }
 
-/// A cursor lives as long as a session uses it.
+/// The cursors by group and partition. The references are weak, so a cursor lives only while a session uses it.
 #[derive(Default)]
 struct Cursors {
     all: BTreeMap<(GroupId, PartitionId), Weak<Cursor>>,
-    swept_to: usize,
+    size_after_sweep: usize,
 }
 
 pub(crate) struct ShareSession {
     key: Key,
-    /// A session that replaces another takes its id over, and with it the duty to release its records.
+    /// A session that replaces another inherits this id, and so becomes responsible for releasing the earlier session's records.
     id: u64,
     has_connection: bool,
-    /// Counts its fetches, from a random number.
-    turns: AtomicU64,
-    state: Mutex<State>,
+    /// Counts the session's fetches, starting at a random number. It selects the partition that a fetch reads first.
+    fetch_count: AtomicU64,
+    state: Mutex<SessionState>,
 }
 
 #[derive(Default)]
-struct State {
+struct SessionState {
     next_epoch: i32,
-    /// Monotonic.
+    /// The time of the last request, on the monotonic clock.
     last_used: Duration,
     fetched: BTreeSet<PartitionId>,
-    /// Of all partitions that it has used here, also those that it no longer fetches.
+    /// The cursors of all partitions that the session has used on this broker, including those that it no longer fetches.
     cursors: BTreeMap<PartitionId, Arc<Cursor>>,
-    /// See [`PartitionDelivery::unsent`].
+    /// The ids of offers that got no reply, by partition. See [`PartitionDelivery::unsent`].
     unsent: BTreeMap<PartitionId, Vec<u64>>,
 }
 
-/// The sessions that a connection has opened.
+/// The share sessions that one connection has opened. Dropping this value closes them.
 #[derive(Default)]
 pub(crate) struct ConnectionSessions(Mutex<Vec<(Arc<Broker>, Weak<ShareSession>)>>);
 
 impl ShareSessions {
     pub(crate) fn new() -> Self {
-        Self { sessions: Mutex::default(), cursors: Mutex::default(), lines: LogLimit::for_client_events() }
+        Self { sessions: Mutex::default(), cursors: Mutex::default(), log_limit: LogLimit::for_client_events() }
     }
 
-    /// The session for a request that continues or closes it.
+    /// Looks up the session for a request, then checks and advances its epoch. A final request removes the session instead.
     pub(crate) fn resume(
         &self,
         key: &Key,
@@ -99,19 +100,19 @@ impl ShareSessions {
 
     fn cursor(&self, group: &GroupId, id: PartitionId) -> Arc<Cursor> {
         let mut cursors = self.cursors.lock();
-        if cursors.all.len() >= (2 * cursors.swept_to).max(SWEEP_CURSORS_MIN) {
+        if cursors.all.len() >= (2 * cursors.size_after_sweep).max(SWEEP_CURSORS_MIN) {
             cursors.all.retain(|_, cursor| cursor.strong_count() > 0);
-            cursors.swept_to = cursors.all.len();
+            cursors.size_after_sweep = cursors.all.len();
         }
-        let known = cursors.all.entry((group.clone(), id)).or_default();
-        let cursor = known.upgrade().unwrap_or_default();
-        *known = Arc::downgrade(&cursor);
+        let weak = cursors.all.entry((group.clone(), id)).or_default();
+        let cursor = weak.upgrade().unwrap_or_default();
+        *weak = Arc::downgrade(&cursor);
         cursor
     }
 }
 
 impl Broker {
-    /// Opens a session in place of the member's earlier one.
+    /// Opens a share session, replacing the member's earlier session if there is one.
     pub(crate) fn open_share_session(
         self: &Arc<Self>,
         key: Key,
@@ -126,7 +127,7 @@ impl Broker {
         if sessions.len() >= sessions_max && earlier.is_none() {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
-        let mut state = State { next_epoch: 1, last_used: now, ..State::default() };
+        let mut state = SessionState { next_epoch: 1, last_used: now, ..SessionState::default() };
         if let Some(earlier) = &earlier {
             let old = earlier.state.lock();
             (state.cursors, state.unsent) = (old.cursors.clone(), old.unsent.clone());
@@ -137,7 +138,7 @@ impl Broker {
             key: key.clone(),
             id,
             has_connection,
-            turns: id.into(),
+            fetch_count: id.into(),
             state: Mutex::new(state),
         });
         sessions.insert(key, Arc::clone(&session));
@@ -156,8 +157,8 @@ impl ShareSession {
         &self.key.0
     }
 
-    /// Changes which partitions it fetches.
-    pub(crate) fn change(
+    /// Adds partitions to the set that the session fetches, and removes the forgotten ones.
+    pub(crate) fn update_partitions(
         &self,
         added: impl Iterator<Item = PartitionId>,
         forgotten: impl Iterator<Item = PartitionId>,
@@ -173,16 +174,16 @@ impl ShareSession {
         self.state.lock().fetched.iter().copied().collect()
     }
 
-    /// [`Self::fetched`] for a fetch. Each begins with another partition, so that none is starved.
-    pub(crate) fn next_turn(&self) -> Vec<PartitionId> {
+    /// Returns [`Self::fetched`] rotated by one more position for each fetch, so that no partition is starved.
+    pub(crate) fn rotated_partitions(&self) -> Vec<PartitionId> {
         let mut ids = self.fetched();
-        let turn = self.turns.fetch_add(1, Relaxed);
+        let turn = self.fetch_count.fetch_add(1, Relaxed);
         let first = turn.checked_rem(ids.len() as u64).unwrap_or(0);
         ids.rotate_left(first as usize);
         ids
     }
 
-    /// The partitions in which its member may hold records.
+    /// Returns the partitions in which the session's member may hold acquired records.
     pub(super) fn used(&self) -> Vec<PartitionId> {
         self.state.lock().cursors.keys().copied().collect()
     }
@@ -210,7 +211,8 @@ impl ShareSession {
         }
     }
 
-    /// Has the coordinator decide, and takes its reply in. Without a reply, the offer is taken back with the next delivery.
+    /// Sends a delivery to the coordinator and updates the cursors from the reply. If there is no reply, the next delivery withdraws the
+    /// offer.
     pub(super) async fn deliver(
         &self,
         broker: &Arc<Broker>,
@@ -218,10 +220,10 @@ impl ShareSession {
     ) -> Result<Vec<Delivered>, DeliveryError> {
         delivery.offer = broker.env.entropy.u64();
         let mut in_doubt = Vec::with_capacity(delivery.partitions.len());
-        for asked in &mut delivery.partitions {
-            asked.unsent = self.state.lock().unsent.remove(&asked.id).unwrap_or_default();
-            let own = (!asked.offered.is_empty()).then_some(delivery.offer);
-            in_doubt.push((asked.id, asked.unsent.iter().copied().chain(own).collect::<Vec<_>>()));
+        for partition in &mut delivery.partitions {
+            partition.unsent = self.state.lock().unsent.remove(&partition.id).unwrap_or_default();
+            let current_offer = (!partition.offered.is_empty()).then_some(delivery.offer);
+            in_doubt.push((partition.id, partition.unsent.iter().copied().chain(current_offer).collect::<Vec<_>>()));
         }
         let sent = broker.env.clock.monotonic();
         let result = broker.deliver_shares(delivery).await;
@@ -230,7 +232,7 @@ impl ShareSession {
             for (id, offers) in in_doubt.into_iter().filter(|(_, offers)| !offers.is_empty()) {
                 let unsent = state.unsent.entry(id).or_default();
                 unsent.extend(offers);
-                unsent.truncate(UNSENT_MAX);
+                unsent.truncate(UNSENT_OFFERS_MAX);
             }
             return result;
         };
@@ -243,7 +245,7 @@ impl ShareSession {
         result
     }
 
-    /// If this fails, the locks run out.
+    /// Releases the member's acquired records. If this fails, their acquisition locks expire instead.
     async fn release(self: Arc<Self>, broker: Arc<Broker>) {
         let partitions: Vec<_> =
             self.used().into_iter().map(|id| PartitionDelivery::new(id, -1, 0)).collect();

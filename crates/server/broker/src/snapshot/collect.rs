@@ -1,4 +1,4 @@
-//! Makes a snapshot, in time linear in the partitions and the committed offsets.
+//! Builds a snapshot, in time linear in the number of partitions and committed offsets.
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path};
 
@@ -9,49 +9,49 @@ use klamm_protocol::ApiKey;
 use super::messages::{ClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicRanges};
 use crate::{Broker, Operation, Principal, Resource};
 
-/// A snapshot names at most so many partitions that have lost records.
-const LOST_RECORDS_MAX: usize = 10;
+/// The maximum number of partitions with lost records that a snapshot lists.
+const LOSSY_PARTITIONS_MAX: usize = 10;
 
-/// What only the process around a broker knows.
+/// Data for a snapshot that only the process hosting the broker can provide.
 #[derive(Debug, Default)]
 pub struct Host {
-    /// Open connections of Kafka clients.
+    /// The number of open connections from Kafka clients.
     pub connections: u64,
-    /// The space of the data directory's disk.
+    /// The total and free space of the disk that holds the data directory.
     pub space: Option<Space>,
-    /// The first listener.
+    /// The broker's first listener.
     pub listener: FirstListener,
 }
 
 /// How clients reach a broker's first listener.
 #[derive(Debug, Clone, Default)]
 pub struct FirstListener {
-    /// What it advertises, or else where it listens, as `host:port`.
+    /// The advertised address as `host:port`, or the bound address if none is advertised.
     pub address: String,
-    /// Whether it uses TLS.
+    /// Whether the listener uses TLS.
     pub has_tls: bool,
-    /// Whether clients log in by SASL.
+    /// Whether clients authenticate with SASL.
     pub has_sasl: bool,
 }
 
-/// Whether the caller may describe a resource.
-type Sees<'a> = &'a (dyn Fn(Resource<'_>) -> bool + Sync);
+/// A predicate that returns whether the caller may describe a resource.
+type CanDescribe<'a> = &'a (dyn Fn(Resource<'_>) -> bool + Sync);
 
 impl Broker {
-    /// Says where snapshots get their [`Host`]. Only the first call counts.
+    /// Sets the callback that provides the [`Host`] for snapshots. Only the first call has an effect.
     pub fn set_host(&self, host: impl Fn() -> Host + Send + Sync + 'static) {
         let _ = self.host.set(Box::new(host));
     }
 
-    /// This broker's metrics, for a caller who may describe the cluster.
+    /// Returns a snapshot of this broker's metrics. The caller must already be authorized to describe the cluster.
     #[klamm_env::boxed]
     pub async fn snapshot(&self, principal: &Principal, from: IpAddr) -> Snapshot {
         let host = self.host.get().map(|host| host()).unwrap_or_default();
         let disk = self.fullest_disk(host.space).await;
-        let sees: Sees<'_> = &|resource| self.may(principal, from, Operation::Describe, resource);
+        let can_describe: CanDescribe<'_> = &|resource| self.may(principal, from, Operation::Describe, resource);
         let requests = self.request_metrics();
         let latency = |api| requests.iter().find(|of| of.api == api).map(|of| of.latency.steps.clone());
-        let (storage, topics, lost_records) = self.led_partitions(sees);
+        let (storage, topics, lost_records) = self.led_partitions(can_describe);
         let mut snapshot = Snapshot {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: self.env.clock.monotonic().saturating_sub(self.started).as_millis() as u64,
@@ -62,13 +62,13 @@ impl Broker {
             fetch_latency: latency(ApiKey::Fetch).unwrap_or_default(),
             storage,
             topics,
-            groups: self.group_offsets(sees),
+            groups: self.group_offsets(can_describe),
             is_disk_full: self.is_disk_full(),
             lost_records,
             ..Snapshot::default()
         };
         for traffic in self.traffic_figures() {
-            if traffic.is_overflow() || sees(Resource::Topic(&traffic.topic)) {
+            if traffic.is_overflow() || can_describe(Resource::Topic(&traffic.topic)) {
                 snapshot.produced_bytes += traffic.bytes_in;
                 snapshot.produced_records += traffic.records_in;
                 snapshot.fetched_bytes += traffic.bytes_out;
@@ -78,8 +78,8 @@ impl Broker {
         snapshot
     }
 
-    async fn fullest_disk(&self, of_data: Option<Space>) -> Option<DiskSpace> {
-        let mut all = Vec::from_iter(of_data);
+    async fn fullest_disk(&self, data_dir_space: Option<Space>) -> Option<DiskSpace> {
+        let mut all = Vec::from_iter(data_dir_space);
         for (class, name) in &self.config.log_dirs {
             if *class == StorageClass::Disk {
                 all.extend(self.env.disk.space(Path::new(name)).await.ok());
@@ -91,36 +91,36 @@ impl Broker {
         Some(DiskSpace { total: fullest.total, usable: fullest.usable })
     }
 
-    fn led_partitions(&self, sees: Sees<'_>) -> (Vec<ClassUsage>, Vec<TopicRanges>, Vec<String>) {
+    fn led_partitions(&self, can_describe: CanDescribe<'_>) -> (Vec<ClassUsage>, Vec<TopicRanges>, Vec<String>) {
         let (image, mut lost_records) = (self.local_shards.image.load(), Vec::new());
         let (mut classes, mut topics) = (BTreeMap::<_, (u64, u64)>::new(), Vec::new());
         for topic in image.topics() {
             let name = topic.name.as_str();
-            if !sees(Resource::Topic(name)) {
+            if !can_describe(Resource::Topic(name)) {
                 continue;
             }
             let mut ranges = TopicRanges { name: name.to_owned(), ..TopicRanges::default() };
-            for (index, place) in (0..).zip(&topic.partitions) {
+            for (index, location) in (0..).zip(&topic.partitions) {
                 let id = PartitionId { topic: topic.id, index };
-                let Some(view) = self.local_shards.shard(place.shard).and_then(|shard| shard.view.get(id)) else {
+                let Some(view) = self.local_shards.shard(location.shard).and_then(|shard| shard.view.get(id)) else {
                     continue;
                 };
                 let marks = view.watermarks();
                 ranges.indexes.push(index);
                 ranges.starts.push(marks.log_start);
                 ranges.ends.push(marks.high_watermark);
-                if lost_records.len() < LOST_RECORDS_MAX {
+                if lost_records.len() < LOSSY_PARTITIONS_MAX {
                     let lost = view.lost_offsets(0).map(|offsets| ("lost the offsets", offsets));
                     let damaged = || view.damaged_offsets().map(|offsets| ("damage in the offsets", offsets));
-                    if let Some((what, offsets)) = lost.or_else(damaged) {
+                    if let Some((problem, offsets)) = lost.or_else(damaged) {
                         lost_records.push(format!(
-                            "{name}[{index}] has {what} {} to {}",
+                            "{name}[{index}] has {problem} {} to {}",
                             offsets.start,
                             offsets.end - 1
                         ));
                     }
                 }
-                let class = image.class_of(place.shard).unwrap_or(topic.class);
+                let class = image.class_of(location.shard).unwrap_or(topic.class);
                 let (partitions, bytes) = classes.entry(class.name()).or_default();
                 *partitions += 1;
                 *bytes += view.bytes();
@@ -137,16 +137,16 @@ impl Broker {
         (classes.into_iter().map(usage).collect(), topics, lost_records)
     }
 
-    fn group_offsets(&self, sees: Sees<'_>) -> Vec<GroupOffsets> {
+    fn group_offsets(&self, can_describe: CanDescribe<'_>) -> Vec<GroupOffsets> {
         let mut all = Vec::new();
         let mut add = |name: String,
                        members: usize,
                        positions: &mut dyn Iterator<Item = (Position, Option<u64>)>| {
-            if !sees(Resource::Group(&name)) {
+            if !can_describe(Resource::Group(&name)) {
                 return;
             }
             let mut group = GroupOffsets { name, members: members as u64, ..GroupOffsets::default() };
-            for (position, lag) in positions.filter(|(position, _)| sees(Resource::Topic(&position.topic))) {
+            for (position, lag) in positions.filter(|(position, _)| can_describe(Resource::Topic(&position.topic))) {
                 match lag {
                     Some(lag) => group.local_lag = group.local_lag.saturating_add(lag),
                     None => group.remote.push(position),
@@ -155,7 +155,7 @@ impl Broker {
             all.push(group);
         };
         for group in self.group_metrics() {
-            // A negative offset stands for none.
+            // A negative offset means that nothing is committed.
             let committed = group.offsets.into_iter().filter(|(_, _, offset, _)| *offset >= 0);
             let mut positions = committed.map(|(topic, index, offset, lag)| {
                 (Position { topic, index, offset, done: None }, lag.map(i64::unsigned_abs))

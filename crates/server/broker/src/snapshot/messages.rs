@@ -1,115 +1,115 @@
-//! The messages of the private API. Brokers of different releases exchange them: a tag keeps its meaning.
+//! The messages of the private snapshot API. Brokers of different releases exchange them, so a field's tag must never change its meaning.
 
 use prost::Message;
 
-/// One broker at one moment. Counters count from its start.
+/// One broker's metrics at one moment. Counters are cumulative since the broker started.
 #[derive(Clone, PartialEq, Message)]
 pub struct Snapshot {
-    /// Its release.
+    /// The broker's release version.
     #[prost(string, tag = "1")]
     pub version: String,
-    /// The time since its start, by a monotonic clock.
+    /// The time since the broker started, on the monotonic clock.
     #[prost(uint64, tag = "2")]
     pub uptime_ms: u64,
-    /// Why it is not ready.
+    /// The reasons why the broker is not ready. Empty if it is ready.
     #[prost(string, repeated, tag = "3")]
     pub unready: Vec<String>,
-    /// Open connections of Kafka clients.
+    /// The number of open connections from Kafka clients.
     #[prost(uint64, tag = "4")]
     pub connections: u64,
-    /// The fullest of its disks.
+    /// The broker's disk with the smallest fraction of free space.
     #[prost(message, optional, tag = "5")]
     pub disk: Option<DiskSpace>,
-    /// Bytes of valid batches from producers.
+    /// The bytes of valid batches received from producers.
     #[prost(uint64, tag = "6")]
     pub produced_bytes: u64,
-    /// Their records.
+    /// The number of records in valid batches received from producers.
     #[prost(uint64, tag = "7")]
     pub produced_records: u64,
-    /// Bytes of fetched batches.
+    /// The bytes of the batches that consumers fetched.
     #[prost(uint64, tag = "8")]
     pub fetched_bytes: u64,
-    /// The offsets that these cover.
+    /// The number of offsets that the fetched batches cover.
     #[prost(uint64, tag = "9")]
     pub fetched_records: u64,
-    /// Produce requests by latency, in the buckets of [`klamm_env::LATENCY_BOUNDS_S`] and one beyond.
+    /// A latency histogram of produce requests, with the buckets of [`klamm_env::LATENCY_BOUNDS_S`] and one overflow bucket.
     #[prost(uint64, repeated, tag = "10")]
     pub produce_latency: Vec<u64>,
-    /// Fetch requests likewise, without their waits for records.
+    /// A latency histogram of fetch requests, with the same buckets. It excludes the time spent waiting for records.
     #[prost(uint64, repeated, tag = "11")]
     pub fetch_latency: Vec<u64>,
-    /// The partitions that it leads, by storage class.
+    /// The partitions that the broker leads, summed by storage class.
     #[prost(message, repeated, tag = "12")]
     pub storage: Vec<ClassUsage>,
-    /// The partitions that it leads, by topic.
+    /// The offset ranges of the partitions that the broker leads, by topic.
     #[prost(message, repeated, tag = "13")]
     pub topics: Vec<TopicRanges>,
-    /// The groups that it coordinates.
+    /// The groups that the broker coordinates.
     #[prost(message, repeated, tag = "14")]
     pub groups: Vec<GroupOffsets>,
-    /// Whether it refuses records for lack of disk space.
+    /// Whether the broker rejects records for lack of disk space.
     #[prost(bool, tag = "15")]
     pub is_disk_full: bool,
-    /// Some of the partitions that it leads and that have lost records, each with the first offsets that are missing.
+    /// Descriptions of some partitions that the broker leads and that have lost records, each with its first missing offsets.
     #[prost(string, repeated, tag = "16")]
     pub lost_records: Vec<String>,
 }
 
-/// The space of a disk.
+/// The total and free space of a disk.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct DiskSpace {
-    /// Its size.
+    /// The disk's size in bytes.
     #[prost(uint64, tag = "1")]
     pub total: u64,
-    /// What is free for the broker.
+    /// The free bytes that are available to the broker.
     #[prost(uint64, tag = "2")]
     pub usable: u64,
 }
 
-/// What a storage class holds.
+/// The number and size of the partitions in one storage class.
 #[derive(Clone, PartialEq, Message)]
 pub struct ClassUsage {
-    /// Its name.
+    /// The name of the storage class.
     #[prost(string, tag = "1")]
     pub class: String,
-    /// The count of its partitions.
+    /// The number of partitions.
     #[prost(uint64, tag = "2")]
     pub partitions: u64,
-    /// Their size, without replicas.
+    /// The total size of the partitions, counting only one replica.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
 }
 
-/// The offsets of some partitions of a topic. The lists have the same length.
+/// The offset ranges of some partitions of a topic, as parallel lists of equal length.
 #[derive(Clone, PartialEq, Message)]
 pub struct TopicRanges {
     /// The topic's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The partitions.
+    /// The partition indexes.
     #[prost(int32, repeated, tag = "2")]
     pub indexes: Vec<i32>,
-    /// Their log start offsets.
+    /// The log start offset of each partition.
     #[prost(int64, repeated, tag = "3")]
     pub starts: Vec<i64>,
-    /// Their high watermarks.
+    /// The high watermark of each partition.
     #[prost(int64, repeated, tag = "4")]
     pub ends: Vec<i64>,
 }
 
-/// How far a group has come.
+/// A group's progress, as its lag or its offsets.
 #[derive(Clone, PartialEq, Message)]
 pub struct GroupOffsets {
-    /// Its name.
+    /// The group id.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The count of its members.
+    /// The number of members.
     #[prost(uint64, tag = "2")]
     pub members: u64,
-    /// Its lag in the partitions that its coordinator leads.
+    /// The group's total lag in the partitions whose leader is also the group's coordinator.
     #[prost(uint64, tag = "3")]
     pub local_lag: u64,
-    /// Its positions in all other partitions.
+    /// The group's positions in all other partitions, where the coordinator cannot compute the lag.
     #[prost(message, repeated, tag = "4")]
     pub remote: Vec<Position>,
 }
@@ -120,13 +120,13 @@ pub struct Position {
     /// The topic's name.
     #[prost(string, tag = "1")]
     pub topic: String,
-    /// The partition.
+    /// The partition index.
     #[prost(int32, tag = "2")]
     pub index: i32,
     /// The committed offset, or a share group's start offset.
     #[prost(int64, tag = "3")]
     pub offset: i64,
-    /// Of a share group: how many later offsets are done.
+    /// For a share group, the number of offsets after the start offset that are already completed.
     #[prost(int64, optional, tag = "4")]
     pub done: Option<i64>,
 }

@@ -1,4 +1,4 @@
-//! The cluster's brokers and the state of its partitions, by this broker's copy of the metadata. No other broker is asked.
+//! Describes the cluster's brokers and the state of its partitions from this broker's copy of the metadata, without contacting any peer.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -8,44 +8,44 @@ use klamm_protocol::Uuid;
 use super::collect::FirstListener;
 use crate::{Broker, Operation, Principal, Resource};
 
-/// The cluster. The counts are of the topics that the caller may describe.
+/// The cluster's brokers and partition counts. The counts cover only the topics that the caller may describe.
 #[derive(Debug, Clone, Default)]
 pub struct Topology {
     /// The cluster's id.
     pub id: Option<String>,
-    /// Its controller.
+    /// The id of the controller.
     pub controller: BrokerId,
     /// This broker's first listener.
     pub listener: FirstListener,
-    /// Its registered brokers, by id.
+    /// The registered brokers, sorted by id.
     pub members: Vec<Member>,
-    /// The count of topics.
+    /// The number of topics.
     pub topics: usize,
-    /// The count of partitions.
+    /// The number of partitions.
     pub partitions: usize,
-    /// How many of them have no leader.
+    /// The number of partitions without a leader.
     pub offline: usize,
-    /// How many of them have a replica that is not in sync.
+    /// The number of partitions with a replica that is not in sync.
     pub under_replicated: usize,
 }
 
 /// A registered broker.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Its id.
+    /// The broker's id.
     pub id: BrokerId,
-    /// Where its first listener is reached, as `host:port`.
+    /// The address of the broker's first listener, as `host:port`.
     pub address: String,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Whether it is not fenced.
+    /// True unless the broker is fenced.
     pub is_live: bool,
-    /// How many partitions it leads.
+    /// The number of partitions that the broker leads.
     pub partitions: usize,
 }
 
 impl Broker {
-    /// The cluster as a caller may see it.
+    /// Returns the cluster's topology, limited to the topics that the principal may describe.
     pub fn topology(&self, principal: &Principal, from: IpAddr) -> Topology {
         let image = self.local_shards.image.load();
         let id = image.id().map(|id| Uuid(id).to_string());
@@ -60,11 +60,11 @@ impl Broker {
             }
             topology.topics += 1;
             topology.partitions += topic.partitions.len();
-            for (index, place) in (0..).zip(&topic.partitions) {
-                let (leader, lacks_replica) = *shards.entry(place.shard).or_insert_with(|| {
-                    let led = self.led(PartitionId { topic: topic.id, index }, place);
-                    let here = self.local_shards.serves(place.shard).then_some(self.config.id);
-                    (here.or(led.leader.map(|(leader, _)| leader)), led.in_sync.len() < led.replicas.len())
+            for (index, location) in (0..).zip(&topic.partitions) {
+                let (leader, lacks_replica) = *shards.entry(location.shard).or_insert_with(|| {
+                    let led = self.led(PartitionId { topic: topic.id, index }, location);
+                    let local_leader = self.local_shards.serves(location.shard).then_some(self.config.id);
+                    (local_leader.or(led.leader.map(|(leader, _)| leader)), led.in_sync.len() < led.replicas.len())
                 });
                 topology.under_replicated += usize::from(lacks_replica);
                 match leader {
@@ -84,7 +84,7 @@ impl Broker {
                 partitions: leaders.get(&id).copied().unwrap_or(0),
             });
         }
-        // A broker without a cluster does not register.
+        // A standalone broker does not register itself in the metadata.
         if image.broker(self.config.id).is_none() {
             topology.members.push(Member {
                 id: self.config.id,

@@ -15,9 +15,9 @@ use crate::{
     request::private_api::{Caller, PrivateApi, Request, Response},
 };
 
-/// The API's key, far from Kafka's (the bytes `KM`), and its only version.
+/// The API key and its only version. The key is the bytes `KM`, far from the range of Kafka's keys.
 pub const API: (i16, i16) = (0x4b4d, 0);
-/// ApiVersions names the API only to clients with this id.
+/// ApiVersions lists this API only for clients with this client id.
 pub const CLIENT_ID: &str = "klamm-overview";
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
@@ -40,7 +40,7 @@ async fn respond(caller: Caller) -> Vec<Bytes> {
     vec![Bytes::copy_from_slice(&code.0.to_be_bytes()), body.into()]
 }
 
-/// Reads a response, from behind its correlation id.
+/// Decodes the part of a response that follows the correlation id.
 ///
 /// # Errors
 /// If the call was refused, or the response is malformed.

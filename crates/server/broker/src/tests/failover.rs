@@ -1,4 +1,4 @@
-//! Pipelined batches of an idempotent producer, while their shard comes to this broker.
+//! Tests an idempotent producer's pipelined batches while their shard fails over to this broker.
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 
@@ -29,11 +29,11 @@ impl Connection {
         self.local_shards.set_shard(self.id, is_served.then_some(&self.shard));
     }
 
-    /// The offset that a batch gets.
+    /// Produces a batch with this sequence number. The future returns its base offset.
     fn send(&mut self, sequence: i32) -> BoxFuture<'static, Result<i64, ErrorCode>> {
-        let (_, answer) = self.session.call(frame(9, &two_records(-1, Some((77, 0, sequence)))));
-        let outcome = answer.map(|answer| {
-            let Answer::Frame(segments) = answer else { panic!("{answer:?}") };
+        let (_, pending) = self.session.call(frame(9, &two_records(-1, Some((77, 0, sequence)))));
+        let outcome = pending.map(|pending| {
+            let Answer::Frame(segments) = pending else { panic!("{pending:?}") };
             let bytes = segments.concat();
             let response = read::<ProduceRequest>(9, &bytes);
             let partition = &response.responses[0].partition_responses[0];
@@ -44,8 +44,8 @@ impl Connection {
 }
 
 #[tokio::test]
-async fn batches_behind_a_refused_one_are_retriable() {
-    // With a batch stored before, the partition would report a gap. Without, it would append out of order.
+async fn batches_after_a_rejected_batch_get_a_retriable_error() {
+    // If an earlier batch is stored, the partition would report a sequence gap. If none is, it would append out of order.
     for is_stored in [true, false] {
         let mut connection = Connection::open().await;
         if is_stored {

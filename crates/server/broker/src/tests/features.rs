@@ -14,7 +14,7 @@ const RAISE: (&str, i16, i8) = (FormatLevel::FEATURE, FormatLevel::CONSUMER_GROU
 const ENABLE: (&str, i16, i8) = ("group.version", 1, UPGRADE);
 const DISABLE: (&str, i16, i8) = ("group.version", 0, DOWNGRADE);
 
-async fn at_first_level() -> Arc<Broker> {
+async fn broker_at_first_format_level() -> Arc<Broker> {
     broker(Stores::default().start().await, Arc::new(AllowClients)).await
 }
 
@@ -30,7 +30,7 @@ async fn update(broker: &Arc<Broker>, updates: &[(&'static str, i16, i8)]) -> Re
     if response.error_code.is_ok() { Ok(()) } else { Err(response.error_message.unwrap().into_owned()) }
 }
 
-/// The level that ApiVersions names, if any.
+/// Returns the finalized level of `group.version` that ApiVersions reports, if any.
 async fn finalized(broker: &Arc<Broker>) -> Option<i16> {
     let request = ApiVersionsRequest {
         client_software_name: "test".into(),
@@ -48,15 +48,15 @@ async fn finalized(broker: &Arc<Broker>) -> Option<i16> {
 
 #[tokio::test]
 async fn group_version_rises_with_the_format_level() {
-    let broker = at_first_level().await;
+    let broker = broker_at_first_format_level().await;
     assert_eq!(finalized(&broker).await, None);
-    let why = update(&broker, &[ENABLE]).await.unwrap_err();
-    assert!(why.contains("group.version needs format level 2, and the cluster is at 1"), "{why}");
+    let message = update(&broker, &[ENABLE]).await.unwrap_err();
+    assert!(message.contains("group.version needs format level 2, and the cluster is at 1"), "{message}");
     update(&broker, &[RAISE]).await.unwrap();
     assert_eq!(finalized(&broker).await, Some(1));
 
-    let why = update(&broker, &[("group.version", 2, UPGRADE)]).await.unwrap_err();
-    assert!(why.ends_with("only supports versions 0-1"), "{why}");
+    let message = update(&broker, &[("group.version", 2, UPGRADE)]).await.unwrap_err();
+    assert!(message.ends_with("only supports versions 0-1"), "{message}");
     assert!(update(&broker, &[("group.version", 0, UPGRADE)]).await.is_err());
     update(&broker, &[DISABLE]).await.unwrap();
     assert_eq!(finalized(&broker).await, None);
@@ -66,15 +66,15 @@ async fn group_version_rises_with_the_format_level() {
 
 #[tokio::test]
 async fn group_version_can_be_disabled_before_the_raise() {
-    let broker = at_first_level().await;
+    let broker = broker_at_first_format_level().await;
     update(&broker, &[DISABLE]).await.unwrap();
     update(&broker, &[RAISE]).await.unwrap();
     assert_eq!(finalized(&broker).await, None);
 }
 
 #[tokio::test]
-async fn one_request_raises_both() {
-    let broker = at_first_level().await;
+async fn one_request_raises_format_level_and_group_version() {
+    let broker = broker_at_first_format_level().await;
     update(&broker, &[ENABLE, RAISE]).await.unwrap();
     assert_eq!(finalized(&broker).await, Some(1));
 }

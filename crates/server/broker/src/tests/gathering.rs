@@ -1,4 +1,4 @@
-//! An object store's journal gathers requests, but not at the cost of a producer's throughput.
+//! Tests that an object store's journal batches requests together without limiting a producer's throughput.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -17,10 +17,10 @@ use tokio::time::Instant;
 use super::{Stores, TOPIC, broker, frame, new_topic, read, two_records};
 use crate::{AllowClients, Answer, Session};
 
-/// Tokio's paused time.
-struct Simulated(Instant);
+/// A clock that follows Tokio's paused time.
+struct PausedClock(Instant);
 
-impl Clock for Simulated {
+impl Clock for PausedClock {
     fn wall_ms(&self) -> i64 {
         0
     }
@@ -30,8 +30,8 @@ impl Clock for Simulated {
     }
 }
 
-/// The simulated time that an idempotent producer needs for 30 requests, five at a time.
-async fn time_for(request_bytes: usize) -> Duration {
+/// Returns the simulated time that an idempotent producer needs for 30 requests, with five in flight.
+async fn time_to_produce(request_bytes: usize) -> Duration {
     let remote = |id| {
         let (journal, cache) = (Arc::new(MemoryStore::default()), BlockCache::new(1 << 20));
         let blobs: Arc<dyn Blobs> = Arc::new(MemoryBlobs::default());
@@ -39,13 +39,13 @@ async fn time_for(request_bytes: usize) -> Duration {
     };
     let mut stores = Stores((0..4).map(ShardId).map(remote).collect());
     #[expect(clippy::disallowed_methods, reason = "this is the clock")]
-    let clock: Arc<dyn Clock> = Arc::new(Simulated(Instant::now()));
+    let clock: Arc<dyn Clock> = Arc::new(PausedClock(Instant::now()));
     let env = Env { clock: Arc::clone(&clock), ..Env::os() };
     let broker = broker(stores.start_in(env).await, Arc::new(AllowClients)).await;
     broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
-    let end = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let mut session = Session::open(broker, Arc::default(), end(9092), end(50_000));
-    let (began, value) = (clock.monotonic(), vec![7; request_bytes]);
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let mut session = Session::open(broker, Arc::default(), address(9092), address(50_000));
+    let (started, value) = (clock.monotonic(), vec![7; request_bytes]);
     let requests = stream::iter(0..30).map(|sequence| {
         let mut batch = BatchBuilder::new(Compression::of(Codec::None)).producer(9, 0, sequence);
         batch.push(0, None, Some(&value), &[]);
@@ -53,20 +53,20 @@ async fn time_for(request_bytes: usize) -> Duration {
         request.topic_data[0].partition_data[0].records = Some(batch.build().unwrap().into());
         session.call(frame(9, &request)).1
     });
-    for answer in requests.buffered(5).collect::<Vec<_>>().await {
-        let Answer::Frame(segments) = answer else { panic!("no response") };
+    for response in requests.buffered(5).collect::<Vec<_>>().await {
+        let Answer::Frame(segments) = response else { panic!("no response") };
         let frame = segments.concat();
         assert!(read::<ProduceRequest<'_>>(9, &frame).responses[0].partition_responses[0].error_code.is_ok());
     }
-    clock.monotonic() - began
+    clock.monotonic() - started
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_producer_with_full_requests_does_not_wait_for_the_interval() {
-    assert!(time_for(1_000_000).await <= Pace::OBJECT.interval);
+    assert!(time_to_produce(1_000_000).await <= Pace::OBJECT.interval);
 }
 
 #[tokio::test(start_paused = true)]
-async fn smaller_requests_are_gathered() {
-    assert!(time_for(400_000).await >= 4 * Pace::OBJECT.interval);
+async fn smaller_requests_wait_to_be_batched() {
+    assert!(time_to_produce(400_000).await >= 4 * Pace::OBJECT.interval);
 }

@@ -1,4 +1,4 @@
-//! The configurations of groups: what is refused, what is reported, and what the coordinator gets.
+//! Tests group configurations: validation, DescribeConfigs, and the values that the coordinator receives.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 
-/// A key, an operation and a value.
+/// A configuration key, an IncrementalAlterConfigs operation and a value.
 type Operation = (&'static str, i8, &'static str);
 
-async fn at_level(level: FormatLevel) -> Arc<Broker> {
+async fn broker_at_level(level: FormatLevel) -> Arc<Broker> {
     let parts = Stores::default().start().await;
     parts.cluster().unwrap().ask(Command::RaiseFormatLevel(level)).await.unwrap();
     broker(parts, Arc::new(AllowClients)).await
@@ -46,15 +46,15 @@ async fn send(
     (response.error_code, response.error_message.map(Str::into_owned).unwrap_or_default())
 }
 
-/// Changes the group `g`, or returns the message of INVALID_CONFIG.
+/// Alters the configuration of the group `g`. The error is the message of an INVALID_CONFIG response.
 async fn change(broker: &Arc<Broker>, operations: &[Operation]) -> Result<(), String> {
-    let (code, why) = send(broker, "g", operations, false).await;
-    assert!(code.is_ok() || code == ErrorCode::INVALID_CONFIG, "{code:?}: {why}");
-    if code.is_ok() { Ok(()) } else { Err(why) }
+    let (code, message) = send(broker, "g", operations, false).await;
+    assert!(code.is_ok() || code == ErrorCode::INVALID_CONFIG, "{code:?}: {message}");
+    if code.is_ok() { Ok(()) } else { Err(message) }
 }
 
-/// The values of the group `g` with their sources: the heartbeat interval, then the session timeout.
-async fn described(broker: &Arc<Broker>) -> Vec<String> {
+/// Returns the heartbeat interval and the session timeout of the group `g`, each with its configuration source.
+async fn describe_timing(broker: &Arc<Broker>) -> Vec<String> {
     let resource = kafka::describe_configs::DescribeConfigsResource {
         resource_type: GROUP,
         resource_name: "g".into(),
@@ -72,7 +72,7 @@ async fn described(broker: &Arc<Broker>) -> Vec<String> {
     values
 }
 
-async fn listed(broker: &Arc<Broker>) -> Vec<String> {
+async fn list_configured_groups(broker: &Arc<Broker>) -> Vec<String> {
     let request = kafka::ListConfigResourcesRequest { resource_types: vec![GROUP] };
     let resources = ask(broker, 1, &request).await.unwrap().config_resources;
     resources.into_iter().map(|resource| resource.resource_name.into_owned()).collect()
@@ -80,17 +80,17 @@ async fn listed(broker: &Arc<Broker>) -> Vec<String> {
 
 #[tokio::test]
 async fn values_are_set_replaced_and_deleted() {
-    let broker = at_level(FormatLevel::CONSUMER_GROUPS).await;
+    let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
     assert_eq!(send(&broker, "g", &[(SESSION, SET, "50000")], true).await.0, ErrorCode::NONE);
-    assert_eq!(described(&broker).await, ["5000 from 5", "45000 from 5"]);
+    assert_eq!(describe_timing(&broker).await, ["5000 from 5", "45000 from 5"]);
 
     change(&broker, &[(SESSION, SET, " +50000 ")]).await.unwrap();
-    assert_eq!(described(&broker).await, ["5000 from 5", "50000 from 8"]);
+    assert_eq!(describe_timing(&broker).await, ["5000 from 5", "50000 from 8"]);
     assert_eq!(
         [broker.group_timing("g"), broker.group_timing("other")],
         [(Some(50_000), None), (None, None)]
     );
-    assert_eq!(listed(&broker).await, ["g"]);
+    assert_eq!(list_configured_groups(&broker).await, ["g"]);
 
     let config =
         kafka::alter_configs::AlterableConfig { name: HEARTBEAT.into(), value: Some("15000".into()) };
@@ -105,12 +105,12 @@ async fn values_are_set_replaced_and_deleted() {
 
     change(&broker, &[(HEARTBEAT, DELETE, ""), ("no.such", DELETE, "")]).await.unwrap();
     assert_eq!(broker.group_timing("g"), (None, None));
-    assert!(listed(&broker).await.is_empty());
+    assert!(list_configured_groups(&broker).await.is_empty());
 }
 
 #[tokio::test]
-async fn refusals_are_kafkas() {
-    let broker = at_level(FormatLevel::CONSUMER_GROUPS).await;
+async fn invalid_values_get_kafkas_error_messages() {
+    let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
     for (operation, expected) in [
         ((SESSION, SET, "44999"), "must be in the range 45000 to 60000 inclusive."),
         ((SESSION, SET, "60001"), "must be in the range 45000 to 60000 inclusive."),
@@ -123,16 +123,16 @@ async fn refusals_are_kafkas() {
         (("share.isolation.level", SET, "committed"), "one of: read_committed, read_uncommitted"),
         (("streams.num.standby.replicas", SET, "1"), "streams groups are not supported"),
     ] {
-        let why = change(&broker, &[operation]).await.unwrap_err();
-        assert!(why.ends_with(expected), "{why}");
+        let message = change(&broker, &[operation]).await.unwrap_err();
+        assert!(message.ends_with(expected), "{message}");
     }
     assert_eq!(send(&broker, "", &[(SESSION, SET, "50000")], false).await.0, ErrorCode::INVALID_REQUEST);
-    assert!(listed(&broker).await.is_empty());
+    assert!(list_configured_groups(&broker).await.is_empty());
 }
 
 #[tokio::test]
-async fn the_result_is_checked_against_the_brokers_keys() {
-    let broker = at_level(FormatLevel::CONSUMER_GROUPS).await;
+async fn group_config_is_validated_against_broker_config() {
+    let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
     let setting = |name: &'static str, value: &str| Setting {
         name,
         set: vec![(SetBy::Start, Some(value.to_owned()))],
@@ -147,7 +147,7 @@ async fn the_result_is_checked_against_the_brokers_keys() {
         setting("group.consumer.session.timeout.ms", "8000"),
     ];
     broker.tune(Tunables { settings, ..Tunables::default() });
-    assert_eq!(described(&broker).await, ["5000 from 5", "8000 from 4"]);
+    assert_eq!(describe_timing(&broker).await, ["5000 from 5", "8000 from 4"]);
 
     let too_short = Err(format!("{SESSION} must be greater than {HEARTBEAT}"));
     assert_eq!(change(&broker, &[(SESSION, SET, "5000")]).await, too_short);
@@ -157,12 +157,12 @@ async fn the_result_is_checked_against_the_brokers_keys() {
 }
 
 #[tokio::test]
-async fn a_change_demands_its_format_level() {
-    let broker = at_level(FormatLevel::FIRST).await;
+async fn group_config_requires_its_format_level() {
+    let broker = broker_at_level(FormatLevel::FIRST).await;
     for validate_only in [true, false] {
-        let (code, why) = send(&broker, "g", &[(SESSION, SET, "50000")], validate_only).await;
+        let (code, message) = send(&broker, "g", &[(SESSION, SET, "50000")], validate_only).await;
         assert_eq!(code, ErrorCode::INVALID_CONFIG);
-        assert!(why.starts_with("a group configuration needs format level 2"), "{why}");
+        assert!(message.starts_with("a group configuration needs format level 2"), "{message}");
     }
-    assert_eq!(described(&broker).await, ["5000 from 5", "45000 from 5"]);
+    assert_eq!(describe_timing(&broker).await, ["5000 from 5", "45000 from 5"]);
 }

@@ -1,4 +1,4 @@
-//! The coordinator's task.
+//! Tests of the group coordinator's task.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use klamm_group::{Command, Committer, GroupConfig, NewOffset, Request};
 use klamm_model::{Epoch, ShardId, TopicId, TopicName};
 use klamm_shard::{Image, Shard, ShardConfig};
 
-use super::{Stores, outbox::Gated};
+use super::{Stores, outbox::GatedJournal};
 use crate::{GroupShard, LocalShards, groups::coordinators::ask_groups};
 
-/// A coordinator that starts anew in the same epoch finds commands of the one before it on their way.
+/// When a coordinator restarts in the same epoch, the previous coordinator's commands may still be in flight.
 #[tokio::test(start_paused = true)]
-async fn a_coordinator_loads_what_its_shard_has_decided() {
+async fn restarted_coordinator_sees_in_flight_commits() {
     let (mut stores, id) = (Stores::default(), ShardId(1));
-    let gate = Gated::of(&mut stores, id);
+    let gate = GatedJournal::of(&mut stores, id);
     let (image, view) = Image::new();
     let config = ShardConfig {
         shard: id,

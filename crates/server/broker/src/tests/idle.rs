@@ -1,4 +1,4 @@
-//! A broker that nobody uses asks its remote stores for nothing: they bill each request.
+//! Tests that an idle broker sends no requests to its remote stores, which bill each request.
 
 use std::{
     ops::Range,
@@ -27,62 +27,62 @@ use tokio::time::sleep;
 use super::{Stores, TOPIC, append, ask, broker, new_topic};
 use crate::{AllowClients, Retention};
 
-/// A remote store that counts what it is asked.
-struct Counted<T>(T, Arc<AtomicU64>);
+/// A wrapper around a remote store that counts its requests.
+struct CountingStore<T>(T, Arc<AtomicU64>);
 
-impl<T> Counted<T> {
-    fn ask(&self) -> &T {
+impl<T> CountingStore<T> {
+    fn count_request(&self) -> &T {
         self.1.fetch_add(1, Relaxed);
         &self.0
     }
 }
 
 #[async_trait]
-impl Driver for Counted<MemoryStore> {
+impl Driver for CountingStore<MemoryStore> {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
-        self.ask().put(name, value, written).await
+        self.count_request().put(name, value, written).await
     }
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
-        self.ask().get(name).await
+        self.count_request().get(name).await
     }
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        Driver::list(self.ask(), listing).await
+        Driver::list(self.count_request(), listing).await
     }
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        Driver::delete(self.ask(), names).await
+        Driver::delete(self.count_request(), names).await
     }
 }
 
 #[async_trait]
-impl Blobs for Counted<MemoryBlobs> {
+impl Blobs for CountingStore<MemoryBlobs> {
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
-        self.ask().put(name, value).await
+        self.count_request().put(name, value).await
     }
     async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
-        self.ask().get(name).await
+        self.count_request().get(name).await
     }
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
-        self.ask().get_range(name, range).await
+        self.count_request().get_range(name, range).await
     }
     async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
-        self.ask().list(folder).await
+        self.count_request().list(folder).await
     }
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
-        self.ask().delete(names).await
+        self.count_request().delete(names).await
     }
 }
 
-fn remote(shard: ShardId, asked: &Arc<AtomicU64>) -> ShardStore {
-    let journal = Arc::new(Counted(MemoryStore::default(), Arc::clone(asked)));
-    let blobs: Arc<dyn Blobs> = Arc::new(Counted(MemoryBlobs::default(), Arc::clone(asked)));
+fn remote(shard: ShardId, requests: &Arc<AtomicU64>) -> ShardStore {
+    let journal = Arc::new(CountingStore(MemoryStore::default(), Arc::clone(requests)));
+    let blobs: Arc<dyn Blobs> = Arc::new(CountingStore(MemoryBlobs::default(), Arc::clone(requests)));
     let cache = BlockCache::new(1 << 20);
     klamm_store_blobs::open(shard, journal, Arc::clone(&blobs), blobs, cache, Pace::OBJECT)
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_broker_asks_for_nothing() {
-    let (asked, mut stores) = (Arc::<AtomicU64>::default(), Stores::default());
-    stores.0.extend((0..4).map(ShardId).map(|id| (id, remote(id, &asked))));
+async fn idle_broker_sends_no_store_requests() {
+    let (requests, mut stores) = (Arc::<AtomicU64>::default(), Stores::default());
+    stores.0.extend((0..4).map(ShardId).map(|id| (id, remote(id, &requests))));
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let _retention = Retention::start(Arc::clone(&broker), Duration::from_secs(300));
@@ -108,7 +108,7 @@ async fn an_idle_broker_asks_for_nothing() {
     for id in (0..2).map(ShardId) {
         assert!(stores.of(id).journal.head().await.unwrap().is_some(), "shard {id} made a checkpoint");
     }
-    let before = asked.load(Relaxed);
+    let before = requests.load(Relaxed);
     sleep(Duration::from_secs(24 * 3600)).await;
-    assert_eq!(asked.load(Relaxed) - before, 0, "requests in a day");
+    assert_eq!(requests.load(Relaxed) - before, 0, "requests in a day");
 }

@@ -1,4 +1,4 @@
-//! Topics that change their storage class, and partitions that are reassigned.
+//! Tests of storage class changes and partition reassignments.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::{AllowClients, CopyRate, CopyRates, LocalShards, Tunables, cluster::m
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
-/// Begins to move the topic; the broker does the rest.
+/// Starts moving the topic to a storage class. The broker completes the move in the background.
 async fn relocate(parts: &LocalShards, class: StorageClass) {
     let set = ConfigChange::Set(class.name().to_owned());
     let change = ConfigsChange::Incremental(vec![("klamm.storage.class".to_owned(), set)]);
@@ -19,8 +19,8 @@ async fn relocate(parts: &LocalShards, class: StorageClass) {
     mover::place(&parts.cluster().unwrap(), &parts.image).await.unwrap();
 }
 
-/// Waits until the topic is in a storage class; gives where its log starts and ends there.
-async fn arrived(parts: &LocalShards, class: StorageClass) -> (Offset, Offset) {
+/// Waits until the topic is in the storage class. Returns its log start offset and high watermark there.
+async fn wait_for_move(parts: &LocalShards, class: StorageClass) -> (Offset, Offset) {
     let shard = async {
         loop {
             let shard = parts.image.load().partition(PARTITION).unwrap().shard;
@@ -46,7 +46,7 @@ async fn a_log_that_starts_within_a_batch_moves() {
     parts.shard(shard).unwrap().shard.ask(start).await.unwrap();
     relocate(&parts, StorageClass::Memory).await;
     broker.deliver();
-    assert_eq!(arrived(&parts, StorageClass::Memory).await, (1, 2));
+    assert_eq!(wait_for_move(&parts, StorageClass::Memory).await, (1, 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -62,17 +62,17 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
         assert!(append(&broker, -1, None).await.is_ok());
         relocate(&parts, StorageClass::Memory).await;
         broker.deliver();
-        // The batch has over 80 bytes, so it takes longer than this and the wait in `arrived` together.
+        // The batch has over 80 bytes, so at one byte per second it takes longer than this sleep plus the timeout in `wait_for_move`.
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert!(parts.image.load().move_of(PARTITION).is_some(), "{rate:?}");
         assert!(append(&broker, -1, None).await.is_ok(), "producers go on");
         broker.tune(Tunables::default());
-        assert_eq!(arrived(&parts, StorageClass::Memory).await, (0, 4));
+        assert_eq!(wait_for_move(&parts, StorageClass::Memory).await, (0, 4));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_move_is_tried_again_while_the_cluster_keeps_changing() {
+async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
@@ -96,14 +96,14 @@ async fn replicas_are_listed_in_the_order_of_their_reassignment() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
-    let place = parts.image.load().partition(PARTITION).unwrap();
+    let location = parts.image.load().partition(PARTITION).unwrap();
     let replicas = [1, 2, 3].map(|broker| Replica { broker, is_in_sync: true }).to_vec();
     for command in [
         Command::RaiseFormatLevel(FormatLevel::REPLICA_ORDER),
-        Command::SetReplicas(vec![(place.shard, replicas)]),
+        Command::SetReplicas(vec![(location.shard, replicas)]),
         Command::OrderReplicas(vec![(PARTITION, vec![1, 3, 2])]),
     ] {
         parts.cluster().unwrap().ask(command).await.unwrap();
     }
-    assert_eq!(broker.led(PARTITION, &place).replicas, [1, 3, 2]);
+    assert_eq!(broker.led(PARTITION, &location).replicas, [1, 3, 2]);
 }

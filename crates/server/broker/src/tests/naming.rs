@@ -1,4 +1,4 @@
-//! Requests that name something twice, in two spellings, or that does not exist.
+//! Tests of requests that name a resource twice, spell it in two ways, or name one that does not exist.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use klamm_protocol::{
 use super::{Stores, TOPIC, ask, broker, new_topic};
 use crate::{AllowClients, Broker, config::entries};
 
-/// With the topic `secret` of two partitions.
-async fn started() -> Arc<Broker> {
+/// Starts a broker that has the topic `secret` with two partitions.
+async fn start_broker() -> Arc<Broker> {
     let broker = broker(Stores::default().start().await, Arc::new(AllowClients)).await;
     broker.change(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
@@ -38,11 +38,11 @@ fn fetch(indexes: impl Iterator<Item = i32>) -> FetchRequest<'static> {
     FetchRequest { replica_id: -1, session_epoch: -1, topics: vec![topic], ..Default::default() }
 }
 
-/// An answer to each takes far more than its name.
+/// The response for an unknown partition is far larger than its entry in the request, so their number is limited.
 #[tokio::test]
-async fn very_many_that_are_not_there_are_not_told() {
-    let broker = started().await;
-    // The two that are there do not count.
+async fn too_many_unknown_partitions_close_the_connection() {
+    let broker = start_broker().await;
+    // The two existing partitions do not count toward the limit.
     assert!(ask(&broker, 12, &fetch(0..10_002)).await.is_some());
     assert!(ask(&broker, 12, &fetch(0..10_003)).await.is_none());
     assert!(ask(&broker, 7, &fetch_offsets(0..10_002)).await.is_some());
@@ -51,21 +51,21 @@ async fn very_many_that_are_not_there_are_not_told() {
     assert!(ask(&broker, 0, &describe_producers(0..10_003)).await.is_none());
 }
 
-/// Each occurrence is a result of its own, though it has no text.
+/// Each repetition of a partition gets its own result in the response, even if that result has no error message.
 #[tokio::test]
-async fn errors_without_words_are_bounded_too() {
+async fn errors_without_messages_are_bounded_too() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
-    // Nobody wakes the outbox: the metadata has it, its shard does not yet.
+    // The outbox is not woken, so the topic is in the metadata but not yet in its shard.
     parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
-    let told = ask(&broker, 0, &describe_producers([0; 100].into_iter())).await.unwrap();
-    assert!(told.topics[0].partitions.iter().all(|p| p.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    let response = ask(&broker, 0, &describe_producers([0; 100].into_iter())).await.unwrap();
+    assert!(response.topics[0].partitions.iter().all(|p| p.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER));
     assert!(ask(&broker, 0, &describe_producers([0; 30_000].into_iter())).await.is_none());
 }
 
 #[tokio::test]
-async fn a_broker_is_one_however_its_id_is_written() {
-    let broker = started().await;
+async fn different_spellings_of_a_broker_id_count_as_duplicates() {
+    let broker = start_broker().await;
     let request = |names: &mut dyn Iterator<Item = String>| {
         let of = |name: String| DescribeConfigsResource {
             resource_type: entries::BROKER,
@@ -76,13 +76,13 @@ async fn a_broker_is_one_however_its_id_is_written() {
     };
     let spelled = |zeros: usize| format!("{}1", "0".repeat(zeros));
     let few = ask(&broker, 4, &request(&mut (0..3).map(spelled))).await.unwrap();
-    assert!(few.results.iter().all(|told| told.error_code.is_ok() && !told.configs.is_empty()));
+    assert!(few.results.iter().all(|response| response.error_code.is_ok() && !response.configs.is_empty()));
     assert!(ask(&broker, 4, &request(&mut (0..500).map(spelled))).await.is_none());
 }
 
 #[tokio::test]
-async fn a_topic_in_two_entries_is_one() {
-    let broker = started().await;
+async fn duplicate_topic_entries_are_merged() {
+    let broker = start_broker().await;
     let topic = |indexes: &[i32]| {
         let at = |&partition_index: &i32| list_offsets::ListOffsetsPartition {
             partition_index,
@@ -93,15 +93,15 @@ async fn a_topic_in_two_entries_is_one() {
     };
     let topics = vec![topic(&[0]), topic(&[1, 0])];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let told = ask(&broker, 6, &request).await.unwrap();
-    let [topic] = &told.topics[..] else { panic!("{told:?}") };
+    let response = ask(&broker, 6, &request).await.unwrap();
+    let [topic] = &response.topics[..] else { panic!("{response:?}") };
     let codes: Vec<_> = topic.partitions.iter().map(|p| (p.partition_index, p.error_code)).collect();
     assert_eq!(codes, [(0, ErrorCode::INVALID_REQUEST), (1, ErrorCode::NONE)]);
 }
 
 #[tokio::test]
-async fn of_a_partition_named_twice_the_last_offset_counts() {
-    let broker = started().await;
+async fn last_offset_wins_for_a_duplicate_partition() {
+    let broker = start_broker().await;
     let of = |partition_index, committed_offset, bytes: usize| offset_commit::OffsetCommitRequestPartition {
         partition_index,
         committed_offset,
@@ -119,12 +119,12 @@ async fn of_a_partition_named_twice_the_last_offset_counts() {
         topics: vec![topic(vec![of(0, 5, 0), of(1, 6, 10_000)]), topic(vec![of(1, 7, 0), of(0, 8, 10_000)])],
         ..Default::default()
     };
-    let told = ask(&broker, 8, &commit).await.unwrap();
+    let response = ask(&broker, 8, &commit).await.unwrap();
     let codes: Vec<_> =
-        told.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code).collect();
+        response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code).collect();
     let too_large = ErrorCode::OFFSET_METADATA_TOO_LARGE;
     assert_eq!(codes, [too_large, ErrorCode::NONE, ErrorCode::NONE, too_large]);
-    let kept = ask(&broker, 7, &fetch_offsets(0..2)).await.unwrap();
-    let kept: Vec<_> = kept.topics[0].partitions.iter().map(|p| p.committed_offset).collect();
-    assert_eq!(kept, [-1, 7]);
+    let committed = ask(&broker, 7, &fetch_offsets(0..2)).await.unwrap();
+    let committed: Vec<_> = committed.topics[0].partitions.iter().map(|p| p.committed_offset).collect();
+    assert_eq!(committed, [-1, 7]);
 }

@@ -1,4 +1,4 @@
-//! The derived `__consumer_offsets`, and the reserved names.
+//! Tests of the derived `__consumer_offsets` topic and of the reserved topic names.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,15 +36,15 @@ fn commit(partition: i32, offset: i64, transaction: Option<Transaction>) -> Requ
     Request::Commit { group, committer, retention_ms: None, transaction, offsets: vec![offset] }
 }
 
-/// Writes the requests' records in one entry of the journal.
+/// Writes the records of all requests as one journal entry.
 async fn write(broker: &Broker, requests: Vec<Request>) {
     let commands =
         requests.into_iter().map(|request| Either::Group(Command { epoch: None, request })).collect();
     broker.groups_of("g").unwrap().shard.submit(commands, Ack::Durable).await.unwrap();
 }
 
-/// A fetch of the first partitions of topics.
-fn to_fetch(topics: &[(&'static str, i64)], max_wait_ms: i32) -> FetchRequest<'static> {
+/// Returns a request that fetches partition 0 of each topic from the given offset.
+fn fetch_request(topics: &[(&'static str, i64)], max_wait_ms: i32) -> FetchRequest<'static> {
     let topic = |&(name, fetch_offset): &(&'static str, i64)| FetchTopic {
         topic: name.into(),
         topic_id: Uuid::ZERO,
@@ -54,8 +54,8 @@ fn to_fetch(topics: &[(&'static str, i64)], max_wait_ms: i32) -> FetchRequest<'s
     FetchRequest { max_wait_ms, min_bytes: 1, max_bytes: 1 << 20, topics, ..Default::default() }
 }
 
-/// A commit is `PARTITION=OFFSET`, its tombstone `-PARTITION`, and that of a group `-GROUP`.
-fn shown(data: &PartitionData<'_>) -> String {
+/// Formats fetched records: a commit as `PARTITION=OFFSET`, its tombstone as `-PARTITION`, and a group's tombstone as `-GROUP`.
+fn format_records(data: &PartitionData<'_>) -> String {
     let bytes = Bytes::from(data.records.as_ref().unwrap().pieces().collect::<Vec<_>>().concat());
     let Ok(batch) = single(&bytes) else { return String::new() };
     let (payload, mut words) = (batch.payload(), Vec::new());
@@ -72,15 +72,15 @@ fn shown(data: &PartitionData<'_>) -> String {
     words.join(" ")
 }
 
-/// The records from an offset on, and the end offset.
+/// Fetches `__consumer_offsets` from `offset`. Returns the formatted records and the high watermark.
 async fn read(broker: &Arc<Broker>, offset: i64) -> (String, i64) {
-    let response = ask(broker, 12, &to_fetch(&[(NAME, offset)], 0)).await.unwrap();
+    let response = ask(broker, 12, &fetch_request(&[(NAME, offset)], 0)).await.unwrap();
     let data = &response.responses[0].partitions[0];
     assert_eq!(data.error_code, ErrorCode::NONE);
-    (shown(data), data.high_watermark)
+    (format_records(data), data.high_watermark)
 }
 
-/// Asks for a topic, which may be created.
+/// Requests a topic's metadata, with automatic topic creation allowed.
 async fn describe(broker: &Arc<Broker>, name: &'static str) -> MetadataResponseTopic<'static> {
     let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
     ask(broker, 12, &MetadataRequest { topics, ..Default::default() }).await.unwrap().topics.remove(0)
@@ -101,7 +101,7 @@ async fn a_reader_gets_the_latest_commits_and_then_each_change() {
     let deletion = Request::DeleteGroup { group: "g".into() };
     write(&broker, vec![commit(0, 4, None), commit(0, 5, None), deletion]).await;
     assert_eq!(read(&broker, end).await, ("0=4 0=5 -0 -1 -g".to_owned(), end + 5));
-    let beyond = ask(&broker, 12, &to_fetch(&[(NAME, end + 6)], 0)).await.unwrap();
+    let beyond = ask(&broker, 12, &fetch_request(&[(NAME, end + 6)], 0)).await.unwrap();
     assert_eq!(beyond.responses[0].partitions[0].error_code, ErrorCode::OFFSET_OUT_OF_RANGE);
 }
 
@@ -153,15 +153,15 @@ async fn a_waiting_fetch_wakes_for_commits_and_for_stored_records() {
     let (_, end) = read(&broker, 0).await;
     let (soon, limit) = (Duration::from_secs(1), Duration::from_secs(10));
 
-    let request = to_fetch(&[("secret", 0), (NAME, end)], 60_000);
+    let request = fetch_request(&[("secret", 0), (NAME, end)], 60_000);
     let commits = async {
         sleep(soon).await;
         write(&broker, vec![commit(0, 1, None)]).await;
     };
     let (response, ()) = tokio::join!(timeout(limit, ask(&broker, 12, &request)), commits);
-    assert_eq!(shown(&response.unwrap().unwrap().responses[1].partitions[0]), "0=1");
+    assert_eq!(format_records(&response.unwrap().unwrap().responses[1].partitions[0]), "0=1");
 
-    let request = to_fetch(&[(NAME, end + 1), ("secret", 0)], 60_000);
+    let request = fetch_request(&[(NAME, end + 1), ("secret", 0)], 60_000);
     let produces = async {
         sleep(soon).await;
         append(&broker, -1, None).await
@@ -173,13 +173,13 @@ async fn a_waiting_fetch_wakes_for_commits_and_for_stored_records() {
 #[tokio::test]
 async fn a_session_fetches_by_id() {
     let broker = start(&mut Stores::default()).await;
-    let mut request = FetchRequest { session_epoch: 0, ..to_fetch(&[("", read(&broker, 0).await.1)], 0) };
+    let mut request = FetchRequest { session_epoch: 0, ..fetch_request(&[("", read(&broker, 0).await.1)], 0) };
     request.topics[0].topic_id = Uuid(ID.0);
     let session_id = ask(&broker, 16, &request).await.unwrap().session_id;
-    let next = |session_epoch| FetchRequest { session_id, session_epoch, ..to_fetch(&[], 0) };
+    let next = |session_epoch| FetchRequest { session_id, session_epoch, ..fetch_request(&[], 0) };
     assert!(ask(&broker, 16, &next(1)).await.unwrap().responses.is_empty());
     write(&broker, vec![commit(0, 1, None)]).await;
-    assert_eq!(shown(&ask(&broker, 16, &next(2)).await.unwrap().responses[0].partitions[0]), "0=1");
+    assert_eq!(format_records(&ask(&broker, 16, &next(2)).await.unwrap().responses[0].partitions[0]), "0=1");
 }
 
 #[tokio::test]

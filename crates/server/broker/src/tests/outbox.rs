@@ -1,4 +1,4 @@
-//! Effects on other shards are delivered, whoever waits for them.
+//! Tests that the outbox delivers effects to other shards, whether or not a client still waits for them.
 
 use std::{
     sync::{
@@ -27,25 +27,25 @@ use crate::AllowClients;
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
-/// A journal that says that entries are durable only when it is permitted to, and fails when it is told to.
-pub(super) struct Gated {
+/// A journal for fault injection. An append completes only while a permit is available, and appends can be made to fail.
+pub(super) struct GatedJournal {
     inner: Arc<dyn Journal>,
     pub(super) permits: Semaphore,
-    /// The next so many entries with records are not written.
+    /// The number of upcoming entries with records that fail without being written.
     refused: AtomicU32,
-    /// The next so many are written, and nobody hears of it.
-    unheard: AtomicU32,
-    /// How many entries with records were written.
+    /// The number of upcoming entries with records that are written, but whose append reports an unknown outcome.
+    unacknowledged: AtomicU32,
+    /// The number of entries with records that were written.
     pub(super) entries: AtomicU32,
 }
 
-impl Gated {
-    /// That of a shard, in front of its memory.
+impl GatedJournal {
+    /// Wraps a new in-memory journal, and installs it in `stores` as the journal of `shard`.
     pub(super) fn of(stores: &mut Stores, shard: ShardId) -> Arc<Self> {
         let store = MemoryStore::open(shard);
         let inner = Arc::clone(&store.journal);
-        let (refused, unheard, entries) = Default::default();
-        let gate = Arc::new(Self { inner, permits: Semaphore::new(1), refused, unheard, entries });
+        let (refused, unacknowledged, entries) = Default::default();
+        let gate = Arc::new(Self { inner, permits: Semaphore::new(1), refused, unacknowledged, entries });
         stores.0.insert(shard, ShardStore { journal: Arc::clone(&gate) as Arc<dyn Journal>, ..store });
         gate
     }
@@ -56,7 +56,7 @@ fn take(count: &AtomicU32) -> bool {
 }
 
 #[async_trait]
-impl Journal for Gated {
+impl Journal for GatedJournal {
     async fn append(&self, entry: Entry, written: Written) -> Result<(), AppendError> {
         let (slot, has_records) = (entry.header.key.slot, entry.header.kind == EntryKind::Records);
         if has_records && take(&self.refused) {
@@ -64,7 +64,7 @@ impl Journal for Gated {
         }
         self.inner.append(entry, written).await?;
         self.entries.fetch_add(u32::from(has_records), Ordering::Relaxed);
-        if has_records && take(&self.unheard) {
+        if has_records && take(&self.unacknowledged) {
             return Err(AppendError::Unknown(slot, "no answer".to_owned()));
         }
         drop(self.permits.acquire().await.expect("never closed"));
@@ -95,9 +95,9 @@ async fn eventually(mut done: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn a_topic_has_its_partitions_though_nobody_waits_for_it_any_more() {
+async fn partitions_are_created_after_the_caller_gives_up() {
     let mut stores = Stores::default();
-    let gate = Gated::of(&mut stores, ShardId::CLUSTER);
+    let gate = GatedJournal::of(&mut stores, ShardId::CLUSTER);
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let closed = gate.permits.acquire().await.unwrap();
@@ -108,14 +108,14 @@ async fn a_topic_has_its_partitions_though_nobody_waits_for_it_any_more() {
     eventually(|| parts.image.load().outbox().next().is_none()).await;
 }
 
-/// Whoever asked is told that it failed; what it asked for stands in the metadata.
+/// The caller gets an error, although its change was written to the metadata.
 #[tokio::test]
-async fn a_change_that_nobody_heard_of_has_its_effects() {
+async fn change_with_unknown_outcome_still_has_its_effects() {
     let mut stores = Stores::default();
-    let gate = Gated::of(&mut stores, ShardId::CLUSTER);
+    let gate = GatedJournal::of(&mut stores, ShardId::CLUSTER);
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
-    gate.unheard.store(1, Ordering::Relaxed);
+    gate.unacknowledged.store(1, Ordering::Relaxed);
     let changed = broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await;
     assert_eq!(changed, Err(ShardError::NotServing));
     eventually(|| parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some())).await;
@@ -123,9 +123,9 @@ async fn a_change_that_nobody_heard_of_has_its_effects() {
 }
 
 #[tokio::test]
-async fn an_effect_that_fails_at_first_comes_later() {
+async fn failed_effect_is_retried() {
     let mut stores = Stores::default();
-    let gate = Gated::of(&mut stores, ShardId(1));
+    let gate = GatedJournal::of(&mut stores, ShardId(1));
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     gate.refused.store(1, Ordering::Relaxed);
@@ -136,8 +136,8 @@ async fn an_effect_that_fails_at_first_comes_later() {
         ..Default::default()
     };
     let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
-    let told = ask(&broker, 7, &create).await.unwrap();
-    assert_eq!(told.topics[0].error_code, ErrorCode::REQUEST_TIMED_OUT, "made, and not seen in time");
+    let response = ask(&broker, 7, &create).await.unwrap();
+    assert_eq!(response.topics[0].error_code, ErrorCode::REQUEST_TIMED_OUT, "made, and not seen in time");
     let id = parts.image.load().topic_named("late").expect("it is made").id;
     let partition = PartitionId { topic: id, index: 0 };
     eventually(|| parts.shards().values().any(|shard| shard.view.get(partition).is_some())).await;
@@ -145,9 +145,9 @@ async fn an_effect_that_fails_at_first_comes_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shard_that_does_not_answer_makes_nobody_else_late() {
+async fn stuck_shard_does_not_delay_other_shards() {
     let mut stores = Stores::default();
-    let gate = Gated::of(&mut stores, ShardId(1));
+    let gate = GatedJournal::of(&mut stores, ShardId(1));
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let closed = gate.permits.acquire().await.unwrap();
@@ -156,16 +156,16 @@ async fn a_shard_that_does_not_answer_makes_nobody_else_late() {
     let id = TopicId([8; 16]);
     let (name, configs) = (TopicName::parse("other").unwrap(), Default::default());
     let other = NewTopic { name, id, partitions: 1, class: StorageClass::Memory, configs };
-    let made = broker.change(id, ClusterCommand::CreateTopic(other)).await;
-    assert_eq!(made, Ok(ClusterReply::Created(Ok(()))));
+    let created = broker.change(id, ClusterCommand::CreateTopic(other)).await;
+    assert_eq!(created, Ok(ClusterReply::Created(Ok(()))));
     drop(closed);
     eventually(|| parts.image.load().outbox().next().is_none()).await;
     assert!(parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some()));
 }
 
-/// An effect that was delivered, and whose record was lost in a crash, comes again; the topic may be gone by then.
+/// A delivered effect is delivered again if a crash lost the record of its delivery. The topic may have been deleted by then.
 #[tokio::test]
-async fn a_topic_that_is_gone_does_not_come_back() {
+async fn redelivered_effect_does_not_recreate_a_deleted_topic() {
     let mut stores = Stores::default();
     let parts = stores.start().await;
     parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
@@ -176,15 +176,15 @@ async fn a_topic_that_is_gone_does_not_come_back() {
     assert!(parts.shards().values().all(|shard| shard.view.get(PARTITION).is_none()));
 }
 
-/// What an earlier process may have used of a topic in memory is not used again.
+/// An in-memory topic never reuses offsets that an earlier process may have used.
 #[tokio::test]
-async fn topics_in_memory_begin_where_nothing_was() {
+async fn in_memory_topics_restart_at_unused_offsets() {
     let mut stores = Stores::default();
     let parts = stores.start().await;
     parts.cluster().unwrap().ask(new_topic(StorageClass::Memory, 1)).await.unwrap();
     let reserved = parts.image.load().partition(PARTITION).unwrap().reserved_end;
     assert!(reserved > 0);
-    // The effect that makes the partition, from 0 on, stands in the outbox still.
+    // The effect that creates the partition at offset 0 is still in the outbox.
     let parts = stores.start().await;
     let _broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let shard = &parts.shards()[&parts.image.load().partition(PARTITION).unwrap().shard];
@@ -192,33 +192,33 @@ async fn topics_in_memory_begin_where_nothing_was() {
     assert!(parts.image.load().partition(PARTITION).unwrap().reserved_end > reserved);
 }
 
-/// A client that learned of a leader would produce to it, and lose its batch if it asked for no answer.
+/// A client that learned of a leader too early would produce to it, and with `acks=0` would lose its batch.
 #[tokio::test]
 async fn a_partition_has_no_leader_until_its_shard_has_it() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let leader = async || {
-        let told = ask(&broker, 12, &MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
-        let partition = &told.topics[0].partitions[0];
+        let response = ask(&broker, 12, &MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
+        let partition = &response.topics[0].partitions[0];
         let seen = (partition.error_code, partition.leader_id);
-        let told = ask(&broker, 0, &DescribeTopicPartitionsRequest::default()).await.unwrap();
-        let partition = &told.topics.iter().find(|topic| !topic.is_internal).unwrap().partitions[0];
+        let response = ask(&broker, 0, &DescribeTopicPartitionsRequest::default()).await.unwrap();
+        let partition = &response.topics.iter().find(|topic| !topic.is_internal).unwrap().partitions[0];
         assert_eq!((partition.error_code, partition.leader_id), seen, "both APIs say the same");
         seen
     };
-    // The record is there; nobody has told the shard yet.
+    // The topic is in the metadata, but its shard has not been notified yet.
     parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert_eq!(leader().await, (ErrorCode::LEADER_NOT_AVAILABLE, -1));
     broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert_eq!(leader().await, (ErrorCode::NONE, 1));
 }
 
-/// Producers whose ids are from before a restart may go on with any sequence in topics in memory. Others begin with 0, also
-/// when these topics come back after clients are served.
+/// In in-memory topics, a producer whose id predates a restart may continue with any sequence number. Newer producers must start at 0, even
+/// if these topics are restored only after the broker has started to serve clients.
 #[tokio::test(start_paused = true)]
-async fn a_producer_that_began_before_topics_in_memory_came_back_is_a_new_one() {
+async fn producer_created_before_in_memory_topics_are_restored_counts_as_new() {
     let mut stores = Stores::default();
-    let gate = Gated::of(&mut stores, ShardId::CLUSTER);
+    let gate = GatedJournal::of(&mut stores, ShardId::CLUSTER);
     stores.start().await.cluster().unwrap().ask(new_topic(StorageClass::Memory, 1)).await.unwrap();
     let parts = stores.start().await;
     gate.refused.store(1, Ordering::Relaxed);

@@ -14,7 +14,7 @@ use klamm_protocol::{
     share_fetch::{FetchPartition, FetchTopic},
 };
 
-use super::{Stores, TOPIC, append, ask, broker, call, frame, new_topic, outbox::Gated, read, two_records};
+use super::{Stores, TOPIC, append, ask, broker, call, frame, new_topic, outbox::GatedJournal, read, two_records};
 use crate::{AllowClients, Answer, Broker, Session};
 
 /// The group `g` at the start of two partitions, which have four batches each.
@@ -129,7 +129,7 @@ async fn acknowledgements_share_journal_entries() {
     const MEMBERS: i64 = 32;
     const GROUPS: ShardId = ShardId(3);
     let mut stores = Stores::default();
-    let gate = Gated::of(&mut stores, GROUPS);
+    let gate = GatedJournal::of(&mut stores, GROUPS);
     stores.0.get_mut(&GROUPS).unwrap().pace.in_flight_max = 1;
     let broker = backlog_in(stores).await;
     let mut connections = Vec::new();
