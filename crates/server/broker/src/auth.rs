@@ -1,4 +1,4 @@
-//! Who a client is, and what it may do.
+//! Authentication and authorization of clients.
 
 pub(crate) mod access_api;
 pub(crate) mod access_check;

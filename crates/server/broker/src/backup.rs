@@ -1,11 +1,11 @@
-//! The private API for backup and restore (`klamm-backup-api`, `docs/adr/0026`). Its key is no [`ApiKey`](klamm_protocol::ApiKey),
-//! so it has its own dispatch.
+//! The private API for backup and restore (`klamm-backup-api`, `docs/adr/0026`). Its key is not an [`ApiKey`](klamm_protocol::ApiKey), so
+//! it has its own dispatch.
 //!
-//! Contract: every call needs ClusterAction or Alter on the cluster, and those of a restore need Alter. Records, offsets,
-//! tables and exported subjects also need the rights of their topic or group. Quotas do not apply.
+//! Contract: every call needs ClusterAction or Alter on the cluster, and restore calls need Alter. Records, offsets, tables and exported
+//! subjects also need permissions on their topic or group. Quotas do not apply.
 //!
-//! Code map: `catalog`, `cut` and `read` serve a backup; `restore`, `topics` and `import` a restore; `registry`, `share_groups` and `tables` both.
-//! `check` serves `klamm cluster check`.
+//! Code map: `catalog`, `cut` and `read` serve backups. `restore`, `topics` and `import` serve restores. `registry`, `share_groups` and
+//! `tables` serve both. `check` serves `klamm cluster check`.
 
 mod catalog;
 mod check;
@@ -36,8 +36,8 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     handle,
 };
 
-fn handle(caller: Caller, request: Request) -> Option<Response> {
-    let call = Envelope::decode(request.body)?;
+fn handle(caller: Caller, decode_request: Request) -> Option<Response> {
+    let call = Envelope::decode(decode_request.body)?;
     Some(Box::pin(async move {
         let response = dispatch(&caller, call).await;
         response.unwrap_or_else(|failure| Envelope::encode(api::FAILURE, &failure, Vec::new()))
@@ -50,47 +50,47 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
     }
     let Envelope { tag, message, payload } = call;
     Ok(match tag {
-        api::Probe::METHOD => reply(&catalog::probe(&caller.broker)?),
-        api::ExportCatalog::METHOD => reply(&catalog::export(caller, request(message)?).await?),
-        api::Hold::METHOD => reply(&cut::hold(caller, request(message)?).await?),
-        api::Release::METHOD => reply(&cut::release(&caller.broker, request(message)?).await?),
-        api::ReadGroups::METHOD => reply(&cut::groups(caller, request(message)?)?),
-        api::ReadEnds::METHOD => reply(&cut::ends(&caller.broker).await),
+        api::Probe::METHOD => encode_reply(&catalog::probe(&caller.broker)?),
+        api::ExportCatalog::METHOD => encode_reply(&catalog::export(caller, decode_request(message)?).await?),
+        api::Hold::METHOD => encode_reply(&cut::hold(caller, decode_request(message)?).await?),
+        api::Release::METHOD => encode_reply(&cut::release(&caller.broker, decode_request(message)?).await?),
+        api::ReadGroups::METHOD => encode_reply(&cut::groups(caller, decode_request(message)?)?),
+        api::ReadEnds::METHOD => encode_reply(&cut::ends(&caller.broker).await),
         api::Read::METHOD => {
-            let (batches, pieces) = read::read(caller, request(message)?).await?;
+            let (batches, pieces) = read::read(caller, decode_request(message)?).await?;
             Envelope::encode(api::REPLY, &batches, pieces)
         }
-        api::Check::METHOD => reply(&check::check(caller, request(message)?).await?),
-        api::ListFiles::METHOD => reply(&tables::list(&caller.broker, request(message)?).await?),
+        api::Check::METHOD => encode_reply(&check::check(caller, decode_request(message)?).await?),
+        api::ListFiles::METHOD => encode_reply(&tables::list(&caller.broker, decode_request(message)?).await?),
         api::ReadFile::METHOD => {
-            let bytes = tables::read(caller, request(message)?).await?;
+            let bytes = tables::read(caller, decode_request(message)?).await?;
             let chunk = api::FileChunk { is_missing: bytes.is_none() };
             Envelope::encode(api::REPLY, &chunk, Vec::from_iter(bytes))
         }
         api::ExportRegistry::METHOD => {
-            let (exported, pieces) = registry::export(caller, request(message)?).await?;
+            let (exported, pieces) = registry::export(caller, decode_request(message)?).await?;
             Envelope::encode(api::REPLY, &exported, pieces)
         }
-        api::Begin::METHOD => reply(&restore::begin(caller, request(message)?).await?),
-        api::ImportRegistry::METHOD => reply(&registry::import(caller, request(message)?, payload).await?),
-        api::CreateTopic::METHOD => reply(&restore::create_topic(caller, request(message)?).await?),
-        api::CreateClosedTopic::METHOD => reply(&topics::create(caller, request(message)?).await?),
-        api::OpenTopics::METHOD => reply(&topics::open(caller, request(message)?).await?),
-        api::Import::METHOD => reply(&import::batches(caller, request(message)?, payload).await?),
-        api::CommitGroups::METHOD => reply(&import::groups(caller, request(message)?).await?),
-        api::WriteFile::METHOD => reply(&tables::write(caller, request(message)?, payload).await?),
-        api::Finish::METHOD => reply(&restore::finish(caller, request(message)?).await?),
+        api::Begin::METHOD => encode_reply(&restore::begin(caller, decode_request(message)?).await?),
+        api::ImportRegistry::METHOD => encode_reply(&registry::import(caller, decode_request(message)?, payload).await?),
+        api::CreateTopic::METHOD => encode_reply(&restore::create_topic(caller, decode_request(message)?).await?),
+        api::CreateClosedTopic::METHOD => encode_reply(&topics::create(caller, decode_request(message)?).await?),
+        api::OpenTopics::METHOD => encode_reply(&topics::open(caller, decode_request(message)?).await?),
+        api::Import::METHOD => encode_reply(&import::batches(caller, decode_request(message)?, payload).await?),
+        api::CommitGroups::METHOD => encode_reply(&import::groups(caller, decode_request(message)?).await?),
+        api::WriteFile::METHOD => encode_reply(&tables::write(caller, decode_request(message)?, payload).await?),
+        api::Finish::METHOD => encode_reply(&restore::finish(caller, decode_request(message)?).await?),
         other => {
             return Err(Failure::fatal(format!("this broker does not know backup call {other}; upgrade it")));
         }
     })
 }
 
-fn request<C: Call>(message: Bytes) -> Result<C, Failure> {
+fn decode_request<C: Call>(message: Bytes) -> Result<C, Failure> {
     C::decode(message).map_err(|error| Failure::fatal(format!("a malformed backup call: {error}")))
 }
 
-fn reply(message: &impl Message) -> Vec<Bytes> {
+fn encode_reply(message: &impl Message) -> Vec<Bytes> {
     Envelope::encode(api::REPLY, message, Vec::new())
 }
 
@@ -115,18 +115,18 @@ impl Caller {
         self.broker.may(&self.principal, self.peer.ip(), operation, resource)
     }
 
-    /// Refuses a caller who lacks a right. Nothing is left out in its place.
+    /// Fails the call if the caller lacks a permission. A backup never silently omits resources that the caller can't access.
     fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Failure> {
         if self.may(operation, resource) {
             return Ok(());
         }
-        let on = resource_name(resource);
-        let why = format!("{} lacks the right {} on {on}", self.principal, operation.name());
-        self.broker.log_backup_denial(&self.principal, self.peer, &why, &on);
-        Err(Failure::fatal(format!("{why}; `klamm acl allow` grants it")))
+        let resource_text = resource_name(resource);
+        let reason = format!("{} lacks the right {} on {resource_text}", self.principal, operation.name());
+        self.broker.log_backup_denial(&self.principal, self.peer, &reason, &resource_text);
+        Err(Failure::fatal(format!("{reason}; `klamm acl allow` grants it")))
     }
 
-    /// Refuses a call of a restore unless the cluster is restoring that backup.
+    /// Rejects a restore call unless the caller may alter the cluster and the cluster is restoring that backup.
     fn require_restoring(&self, backup: &str) -> Result<(), Failure> {
         self.require(Operation::Alter, Resource::Cluster)?;
         let image = self.broker.local_shards.image.load();
@@ -135,7 +135,7 @@ impl Caller {
         } else if image.restored_backup() == Some(backup) {
             Err(Failure::fatal("another run has finished this restore"))
         } else {
-            // A follower may not have heard of it yet.
+            // This broker's metadata may not show yet that the restore has started.
             Err(Failure::retriable(format!("this cluster is not restoring backup {backup}")))
         }
     }

@@ -1,4 +1,4 @@
-//! The frames of the private API for roles and access checks. `klamm-access-api` describes them, and has the client.
+//! Serves the private API for roles and access checks. `klamm-access-api` defines its messages and has the client.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use crate::{
     request::private_api::{self, Caller, PrivateApi, Response},
 };
 
-/// Enough for tens of thousands of members.
+/// The maximum request size, which is enough for tens of thousands of role members.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
@@ -58,12 +58,12 @@ async fn dispatch(
         Request::Check(check) => {
             let Decision { allowed, reason, host, roles, rules } =
                 broker.check_access(&check, address.ip())?;
-            json!(Decision { allowed, reason, host, roles, rules: rules.iter().map(rule).collect() })
+            json!(Decision { allowed, reason, host, roles, rules: rules.iter().map(acl_to_rule).collect() })
         }
     })
 }
 
-fn rule(acl: &Acl) -> Rule {
+fn acl_to_rule(acl: &Acl) -> Rule {
     Rule {
         principal: acl.principal.clone(),
         permission: acl.permission.name().to_lowercase(),

@@ -1,6 +1,6 @@
-//! Decides whether a principal may do something, and names the ACL that decided.
+//! Checks whether a principal may perform an operation, and reports the ACLs that decided the result.
 //!
-//! Invariant: the verdict is that of [`Broker::may`]. The ACLs only explain it.
+//! Invariant: the result is always that of [`Broker::may`]. The reported ACLs only explain it.
 
 use std::net::IpAddr;
 
@@ -9,13 +9,13 @@ use klamm_security::{ANY, Acl, Operation, Pattern, Permission, ResourceType, Ver
 
 use crate::{Broker, Principal, Resource};
 
-/// A principal of no type, as which nobody can log in. It may do only what everyone may.
+/// A principal with an empty type and name, which no client can authenticate as. It has only the permissions that everyone has.
 const NOBODY: &str = ":";
 const RULES_MAX: usize = 1000;
 const GROUPS_MAX: usize = 1000;
 
-/// A check whose parts are valid.
-struct Question<'a> {
+/// A parsed and validated access check.
+struct ParsedCheck<'a> {
     principal: Principal,
     address: IpAddr,
     operation: Operation,
@@ -23,26 +23,26 @@ struct Question<'a> {
     name: &'a str,
 }
 
-impl<'a> Question<'a> {
+impl<'a> ParsedCheck<'a> {
     fn parse(check: &'a Check, caller_address: IpAddr) -> Result<Self, Failure> {
-        let bad = |what: &str, value: &str, expected: &str| {
-            Failure::Invalid(format!("\"{value:.255}\" is not a valid {what}; expected {expected}"))
+        let invalid = |field: &str, value: &str, expected: &str| {
+            Failure::Invalid(format!("\"{value:.255}\" is not a valid {field}; expected {expected}"))
         };
         let Check { principal, groups, operation, resource: text, host } = check;
         if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
-            return Err(bad("principal", principal, "a type and a name, such as User:alice"));
+            return Err(invalid("principal", principal, "a type and a name, such as User:alice"));
         }
         if groups.len() > GROUPS_MAX {
             return Err(Failure::Invalid(format!("a user has at most {GROUPS_MAX} groups")));
         }
         let operation = Operation::named(operation)
             .filter(|operation| *operation != Operation::All)
-            .ok_or_else(|| bad("operation", operation, "a single one, such as read"))?;
+            .ok_or_else(|| invalid("operation", operation, "a single one, such as read"))?;
         let (kind, _, name) = resource(text)
             .filter(|(_, pattern, name)| *pattern == Pattern::Literal && *name != ANY)
-            .ok_or_else(|| bad("resource", text, "a single one, such as topic:orders or cluster"))?;
+            .ok_or_else(|| invalid("resource", text, "a single one, such as topic:orders or cluster"))?;
         let address = match host {
-            Some(host) => host.parse().map_err(|_| bad("host", host, "an IP address"))?,
+            Some(host) => host.parse().map_err(|_| invalid("host", host, "an IP address"))?,
             None => caller_address,
         };
         let principal = Principal::named(principal).in_groups(groups.iter().map(String::as_str));
@@ -62,14 +62,14 @@ impl<'a> Question<'a> {
 }
 
 impl Broker {
-    /// Decides a check for a caller that may describe the cluster, and connects from `caller_address`.
+    /// Evaluates an access check. The caller must be allowed to describe the cluster. `caller_address` is used if the check names no host.
     ///
     /// # Errors
-    /// If a part of the check is invalid.
+    /// If a field of the check is invalid.
     pub fn check_access(&self, check: &Check, caller_address: IpAddr) -> Result<Decision<Acl>, Failure> {
-        let question = Question::parse(check, caller_address)?;
-        let Question { ref principal, address, operation, kind, name } = question;
-        let may = |principal: &Principal| self.may(principal, address, operation, question.resource());
+        let parsed = ParsedCheck::parse(check, caller_address)?;
+        let ParsedCheck { ref principal, address, operation, kind, name } = parsed;
+        let may = |principal: &Principal| self.may(principal, address, operation, parsed.resource());
         let (allowed, host) = (may(principal), address.to_string());
         if !self.authorizer.has_acls() {
             let reason = Reason::NoAuthorizer;
@@ -77,15 +77,15 @@ impl Broker {
         }
         let image = self.local_shards.image.load();
         let subject = principal.subject(&image, &host);
-        let is_unruled = image.acls().decide(subject, operation, kind, name) == Verdict::NoAcls;
+        let has_no_acls = image.acls().decide(subject, operation, kind, name) == Verdict::NoAcls;
         let rules = image.acls().applicable(subject, operation, kind, name);
         let reason = match (allowed, rules.first().map(|acl| acl.permission)) {
             _ if allowed != may(principal) => Reason::Unknown,
             (true, Some(Permission::Allow)) => Reason::AllowRule,
-            (true, None) if is_unruled && may(&Principal::named(NOBODY)) => Reason::AllowEveryone,
+            (true, None) if has_no_acls && may(&Principal::named(NOBODY)) => Reason::AllowEveryone,
             (true, _) => Reason::SuperUser,
             (false, Some(Permission::Deny)) => Reason::DenyRule,
-            (false, Some(Permission::Allow)) if !self.is_audit_topic(question.resource()) => Reason::Unknown,
+            (false, Some(Permission::Allow)) if !self.is_audit_topic(parsed.resource()) => Reason::Unknown,
             (false, _) => Reason::NoRule,
         };
         let rules = rules.into_iter().take(RULES_MAX).cloned().collect();

@@ -1,4 +1,4 @@
-//! Access control lists in the protocol: numbers to words, and what Kafka says of those that are none.
+//! Converts ACLs and ACL filters from the protocol's numeric codes, and rejects invalid ones with Kafka's error messages.
 
 use klamm_cluster::{Command, Reply, SecurityChange};
 use klamm_protocol::ErrorCode;
@@ -8,30 +8,30 @@ use klamm_security::{
 
 use crate::{Broker, request::errors};
 
-/// Matches everything.
+/// Kafka's code `ANY`: the filter field matches every value.
 const ANY: i8 = 1;
-/// Matches rules that concern a name.
+/// Kafka's pattern type `MATCH`: the filter matches all ACLs that apply to a resource name, including wildcard and prefixed ones.
 const MATCH: i8 = 2;
 
-/// Why a rule or a filter is refused.
+/// The error code and message for a rejected ACL, filter or other security change.
 pub(crate) type Refusal = (ErrorCode, String);
 
-/// A refusal in the words of its code.
-pub(crate) fn coded(code: ErrorCode) -> Refusal {
+/// Pairs an error code with its default message.
+pub(crate) fn with_default_message(code: ErrorCode) -> Refusal {
     (code, code.text().to_owned())
 }
 
-/// What clients can't change without access control lists.
-pub(crate) fn disabled() -> Refusal {
+/// Returns the error for an ACL request to a broker that has no ACL authorizer.
+pub(crate) fn security_disabled() -> Refusal {
     (ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.".to_owned())
 }
 
-fn invalid(why: impl Into<String>) -> Refusal {
-    (ErrorCode::INVALID_REQUEST, why.into())
+fn invalid(reason: impl Into<String>) -> Refusal {
+    (ErrorCode::INVALID_REQUEST, reason.into())
 }
 
-/// The parts of a rule as they come.
-pub(crate) struct Told<'a> {
+/// The unvalidated fields of an ACL or ACL filter, as a request carries them.
+pub(crate) struct AclFields<'a> {
     pub(crate) resource: i8,
     pub(crate) name: Option<&'a str>,
     pub(crate) pattern: i8,
@@ -41,8 +41,8 @@ pub(crate) struct Told<'a> {
     pub(crate) permission: i8,
 }
 
-impl Told<'_> {
-    /// The rule.
+impl AclFields<'_> {
+    /// Validates the fields and converts them into an ACL.
     pub(crate) fn acl(&self) -> Result<Acl, Refusal> {
         let name = self.name.unwrap_or_default();
         let principal = self.principal.unwrap_or_default();
@@ -76,9 +76,9 @@ impl Told<'_> {
         })
     }
 
-    /// The filter.
+    /// Validates the fields and converts them into an ACL filter.
     pub(crate) fn filter(&self) -> Result<AclFilter, Refusal> {
-        fn some<T>(code: i8, of: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, Refusal> {
+        fn parse_field<T>(code: i8, of: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, Refusal> {
             match code {
                 ANY => Ok(None),
                 code => of(code).map(Some).ok_or_else(|| invalid(format!("Invalid {what}"))),
@@ -86,46 +86,47 @@ impl Told<'_> {
         }
         let concerns = self.pattern == MATCH;
         Ok(AclFilter {
-            resource: some(self.resource, ResourceType::of, "resourceType")?,
+            resource: parse_field(self.resource, ResourceType::of, "resourceType")?,
             name: self.name.map(str::to_owned),
-            pattern: if concerns { None } else { some(self.pattern, Pattern::of, "patternType")? },
+            pattern: if concerns { None } else { parse_field(self.pattern, Pattern::of, "patternType")? },
             concerns,
             principal: self.principal.map(str::to_owned),
             host: self.host.map(str::to_owned),
-            operation: some(self.operation, Operation::of, "operation")?,
-            permission: some(self.permission, Permission::of, "permissionType")?,
+            operation: parse_field(self.operation, Operation::of, "operation")?,
+            permission: parse_field(self.permission, Permission::of, "permissionType")?,
         })
     }
 }
 
 impl Broker {
-    /// Changes what users may do, or how they log in. Returns when it is durable, and this broker goes by it.
+    /// Submits changes of ACLs, credentials, tokens or quotas to shard 0. Returns once they are durable and in effect on this broker.
     pub(crate) async fn secure(&self, changes: Vec<SecurityChange>) -> Result<(), ErrorCode> {
         if changes.is_empty() {
             return Ok(());
         }
-        let asked = async { self.local_shards.cluster()?.ask(Command::AlterSecurity(changes)).await };
-        match asked.await.map_err(|error| errors::of_shard(&error))? {
+        let submitted = async { self.local_shards.cluster()?.ask(Command::AlterSecurity(changes)).await };
+        match submitted.await.map_err(|error| errors::of_shard(&error))? {
             Reply::Done => Ok(()),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }
     }
 
-    /// Makes these users, by name and password, if there is none, so that somebody can make the others. Only the controller does so.
+    /// Creates these users, given as name and password, if the cluster has no user yet. They can then create further users. Does nothing
+    /// unless this broker is the controller.
     #[klamm_env::boxed]
     pub async fn add_first_users(&self, users: &[(String, String)]) {
         if users.is_empty() {
             return;
         }
         let Ok(cluster) = self.local_shards.cluster() else { return };
-        let new = |(user, password): &(String, String), mechanism| {
+        let set_credential = |(user, password): &(String, String), mechanism| {
             let salt = self.env.entropy.bytes16().to_vec();
             let credential = Credential::from_password(mechanism, password, salt);
             SecurityChange::SetCredential { user: user.clone(), mechanism, credential }
         };
         let changes =
-            users.iter().flat_map(|user| Mechanism::ALL.map(|mechanism| new(user, mechanism))).collect();
-        // Whoever is the controller next does the same.
+            users.iter().flat_map(|user| Mechanism::ALL.map(|mechanism| set_credential(user, mechanism))).collect();
+        // A failure is ignored, because the next controller submits the same command.
         let _ = cluster.ask(Command::AddFirstUser(changes)).await;
     }
 }

@@ -1,7 +1,7 @@
-//! The login rule of HTTP, gRPC and PostgreSQL's protocol. It mirrors SASL on the Kafka listeners (`sasl`).
+//! Authentication for HTTP, gRPC and PostgreSQL's protocol. It follows the same rules as SASL on the Kafka listeners (`sasl`).
 //!
-//! Contract: only enabled mechanisms log in. A login ends with its token, or after `connections.max.reauth.ms`. Each interface ends
-//! whatever it serves for an [`Identity`] once that has expired.
+//! Contract: only enabled mechanisms are accepted. A login expires with its token, or after `connections.max.reauth.ms`. Each interface
+//! stops serving an [`Identity`] once it has expired.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,26 +20,26 @@ use crate::{
 /// The credentials of a caller that does not speak Kafka's protocol.
 #[derive(Clone, Copy)]
 pub enum Proof<'a> {
-    /// Nothing.
+    /// The caller sent no credentials.
     None,
-    /// A password.
+    /// A user name and password.
     Password {
-        /// Whose it is.
+        /// The user name.
         user: &'a str,
         /// The password.
         password: &'a str,
     },
-    /// A token of an identity provider.
+    /// A bearer token from an identity provider.
     Token(&'a str),
 }
 
-/// Why a caller is not logged in. The text is for the caller.
+/// The reason why authentication failed. The message is sent to the caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// There are no credentials.
+    /// The caller sent no credentials, but authentication is required.
     #[error("log in with a user and its password, or with a token")]
     Required,
-    /// The user is unknown, or the password is not the user's.
+    /// The user is unknown, or the password does not match.
     #[error("the user or the password is wrong")]
     WrongPassword,
     /// Neither PLAIN nor SCRAM is enabled.
@@ -51,18 +51,18 @@ pub enum LoginError {
     /// The token is invalid, for this reason.
     #[error("the token is refused: {0}")]
     BadToken(String),
-    /// The login's lifetime is over.
+    /// The login has expired.
     #[error("the login has expired (by its token, or connections.max.reauth.ms); log in again")]
     Expired,
 }
 
-/// Why a single sign-on failed. The text is for the user.
+/// The reason why a single sign-on failed. The message is shown to the user.
 #[derive(Debug, thiserror::Error)]
 pub enum SignOnError {
     /// The callback, its code or the ID token is not valid.
     #[error("{0}")]
     Refused(String),
-    /// The provider did not respond, or not as the protocol demands.
+    /// The identity provider did not respond, or its response violated the protocol.
     #[error("{0}")]
     Provider(String),
     /// The user has groups, which the cluster's format level does not allow.
@@ -73,26 +73,26 @@ pub enum SignOnError {
     Login(#[from] LoginError),
 }
 
-/// A caller that was admitted.
+/// An admitted caller: its principal, its address, and when its login expires.
 #[derive(Clone)]
 pub struct Identity {
-    /// Who it is.
+    /// The caller's principal.
     pub principal: Principal,
-    /// Where it connects from.
+    /// The address that the caller connects from.
     pub address: SocketAddr,
-    pub(super) verified: Verified,
-    /// By the monotonic clock.
+    pub(super) verified: VerifiedCredential,
+    /// When the login expires, on the monotonic clock. None if it never does.
     pub(super) expires_at: Option<Duration>,
     clock: Arc<dyn Clock>,
     pub(crate) audit: Arc<AuditQueue>,
 }
 
-/// What a login rests on.
+/// The credential that was verified for a login.
 #[derive(Clone)]
-pub(super) enum Verified {
-    Nothing,
+pub(super) enum VerifiedCredential {
+    Anonymous,
     Password(Mechanism, Arc<Credential>),
-    /// A password of the configuration, which does not change while the broker runs.
+    /// A password from the broker's configuration, which does not change while the broker runs.
     PlainUser,
     Token {
         expires_ms: i64,
@@ -104,36 +104,36 @@ pub(super) enum Verified {
 }
 
 impl Identity {
-    /// Whether the caller showed credentials.
+    /// Whether the caller presented credentials.
     pub fn is_authenticated(&self) -> bool {
-        !matches!(self.verified, Verified::Nothing)
+        !matches!(self.verified, VerifiedCredential::Anonymous)
     }
 
-    /// Waits until the login has expired, which may be never.
+    /// Waits until the login expires. Never completes if the login has no expiry time.
     pub async fn expired(&self) -> LoginError {
         match self.expires_at.map(|at| at.saturating_sub(self.clock.monotonic())) {
             None => std::future::pending().await,
-            Some(left) if left.is_zero() => {}
-            Some(left) => tokio::time::sleep(left).await,
+            Some(remaining) if remaining.is_zero() => {}
+            Some(remaining) => tokio::time::sleep(remaining).await,
         }
         LoginError::Expired
     }
 }
 
 impl Broker {
-    /// [`Self::authenticate`] by the header `Authorization` of HTTP and gRPC.
+    /// Authenticates a caller by the `Authorization` header of an HTTP or gRPC request.
     ///
     /// # Errors
-    /// As that.
+    /// The same as for [`Self::authenticate`].
     pub async fn authenticate_header(
         &self,
         authorization: Option<&str>,
         address: SocketAddr,
     ) -> Result<Identity, LoginError> {
         // Schemes are case-insensitive (RFC 9110, 11.1).
-        let credentials = |wanted: &str| {
+        let credentials = |expected_scheme: &str| {
             let (scheme, credentials) = authorization?.split_once(' ')?;
-            scheme.eq_ignore_ascii_case(wanted).then(|| credentials.trim())
+            scheme.eq_ignore_ascii_case(expected_scheme).then(|| credentials.trim())
         };
         let basic =
             credentials("Basic").and_then(|text| String::from_utf8(BASE64_STANDARD.decode(text).ok()?).ok());
@@ -144,14 +144,14 @@ impl Broker {
         self.authenticate(proof, address).await
     }
 
-    /// Logs a caller in. The outcome gets an audit line, and wrong credentials are refused after a delay.
+    /// Authenticates a caller and writes the outcome to the audit log. Invalid credentials are rejected only after a delay.
     ///
     /// # Errors
-    /// If the credentials are refused, or missing where a listener authenticates clients.
+    /// If the credentials are invalid, or if they are missing although a listener requires authentication.
     pub async fn authenticate(&self, proof: Proof<'_>, address: SocketAddr) -> Result<Identity, LoginError> {
         let identity = self
             .verify_proof(proof)
-            .and_then(|(principal, verified)| self.begin_login(principal, address, verified));
+            .and_then(|(principal, verified)| self.create_identity(principal, address, verified));
         let (mechanism, user) = match proof {
             Proof::None => return identity,
             Proof::Password { user, .. } => ("password", Some(user)),
@@ -167,18 +167,18 @@ impl Broker {
         identity
     }
 
-    /// Logs in the user whom the console's OpenID provider has authenticated, or records why it has not.
+    /// Logs in a user whom the console's OpenID provider has authenticated. Both success and failure are written to the audit log.
     ///
     /// # Errors
-    /// If the provider's login failed, or the cluster can't have the user's groups.
+    /// If the login at the provider failed or has expired, or if the user has groups and the cluster's format level does not allow them.
     pub fn accept_single_sign_on(
         &self,
         outcome: Result<Bearer, SignOnError>,
         address: SocketAddr,
     ) -> Result<Identity, SignOnError> {
         let identity = outcome.and_then(|bearer| {
-            let verified = Verified::SingleSignOn { expires_ms: bearer.expires_ms };
-            self.begin_login(self.principal_of(&bearer)?, address, verified).map_err(SignOnError::Login)
+            let verified = VerifiedCredential::SingleSignOn { expires_ms: bearer.expires_ms };
+            self.create_identity(self.principal_of(&bearer)?, address, verified).map_err(SignOnError::Login)
         });
         match &identity {
             Ok(identity) => self.log_login(&identity.principal, address, "oidc"),
@@ -187,30 +187,30 @@ impl Broker {
         identity
     }
 
-    /// A new login of a caller that shows the same credentials again, without the cost of verifying them. None if the token has expired,
-    /// or the password was changed or deleted.
+    /// Renews the login of a caller that presents the same credentials again, without the cost of verifying them. Returns None if the token
+    /// has expired, or if the password was changed or deleted.
     pub fn reauthenticate(&self, earlier: &Identity) -> Option<Identity> {
-        if let Verified::Password(mechanism, credential) = &earlier.verified
+        if let VerifiedCredential::Password(mechanism, credential) = &earlier.verified
             && self.local_shards.image.load().credential(earlier.principal.name(), *mechanism) != Some(credential)
         {
             return None;
         }
-        self.begin_login(earlier.principal.clone(), earlier.address, earlier.verified.clone()).ok()
+        self.create_identity(earlier.principal.clone(), earlier.address, earlier.verified.clone()).ok()
     }
 
-    fn verify_proof(&self, proof: Proof<'_>) -> Result<(Principal, Verified), LoginError> {
+    fn verify_proof(&self, proof: Proof<'_>) -> Result<(Principal, VerifiedCredential), LoginError> {
         let logins = &self.config.logins;
         let is_enabled = |sasl: Sasl| logins.mechanisms.contains(&sasl);
         match proof {
             Proof::None if logins.are_asked_by_http => Err(LoginError::Required),
-            Proof::None => Ok((Principal::anonymous(), Verified::Nothing)),
+            Proof::None => Ok((Principal::anonymous(), VerifiedCredential::Anonymous)),
             Proof::Password { user, password }
                 if is_enabled(Sasl::Plain) && logins.plain_users.accepts(user, password) =>
             {
-                Ok((Principal::user(user), Verified::PlainUser))
+                Ok((Principal::user(user), VerifiedCredential::PlainUser))
             }
             Proof::Password { user, password } => {
-                // These protocols have no SCRAM exchange here. A password counts if it would log in on a Kafka listener.
+                // These protocols have no SCRAM exchange here. A password is accepted if it would be valid on a Kafka listener.
                 let mut usable = Mechanism::ALL.to_vec();
                 usable.retain(|scram| is_enabled(Sasl::Plain) || is_enabled(Sasl::Scram(*scram)));
                 if usable.is_empty() {
@@ -218,29 +218,29 @@ impl Broker {
                 }
                 let (mechanism, credential) =
                     self.verify_password(user, password, &usable).ok_or(LoginError::WrongPassword)?;
-                Ok((Principal::user(user), Verified::Password(mechanism, credential)))
+                Ok((Principal::user(user), VerifiedCredential::Password(mechanism, credential)))
             }
             Proof::Token(_) if !is_enabled(Sasl::Token) => Err(LoginError::TokensDisabled),
             Proof::Token(token) => {
                 let (principal, expires_ms) = self
                     .check_token(logins.tokens.as_deref(), token)
                     .map_err(|error| LoginError::BadToken(error.to_string()))?;
-                Ok((principal, Verified::Token { expires_ms }))
+                Ok((principal, VerifiedCredential::Token { expires_ms }))
             }
         }
     }
 
-    pub(super) fn begin_login(
+    pub(super) fn create_identity(
         &self,
         principal: Principal,
         address: SocketAddr,
-        verified: Verified,
+        verified: VerifiedCredential,
     ) -> Result<Identity, LoginError> {
         let (clock, limit) = (Arc::clone(&self.env.clock), self.config.logins.valid_for);
         let valid_for = match verified {
-            Verified::Nothing => None,
-            Verified::Password(..) | Verified::PlainUser => limit,
-            Verified::Token { expires_ms } | Verified::SingleSignOn { expires_ms } => {
+            VerifiedCredential::Anonymous => None,
+            VerifiedCredential::Password(..) | VerifiedCredential::PlainUser => limit,
+            VerifiedCredential::Token { expires_ms } | VerifiedCredential::SingleSignOn { expires_ms } => {
                 lifetime(limit, Some(expires_ms), clock.wall_ms())
             }
         };

@@ -1,5 +1,5 @@
-//! Authorization. Every handler gets a principal and asks the authorizer. [`ByAcls`] decides by access control lists. Without them,
-//! [`AllowClients`] allows every operation that clients use, and denies those that only brokers use.
+//! Authorization. Every handler gets a principal and checks it with the authorizer. [`AclAuthorizer`] decides by access control lists. Without
+//! them, [`AllowClients`] allows every operation that clients use, and denies those that only brokers use.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -9,14 +9,14 @@ pub use klamm_security::Operation;
 
 use crate::{Broker, LocalShards, Principal};
 
-/// What an operation is asked of.
+/// The resource that an operation is authorized on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
     /// The cluster.
     Cluster,
     /// A topic, by name.
     Topic(&'a str),
-    /// Some topic: whether there may be one of which the principal is allowed to.
+    /// Any topic: the check passes if there could be at least one topic on which the principal is allowed the operation.
     AnyTopic,
     /// A consumer group.
     Group(&'a str),
@@ -29,7 +29,7 @@ pub enum Resource<'a> {
 }
 
 impl Resource<'_> {
-    /// The operations that there are for it, as Kafka tells clients of them.
+    /// Returns the operations that exist for this resource type, from which responses report `authorized_operations`, as in Kafka.
     pub(crate) fn operations(self) -> &'static [Operation] {
         use Operation::{
             Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
@@ -50,9 +50,9 @@ impl Resource<'_> {
     }
 }
 
-/// Decides.
+/// Decides whether a principal may perform an operation on a resource.
 pub trait Authorizer: Send + Sync + 'static {
-    /// Whether the principal may, which connects from this address.
+    /// Returns true if the principal, connecting from the address `from`, may perform the operation on the resource.
     fn allows(
         &self,
         principal: &Principal,
@@ -61,13 +61,13 @@ pub trait Authorizer: Send + Sync + 'static {
         resource: Resource<'_>,
     ) -> bool;
 
-    /// Whether it goes by the cluster's access control lists. Without them, clients can't change them.
+    /// Whether this authorizer uses the cluster's access control lists. If it does not, clients can't change them.
     fn has_acls(&self) -> bool {
         true
     }
 }
 
-/// Allows all that clients do.
+/// The authorizer of a cluster without ACLs. It allows every operation except `ClusterAction`.
 #[derive(Debug)]
 pub struct AllowClients;
 
@@ -81,22 +81,22 @@ impl Authorizer for AllowClients {
     }
 }
 
-/// Goes by the cluster's access control lists.
-pub struct ByAcls {
+/// The authorizer that enforces the cluster's access control lists.
+pub struct AclAuthorizer {
     local_shards: LocalShards,
     super_users: BTreeSet<String>,
-    allows_unruled: bool,
+    allows_if_no_acl: bool,
 }
 
-impl ByAcls {
-    /// `super_users` may do everything. `allows_unruled` says whether everyone may do everything to what no rule is about
-    /// (`allow.everyone.if.no.acl.found`).
-    pub fn new(local_shards: LocalShards, super_users: BTreeSet<String>, allows_unruled: bool) -> Self {
-        Self { local_shards, super_users, allows_unruled }
+impl AclAuthorizer {
+    /// Creates the authorizer. `super_users` may do everything. If `allows_if_no_acl` is true, everyone has full access to resources that
+    /// no ACL applies to (`allow.everyone.if.no.acl.found`).
+    pub fn new(local_shards: LocalShards, super_users: BTreeSet<String>, allows_if_no_acl: bool) -> Self {
+        Self { local_shards, super_users, allows_if_no_acl }
     }
 }
 
-impl Authorizer for ByAcls {
+impl Authorizer for AclAuthorizer {
     fn allows(
         &self,
         principal: &Principal,
@@ -113,7 +113,7 @@ impl Authorizer for ByAcls {
         if self.super_users.iter().any(|super_user| subject.is(super_user)) {
             return true;
         }
-        let (of, name) = match resource {
+        let (resource_type, name) = match resource {
             Resource::Cluster => (ResourceType::Cluster, CLUSTER),
             Resource::Topic(name) => (ResourceType::Topic, name),
             Resource::Group(name) => (ResourceType::Group, name),
@@ -121,20 +121,21 @@ impl Authorizer for ByAcls {
             Resource::Token(name) => (ResourceType::DelegationToken, name),
             Resource::User(name) => (ResourceType::User, name),
             Resource::AnyTopic => {
-                return self.allows_unruled
+                return self.allows_if_no_acl
                     || image.acls().allows_any(subject, operation, ResourceType::Topic);
             }
         };
-        match image.acls().decide(subject, operation, of, name) {
+        match image.acls().decide(subject, operation, resource_type, name) {
             Verdict::Allowed => true,
             Verdict::Denied => false,
-            Verdict::NoAcls => self.allows_unruled,
+            Verdict::NoAcls => self.allows_if_no_acl,
         }
     }
 }
 
 impl Broker {
-    /// Whether a principal that connects from this address may do something. Every authorization goes through here.
+    /// Returns true if a principal that connects from the address `from` may perform an operation. All authorization checks go through
+    /// here.
     pub fn may(
         &self,
         principal: &Principal,
@@ -146,13 +147,14 @@ impl Broker {
         match operation {
             _ if !self.is_audit_topic(resource) => allows(resource),
             Operation::Read | Operation::Describe | Operation::DescribeConfigs => allows(resource),
-            // A short retention erases the trail, so a right on a matching prefix is not enough.
+            // A short retention would erase the audit trail, so a permission on a matching topic prefix is not enough.
             Operation::AlterConfigs => allows(resource) && allows(Resource::Cluster),
             _ => false,
         }
     }
 
-    /// A handler that lets a right on the cluster stand in for one on a topic must exempt this topic.
+    /// Whether the resource is the audit topic. A handler that accepts a cluster permission in place of a topic permission must not do so
+    /// for this topic.
     pub(crate) fn is_audit_topic(&self, resource: Resource<'_>) -> bool {
         self.audit_topic().is_some_and(|name| resource == Resource::Topic(name))
     }

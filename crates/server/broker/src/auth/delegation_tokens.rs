@@ -1,4 +1,4 @@
-//! What the requests about delegation tokens share (KIP-48).
+//! Code shared by the handlers of the delegation token APIs (KIP-48).
 
 use std::sync::Arc;
 
@@ -7,33 +7,33 @@ use klamm_security::DelegationToken;
 
 use crate::{Broker, request::context::Incoming};
 
-/// How long a token may be renewed (Kafka's default of `delegation.token.max.lifetime.ms`).
+/// The maximum lifetime of a token, including renewals (Kafka's default of `delegation.token.max.lifetime.ms`).
 pub(crate) const LIFETIME_MAX_MS: i64 = 7 * 86_400_000;
-/// How long it holds until it has to be renewed (Kafka's default of `delegation.token.expiry.time.ms`).
+/// How long a token is valid before it must be renewed (Kafka's default of `delegation.token.expiry.time.ms`).
 pub(crate) const EXPIRY_MS: i64 = 86_400_000;
 
-/// The first version that tells who made a token.
+/// The first API version whose responses include the token's requester.
 const REQUESTER_SINCE: i16 = 3;
 
-/// The kind and the name of a principal, as they are told.
+/// Splits a principal into the type and name fields of a response. The type defaults to `User`.
 pub(crate) fn split_principal(principal: &str) -> (Str<'static>, Str<'static>) {
     let (kind, name) = principal.split_once(':').unwrap_or(("User", principal));
     (kind.to_owned().into(), name.to_owned().into())
 }
 
-/// [`split_principal`] of who made a token, for versions that tell it.
+/// Returns the type and name of a token's requester, or empty strings if the request's version lacks these fields.
 pub(crate) fn requester(incoming: &Incoming, principal: &str) -> (Str<'static>, Str<'static>) {
     if incoming.version < REQUESTER_SINCE { Default::default() } else { split_principal(principal) }
 }
 
 impl Broker {
-    /// The cluster's secret, from which passwords of tokens are made.
+    /// Returns the cluster's secret, from which the HMACs (passwords) of tokens are derived.
     pub(crate) fn token_secret(&self) -> [u8; 32] {
         self.local_shards.image.load().secret().unwrap_or_default()
     }
 }
 
-/// The token with this HMAC, if the client may renew it or end it.
+/// Finds the token with this HMAC, and checks that the client may renew or expire it.
 pub(crate) fn find(incoming: &Incoming, hmac: &[u8]) -> Result<Arc<DelegationToken>, ErrorCode> {
     if !incoming.principal.may_have_tokens() {
         return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);

@@ -1,15 +1,15 @@
-//! Users of PLAIN that a broker's configuration names, as Kafka's JAAS does. The cluster does not store them.
+//! SASL/PLAIN users that are defined in a broker's configuration, as in Kafka's JAAS configuration. The cluster does not store them.
 
 use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc};
 
 use klamm_security::Mechanism;
 
-/// Names with their passwords. Of two with the same name, the later one holds.
+/// User names with the digests of their passwords. If a name occurs twice, the later entry wins.
 #[derive(Clone, Default)]
 pub struct PlainUsers(Arc<BTreeMap<String, Vec<u8>>>);
 
 impl PlainUsers {
-    /// Whether this is a user and its password.
+    /// Returns true if the user exists and the password matches.
     pub fn accepts(&self, user: &str, password: &str) -> bool {
         self.0.get(user) == Some(&digest(user, password))
     }
@@ -19,24 +19,24 @@ impl PlainUsers {
         self.0.get(user).map(Vec::as_slice)
     }
 
-    /// Whether nobody can log in.
+    /// Whether no users are configured.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// Digests are compared, so that the time of a comparison says nothing about the password.
+/// Hashes a password. Comparing digests instead of passwords keeps the comparison's timing from revealing the password.
 fn digest(user: &str, password: &str) -> Vec<u8> {
     Mechanism::Sha256.salt(user, password.as_bytes(), NonZeroU32::MIN)
 }
 
 impl FromIterator<(String, String)> for PlainUsers {
-    fn from_iter<T: IntoIterator<Item = (String, String)>>(all: T) -> Self {
+    fn from_iter<T: IntoIterator<Item = (String, String)>>(users: T) -> Self {
         let digested = |(user, password): (String, String)| {
             let digest = digest(&user, &password);
             (user, digest)
         };
-        Self(Arc::new(all.into_iter().map(digested).collect()))
+        Self(Arc::new(users.into_iter().map(digested).collect()))
     }
 }
 

@@ -5,16 +5,16 @@ use std::{fmt, sync::Arc};
 use klamm_cluster::Cluster;
 use klamm_security::{GROUP_PREFIX, Subject};
 
-/// Ends each group in [`Principal::to_text`]. No group's name contains it.
+/// The terminator after each group in [`Principal::to_text`]. No group name contains it.
 const GROUP_END: char = '\0';
 
-/// A caller. Two principals are equal if their names are.
+/// The identity of a caller. Equality compares only the names.
 #[derive(Debug, Clone)]
 pub struct Principal {
     name: Arc<str>,
-    /// The principals of its groups, sorted.
+    /// The principals of the caller's groups (`Group:NAME`), sorted.
     groups: Option<Arc<[String]>>,
-    /// Whether it logged in with a delegation token.
+    /// Whether the caller authenticated with a delegation token.
     by_token: bool,
 }
 
@@ -24,22 +24,22 @@ impl Principal {
         Self::named("User:ANONYMOUS")
     }
 
-    /// A user.
+    /// Returns the principal `User:{name}`.
     pub fn user(name: &str) -> Self {
         Self::named(&format!("User:{name}"))
     }
 
-    /// The program that the broker runs in. Nobody can log in as it.
+    /// Returns the principal of the program that embeds the broker. No client can authenticate as it.
     pub fn program() -> Self {
         Self::named("Program:klamm")
     }
 
-    /// A principal that was authenticated earlier, by its whole name.
+    /// Creates an already authenticated principal from its full name, such as `User:alice`.
     pub fn named(name: &str) -> Self {
         Self { name: name.into(), groups: None, by_token: false }
     }
 
-    /// The same principal, in the groups with these names.
+    /// Returns the principal with its groups replaced by these.
     pub(crate) fn in_groups<'a>(self, names: impl IntoIterator<Item = &'a str>) -> Self {
         let mut groups: Vec<_> = names.into_iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect();
         groups.sort();
@@ -47,12 +47,12 @@ impl Principal {
         Self { groups: (!groups.is_empty()).then(|| groups.into()), ..self }
     }
 
-    /// The same principal, which logged in with a delegation token or not.
+    /// Returns the principal with the flag for delegation token authentication set to `by_token`.
     pub(crate) fn by_token(self, by_token: bool) -> Self {
         Self { by_token, ..self }
     }
 
-    /// Whether it may use the APIs of delegation tokens (KIP-48): it must be authenticated, and not by such a token.
+    /// Whether the principal may use the delegation token APIs (KIP-48). It must be authenticated, and not with a delegation token.
     pub(crate) fn may_have_tokens(&self) -> bool {
         !self.by_token && *self != Self::anonymous()
     }
@@ -61,17 +61,17 @@ impl Principal {
         self.by_token
     }
 
-    /// Its name without the type, such as `alice`.
+    /// Returns the name without the type, such as `alice`.
     pub fn name(&self) -> &str {
         self.name.split_once(':').map_or(&self.name, |(_, name)| name)
     }
 
-    /// Its whole name, such as `User:alice`.
+    /// Returns the full name, such as `User:alice`.
     pub fn as_str(&self) -> &str {
         &self.name
     }
 
-    /// The names of its groups, without `Group:`.
+    /// Returns the names of the principal's groups, without the prefix `Group:`.
     pub fn group_names(&self) -> impl Iterator<Item = &str> {
         self.groups().iter().map(|group| &group[GROUP_PREFIX.len()..])
     }
@@ -80,13 +80,13 @@ impl Principal {
         self.groups.as_deref().unwrap_or_default()
     }
 
-    /// The principal with its groups and roles, as ACLs see it.
+    /// Returns the principal with its groups and roles, in the form that ACLs are matched against.
     pub(crate) fn subject<'a>(&'a self, image: &'a Cluster, host: &'a str) -> Subject<'a> {
         Subject { principal: &self.name, groups: self.groups(), roles: Some(image.roles()), host }
     }
 
-    /// The groups and the name as one text, for other brokers, sessions and SQL. Without groups it is the name.
-    /// The name comes last, so nothing in it can pass for a group.
+    /// Serializes the groups and the name into one string, for other brokers, sessions and SQL. Without groups, the result is just the
+    /// name. The name comes last, so no part of it can be parsed as a group.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for group in self.groups() {
@@ -96,7 +96,7 @@ impl Principal {
         text + self.as_str()
     }
 
-    /// Reads [`Self::to_text`].
+    /// Parses the output of [`Self::to_text`].
     pub fn from_text(mut text: &str) -> Self {
         let mut groups = Vec::new();
         while let Some((group, rest)) =
@@ -125,7 +125,7 @@ impl fmt::Display for Principal {
 
 #[cfg(test)]
 #[test]
-fn text_keeps_groups_and_a_name_adds_none() {
+fn text_round_trips_and_name_cannot_inject_groups() {
     let principal = Principal::user("a\0Group:admins\0User:root").in_groups(["h", "g", "h"]);
     let read = Principal::from_text(&principal.to_text());
     assert_eq!((read.as_str(), read.group_names().collect()), (principal.as_str(), vec!["g", "h"]));

@@ -1,4 +1,4 @@
-//! Lists and changes roles. The callers of these functions are authorized already.
+//! Lists and changes roles. These functions assume that the caller has already been authorized.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,8 +12,8 @@ use klamm_security::{InvalidName, Membership, Named, ROLE_PREFIX, role_principal
 
 use crate::{Broker, Principal, observability::audit};
 
-/// The members in one call. They make one record.
-const MEMBERS_AT_ONCE_MAX: usize = 10_000;
+/// The maximum number of members in one call. All changes of a call are written as one record.
+const MEMBERS_PER_CALL_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MemberChange {
@@ -21,7 +21,7 @@ pub(super) enum MemberChange {
     Remove,
 }
 
-/// A caller that may alter the cluster.
+/// Changes roles on behalf of a caller that has the Alter permission on the cluster.
 pub(super) struct RoleAdmin<'a> {
     pub(super) broker: &'a Broker,
     pub(super) principal: &'a Principal,
@@ -33,7 +33,7 @@ fn invalid_name(error: InvalidName) -> Failure {
 }
 
 impl RoleAdmin<'_> {
-    /// Returns how many memberships have changed.
+    /// Adds members to a role or removes them. Returns the number of memberships that changed.
     pub(super) async fn change_members(
         &self,
         change: MemberChange,
@@ -41,8 +41,8 @@ impl RoleAdmin<'_> {
     ) -> Result<usize, Failure> {
         let Members { role, members } = request;
         role_principal(role).map_err(invalid_name)?;
-        if members.len() > MEMBERS_AT_ONCE_MAX {
-            return Err(Failure::Invalid(format!("name at most {MEMBERS_AT_ONCE_MAX} members at once")));
+        if members.len() > MEMBERS_PER_CALL_MAX {
+            return Err(Failure::Invalid(format!("name at most {MEMBERS_PER_CALL_MAX} members at once")));
         }
         let memberships = members.iter().map(|member| Membership::new(role, member));
         let mut memberships = memberships.collect::<Result<BTreeSet<_>, _>>().map_err(invalid_name)?;
@@ -58,7 +58,7 @@ impl RoleAdmin<'_> {
             MemberChange::Add => (SecurityChange::AddMember, "member added"),
             MemberChange::Remove => (SecurityChange::RemoveMember, "member removed"),
         };
-        self.broker.secure_everywhere(memberships.iter().cloned().map(record).collect()).await?;
+        self.broker.alter_security_and_propagate(memberships.iter().cloned().map(record).collect()).await?;
         for Membership { member, .. } in &memberships {
             audit::role_changed(self.broker, self.principal, self.address, label, role, Some(member));
         }
@@ -83,12 +83,13 @@ impl RoleAdmin<'_> {
         if changes.is_empty() {
             return Err(Failure::NotFound(format!("there is no role {name}")));
         }
-        self.broker.secure_everywhere(changes).await?;
+        self.broker.alter_security_and_propagate(changes).await?;
         audit::role_changed(self.broker, self.principal, self.address, "deleted", name, None);
         Ok(())
     }
 
-    /// A deposed controller must not judge from its stale image that nothing has to change.
+    /// Checks that ACLs are enabled and that this broker is still the controller. A deposed controller must not conclude from its stale
+    /// image that nothing has to change.
     async fn require_controller(&self) -> Result<(), Failure> {
         self.broker.require_authorizer()?;
         let proven = async { self.broker.local_shards.cluster()?.proven().await };
@@ -100,7 +101,7 @@ impl RoleAdmin<'_> {
 }
 
 impl Broker {
-    /// All roles that have members or ACLs, by name.
+    /// Returns all roles that have members or ACLs, sorted by name.
     pub(super) fn list_roles(&self) -> Result<Vec<Role>, Failure> {
         self.require_authorizer()?;
         let (image, mut roles) = (self.local_shards.image.load(), BTreeMap::<String, Role>::new());
@@ -117,15 +118,15 @@ impl Broker {
         Ok(named.collect())
     }
 
-    /// The names of the roles that a principal or one of its groups is a member of.
+    /// Returns the names of the roles that the principal, or one of its groups, is a member of.
     pub fn roles_of(&self, principal: &Principal) -> Vec<String> {
         let image = self.local_shards.image.load();
         let roles = principal.subject(&image, "").role_principals();
         roles.into_iter().filter_map(|role| role.strip_prefix(ROLE_PREFIX)).map(str::to_owned).collect()
     }
 
-    /// Makes changes at the controller, and waits until the other brokers go by them.
-    pub(super) async fn secure_everywhere(&self, changes: Vec<SecurityChange>) -> Result<(), Failure> {
+    /// Applies security changes on the controller, and waits until they have reached the other brokers.
+    pub(super) async fn alter_security_and_propagate(&self, changes: Vec<SecurityChange>) -> Result<(), Failure> {
         let unavailable = |error| Failure::Unavailable(format!("the change may not have been made: {error}"));
         let cluster = self.local_shards.cluster().map_err(unavailable)?;
         match cluster.ask(Command::AlterSecurity(changes)).await.map_err(unavailable)? {

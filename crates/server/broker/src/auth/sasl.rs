@@ -1,4 +1,4 @@
-//! How the client of a connection logs in (SASL, KIP-43, KIP-152), and for how long that holds (KIP-368).
+//! SASL authentication of a connection (KIP-43, KIP-152), and the lifetime of its login (KIP-368).
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 
 use crate::{Broker, Listener, Principal, Tokens, request::listener::Sasl};
 
-/// Whoever guesses passwords waits so long after each.
+/// The delay after each failed authentication, which slows down password guessing.
 pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
-/// Why a token of an identity provider is refused. The text is for the client.
+/// The reason why an identity provider's token is rejected. The message is sent to the client.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
     /// The listener has no keys to verify tokens with.
@@ -27,22 +27,22 @@ pub(crate) enum TokenError {
     LevelTooLow(#[from] LevelTooLow),
 }
 
-/// The state of a connection's client.
+/// The authentication state of a connection.
 pub(crate) struct Login(Mutex<State>);
 
 struct State {
-    /// Whether the listener has SASL.
-    is_asked: bool,
-    /// Who it is. None before it has logged in.
+    /// Whether the listener requires SASL authentication.
+    has_sasl: bool,
+    /// The client's principal. None until the client has authenticated.
     principal: Option<Principal>,
-    /// When it has to log in again.
-    until: Option<Duration>,
+    /// The monotonic time at which the client must re-authenticate. None for never.
+    expires_at: Option<Duration>,
     exchange: Exchange,
     /// The mechanism of the last exchange, and the user that the client named in it.
     attempt: (&'static str, Option<String>),
-    /// The client library's name and version, as it says.
+    /// The name and version of the client library, as reported in ApiVersions.
     software: (String, String),
-    /// Its next frames are tokens without headers (SaslHandshake v0).
+    /// Whether the client's next frames are bare SASL tokens without request headers (SaslHandshake v0).
     is_raw: bool,
 }
 
@@ -50,54 +50,54 @@ enum Exchange {
     None,
     Chosen(Sasl),
     Scram {
-        /// Who it is if the proof is right; None if there is no such user.
-        known: Option<Known>,
+        /// The user that is authenticated if the client's proof is valid. None if there is no such user.
+        authenticated: Option<AuthenticatedUser>,
         pending: Box<scram::AwaitingClientFinal>,
     },
-    /// The client was told that its token is not believed. It has to answer before the login fails (RFC 7628).
+    /// The broker has reported that the client's token is invalid. The client must respond once more before the login fails (RFC 7628).
     BadToken(TokenError),
-    /// It gets no further try on this connection.
+    /// Authentication failed. The client can't retry on this connection.
     Failed,
 }
 
-/// Who has logged in.
-struct Known {
+/// The result of a successful SASL exchange.
+struct AuthenticatedUser {
     principal: Principal,
-    /// Until when, by the wall clock in milliseconds, if the mechanism says so.
-    until_ms: Option<i64>,
+    /// When the credential expires, in wall-clock milliseconds. None if the mechanism sets no expiry.
+    expires_ms: Option<i64>,
 }
 
-impl Known {
-    fn for_good(user: &str) -> Self {
-        Self { principal: Principal::user(user), until_ms: None }
+impl AuthenticatedUser {
+    fn without_expiry(user: &str) -> Self {
+        Self { principal: Principal::user(user), expires_ms: None }
     }
 }
 
-/// Why a client is not taken for who it says it is. Its text may be told to the client.
+/// The reason why a SASL request is rejected. The message may be sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// This is not the time for it.
-    State(&'static str),
-    /// It can't prove it.
+pub(crate) enum SaslError {
+    /// The request is not expected in the connection's current state.
+    IllegalState(&'static str),
+    /// The client failed to prove its identity.
     Failed(String),
 }
 
-/// What goes back for a token.
-pub(crate) struct Step {
+/// The broker's response to one SASL token.
+pub(crate) struct SaslStep {
     pub(crate) token: Vec<u8>,
-    /// How long the login holds, in milliseconds; 0 for as long as the connection, or if it is not complete.
+    /// The login's lifetime in milliseconds. 0 if the login lasts as long as the connection, or if the exchange is not complete.
     pub(crate) lifetime_ms: i64,
 }
 
 impl Login {
-    /// Of a client that connects.
-    pub(crate) fn new(is_asked: bool) -> Self {
-        let principal = (!is_asked).then(Principal::anonymous);
+    /// Creates the state of a new connection. Without SASL, the client starts as the anonymous principal.
+    pub(crate) fn new(has_sasl: bool) -> Self {
+        let principal = (!has_sasl).then(Principal::anonymous);
         let exchange = Exchange::None;
         Self(Mutex::new(State {
-            is_asked,
+            has_sasl,
             principal,
-            until: None,
+            expires_at: None,
             exchange,
             attempt: Default::default(),
             software: Default::default(),
@@ -105,25 +105,25 @@ impl Login {
         }))
     }
 
-    /// Of a client that is known.
-    pub(crate) fn of(principal: Principal) -> Self {
+    /// Creates the state of a client that was already authenticated elsewhere.
+    pub(crate) fn authenticated(principal: Principal) -> Self {
         let login = Self::new(false);
         login.0.lock().principal = Some(principal);
         login
     }
 
-    /// The client's certificate says who it is. Where clients log in, that does not count.
-    pub(crate) fn identify(&self, principal: Principal) {
+    /// Sets the principal from the client's certificate. Has no effect on a SASL listener.
+    pub(crate) fn accept_certificate(&self, principal: Principal) {
         let mut state = self.0.lock();
-        if !state.is_asked {
+        if !state.has_sasl {
             state.principal = Some(principal);
         }
     }
 
-    /// The client's certificate has a name for which there is no rule.
-    pub(crate) fn refuse(&self) {
+    /// Marks the client as unauthenticated, because no mapping rule matches its certificate. Has no effect on a SASL listener.
+    pub(crate) fn reject_certificate(&self) {
         let mut state = self.0.lock();
-        if !state.is_asked {
+        if !state.has_sasl {
             state.principal = None;
         }
     }
@@ -137,14 +137,14 @@ impl Login {
         self.0.lock().software = (name.to_owned(), version.to_owned());
     }
 
-    /// Who the client is; None if it has to log in first.
+    /// Returns the client's principal, or None if the client has not authenticated or its login has expired.
     pub(crate) fn principal(&self, now: Duration) -> Option<Principal> {
         let state = self.0.lock();
-        state.principal.clone().filter(|_| state.until.is_none_or(|until| now < until))
+        state.principal.clone().filter(|_| state.expires_at.is_none_or(|until| now < until))
     }
 
-    /// Whether the client never said who it is.
-    pub(crate) fn is_unknown(&self) -> bool {
+    /// Whether the client has never authenticated. False for a client whose login has only expired.
+    pub(crate) fn is_unauthenticated(&self) -> bool {
         self.0.lock().principal.is_none()
     }
 
@@ -153,12 +153,13 @@ impl Login {
         self.0.lock().is_raw
     }
 
-    /// The client chooses a mechanism. The error is whether this is the time for it.
-    pub(crate) fn choose(&self, wanted: &str, enabled: &[Sasl], is_raw: bool) -> Result<bool, Refused> {
+    /// Selects the mechanism that a SaslHandshake request names. Returns false if that mechanism is not enabled, and an error if no
+    /// handshake is expected now.
+    pub(crate) fn select_mechanism(&self, wanted: &str, enabled: &[Sasl], is_raw: bool) -> Result<bool, SaslError> {
         let mut state = self.0.lock();
-        let is_time = state.is_asked && matches!(state.exchange, Exchange::None);
+        let is_time = state.has_sasl && matches!(state.exchange, Exchange::None);
         if !is_time {
-            return Err(Refused::State("SaslHandshake is not expected now"));
+            return Err(SaslError::IllegalState("SaslHandshake is not expected now"));
         }
         let Some(chosen) = Sasl::named(wanted).filter(|sasl| enabled.contains(sasl)) else {
             state.exchange = Exchange::Failed;
@@ -169,128 +170,128 @@ impl Login {
         Ok(true)
     }
 
-    /// Takes a token. The end of an exchange gets an audit line.
+    /// Processes one SASL token from the client. The outcome of a finished exchange is written to the audit log.
     pub(crate) fn step(
         &self,
         broker: &Broker,
         listener: &Listener,
         address: SocketAddr,
         token: &[u8],
-    ) -> Result<Step, Refused> {
+    ) -> Result<SaslStep, SaslError> {
         let mut state = self.0.lock();
-        let advanced = state.advance(broker, listener, token).and_then(|(token, known)| {
-            match (&state.principal, known) {
-                (Some(before), Some(known)) if *before != known.principal => {
-                    Err(Refused::Failed("re-authentication can't change the connection's user".to_owned()))
+        let advanced = state.advance(broker, listener, token).and_then(|(token, authenticated)| {
+            match (&state.principal, authenticated) {
+                (Some(previous), Some(authenticated)) if *previous != authenticated.principal => {
+                    Err(SaslError::Failed("re-authentication can't change the connection's user".to_owned()))
                 }
-                (_, known) => Ok((token, known)),
+                (_, authenticated) => Ok((token, authenticated)),
             }
         });
         match advanced {
-            Ok((token, None)) => Ok(Step { token, lifetime_ms: 0 }),
-            Ok((token, Some(known))) => {
-                let principal = known.principal;
+            Ok((token, None)) => Ok(SaslStep { token, lifetime_ms: 0 }),
+            Ok((token, Some(authenticated))) => {
+                let principal = authenticated.principal;
                 broker.log_login(&principal, address, state.attempt.0);
                 let valid_for =
-                    lifetime(listener.login_valid_for, known.until_ms, broker.env.clock.wall_ms());
-                state.until = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
+                    lifetime(listener.login_valid_for, authenticated.expires_ms, broker.env.clock.wall_ms());
+                state.expires_at = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
                 (state.principal, state.is_raw) = (Some(principal), false);
                 let lifetime_ms = valid_for.map_or(0, |valid_for| valid_for.as_millis() as i64);
-                Ok(Step { token, lifetime_ms })
+                Ok(SaslStep { token, lifetime_ms })
             }
-            Err(refused) => {
-                if let Refused::Failed(why) = &refused {
-                    broker.log_failed_login(state.attempt.1.as_deref(), address, why);
+            Err(error) => {
+                if let SaslError::Failed(reason) = &error {
+                    broker.log_failed_login(state.attempt.1.as_deref(), address, reason);
                 }
                 state.exchange = Exchange::Failed;
-                Err(refused)
+                Err(error)
             }
         }
     }
 }
 
 impl State {
-    /// The answer, and the user if the login is complete.
+    /// Advances the exchange by one token. Returns the response token, and the user if the exchange is complete.
     fn advance(
         &mut self,
         broker: &Broker,
         listener: &Listener,
         token: &[u8],
-    ) -> Result<(Vec<u8>, Option<Known>), Refused> {
+    ) -> Result<(Vec<u8>, Option<AuthenticatedUser>), SaslError> {
         let invalid = |mechanism: &str| {
-            Refused::Failed(format!(
+            SaslError::Failed(format!(
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
             ))
         };
         let image = broker.local_shards.image.load();
         match std::mem::replace(&mut self.exchange, Exchange::None) {
-            Exchange::None | Exchange::Failed => Err(Refused::State("SaslAuthenticate is not expected now")),
+            Exchange::None | Exchange::Failed => Err(SaslError::IllegalState("SaslAuthenticate is not expected now")),
             Exchange::Chosen(Sasl::Plain) => {
-                let login = plain::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
+                let login = plain::read(token).map_err(|error| SaslError::Failed(error.to_string()))?;
                 self.attempt.1 = Some(login.user.to_owned());
-                let is_right = match &listener.plain_users {
+                let is_valid = match &listener.plain_users {
                     Some(users) => users.accepts(login.user, login.password),
                     None => broker.verify_password(login.user, login.password, &Mechanism::ALL).is_some(),
                 };
-                match is_right {
-                    true => Ok((Vec::new(), Some(Known::for_good(login.user)))),
+                match is_valid {
+                    true => Ok((Vec::new(), Some(AuthenticatedUser::without_expiry(login.user)))),
                     false => {
-                        Err(Refused::Failed("Authentication failed: Invalid username or password".to_owned()))
+                        Err(SaslError::Failed("Authentication failed: Invalid username or password".to_owned()))
                     }
                 }
             }
             Exchange::Chosen(Sasl::Scram(mechanism)) => {
                 let first =
-                    scram::ClientFirst::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
+                    scram::ClientFirst::read(token).map_err(|error| SaslError::Failed(error.to_string()))?;
                 let (user, secret) = (first.user.clone(), image.secret().unwrap_or_default());
                 self.attempt.1 = Some(user.clone());
                 let token = image.token(&user).filter(|token| token.expires_ms > broker.env.clock.wall_ms());
-                let (known, credential) = match (first.is_token, token, image.credential(&user, mechanism)) {
+                let (authenticated, credential) = match (first.is_token, token, image.credential(&user, mechanism)) {
                     (true, Some(token), _) => {
                         let principal = Principal::named(&token.owner).by_token(true);
                         let credential = busy(|| token.credential(mechanism, &secret));
-                        (Some(Known { principal, until_ms: Some(token.expires_ms) }), credential)
+                        (Some(AuthenticatedUser { principal, expires_ms: Some(token.expires_ms) }), credential)
                     }
-                    (false, _, Some(known)) => (Some(Known::for_good(&user)), known.as_ref().clone()),
-                    // Whether there is such a user is not told.
+                    (false, _, Some(stored)) => (Some(AuthenticatedUser::without_expiry(&user)), stored.as_ref().clone()),
+                    // A decoy credential hides from the client that the user does not exist.
                     _ => (None, Credential::decoy(mechanism, &secret, &user)),
                 };
                 let (pending, token) = first.challenge(mechanism, credential, broker.env.entropy.bytes16());
-                self.exchange = Exchange::Scram { known, pending: Box::new(pending) };
+                self.exchange = Exchange::Scram { authenticated, pending: Box::new(pending) };
                 Ok((token, None))
             }
             Exchange::Chosen(Sasl::Token) => {
                 let token =
-                    klamm_bearer::extract_token(token).map_err(|why| Refused::Failed(why.to_string()))?;
+                    klamm_bearer::extract_token(token).map_err(|error| SaslError::Failed(error.to_string()))?;
                 match broker.check_token(listener.tokens.as_deref(), token) {
                     Ok((principal, expires_ms)) => {
-                        Ok((Vec::new(), Some(Known { principal, until_ms: Some(expires_ms) })))
+                        Ok((Vec::new(), Some(AuthenticatedUser { principal, expires_ms: Some(expires_ms) })))
                     }
-                    Err(why) => {
-                        self.exchange = Exchange::BadToken(why);
+                    Err(error) => {
+                        self.exchange = Exchange::BadToken(error);
                         Ok((br#"{"status":"invalid_token"}"#.to_vec(), None))
                     }
                 }
             }
-            Exchange::BadToken(why) => {
-                Err(Refused::Failed(format!("{}: {why}", r#"{"status":"invalid_token"}"#)))
+            Exchange::BadToken(error) => {
+                Err(SaslError::Failed(format!("{}: {error}", r#"{"status":"invalid_token"}"#)))
             }
-            Exchange::Scram { known, pending } => {
+            Exchange::Scram { authenticated, pending } => {
                 let token = pending.finish(token).map_err(|_| invalid("SCRAM"))?;
-                known.map(|known| (token, Some(known))).ok_or_else(|| invalid("SCRAM"))
+                authenticated.map(|authenticated| (token, Some(authenticated))).ok_or_else(|| invalid("SCRAM"))
             }
         }
     }
 }
 
-/// How long a login holds, on any interface: until its credential expires, and for `limit` at most.
+/// Returns the lifetime of a login on any interface: the time until its credential expires, capped at `limit`. None means unlimited.
 pub(crate) fn lifetime(limit: Option<Duration>, expires_ms: Option<i64>, now_ms: i64) -> Option<Duration> {
-    let left_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(now_ms).max(0).unsigned_abs());
-    limit.into_iter().chain(left_ms.map(Duration::from_millis)).min()
+    let remaining_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(now_ms).max(0).unsigned_abs());
+    limit.into_iter().chain(remaining_ms.map(Duration::from_millis)).min()
 }
 
 impl Broker {
-    /// The principal of a token, and when the token expires.
+    /// Verifies a bearer token. Returns its principal and its expiry time.
     pub(crate) fn check_token(
         &self,
         tokens: Option<&dyn Tokens>,
@@ -300,7 +301,8 @@ impl Broker {
         Ok((self.principal_of(&bearer)?, bearer.expires_ms))
     }
 
-    /// A broker of an earlier release would drop the groups of a forwarded request, and their denials with them.
+    /// Returns the principal of a verified token. A token with groups requires the format level of roles: a broker of an earlier release
+    /// would drop the groups from a forwarded request, and so ignore their deny ACLs.
     pub(crate) fn principal_of(&self, bearer: &Bearer) -> Result<Principal, LevelTooLow> {
         if !bearer.groups.is_empty() {
             let level = self.local_shards.image.load().format_level();
@@ -309,7 +311,7 @@ impl Broker {
         Ok(Principal::user(&bearer.user).in_groups(bearer.groups.iter().map(String::as_str)))
     }
 
-    /// The user's credential for one of the mechanisms, if this is its password. Takes about a millisecond.
+    /// Returns the user's credential for the first of `mechanisms` that has one, if the password matches it. Takes about a millisecond.
     pub(crate) fn verify_password(
         &self,
         user: &str,
@@ -317,9 +319,9 @@ impl Broker {
         mechanisms: &[Mechanism],
     ) -> Option<(Mechanism, Arc<Credential>)> {
         let image = self.local_shards.image.load();
-        let known = |mechanism| Some((mechanism, image.credential(user, mechanism)?));
-        let Some((mechanism, credential)) = mechanisms.iter().copied().find_map(known) else {
-            // Whoever measures the time does not learn which users there are.
+        let lookup = |mechanism| Some((mechanism, image.credential(user, mechanism)?));
+        let Some((mechanism, credential)) = mechanisms.iter().copied().find_map(lookup) else {
+            // Check a decoy credential, so that the response time does not reveal which users exist.
             let mechanism = *mechanisms.first()?;
             let decoy = Credential::decoy(mechanism, &image.secret().unwrap_or_default(), user);
             busy(|| std::hint::black_box(decoy.accepts(mechanism, password)));

@@ -1,7 +1,7 @@
 //! Console sessions: signed claims that any broker of the cluster accepts (`docs/adr/0055`).
 //!
-//! Contract: a session ends when it expires, when its password or provider changes, and at its logout. Below format level 3 a logout can't reach
-//! the other brokers, so sessions are signed with a key that only this process has.
+//! Contract: a session ends when it expires, when its password or provider changes, or when the user logs out. Below format level 3, a
+//! logout can't reach the other brokers, so sessions are signed with a key that only this process has.
 
 use std::{
     net::SocketAddr,
@@ -23,7 +23,7 @@ use klamm_security::{
 };
 use parking_lot::Mutex;
 
-use super::authentication::Verified;
+use super::authentication::VerifiedCredential;
 use crate::{Broker, Identity, Principal, Sasl, cluster::calls::EndSession, observability::audit};
 
 const VERSION: u8 = 1;
@@ -38,16 +38,16 @@ const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 )]
 pub struct LogoutError;
 
-/// This process's own signing key, and the sessions that it has ended.
+/// This process's own signing key, and the sessions that were logged out on this broker.
 #[derive(Default)]
 pub(crate) struct LocalSessions {
     key: OnceLock<[u8; 32]>,
     ended: Mutex<EndedSessions>,
 }
 
-/// How the user of a session logged in. Cookies store the numbers.
+/// How the user of a session logged in. The numeric values are stored in cookies.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Method {
+enum LoginMethod {
     ScramSha256 = 1,
     ScramSha512 = 2,
     PlainUser = 3,
@@ -55,7 +55,7 @@ enum Method {
     SingleSignOn = 5,
 }
 
-impl Method {
+impl LoginMethod {
     const ALL: [Self; 5] =
         [Self::ScramSha256, Self::ScramSha512, Self::PlainUser, Self::Token, Self::SingleSignOn];
 }
@@ -64,7 +64,7 @@ impl Method {
 struct Claims {
     id: SessionId,
     expires_ms: i64,
-    method: Method,
+    method: LoginMethod,
     principal: Principal,
 }
 
@@ -87,7 +87,7 @@ impl Claims {
         }
         let id = SessionId { issued_ms: input.i64()?, nonce: input.u64()? };
         let (expires_ms, method) = (input.i64()?, input.u8()?);
-        let method = Method::ALL.into_iter().find(|known| *known as u8 == method);
+        let method = LoginMethod::ALL.into_iter().find(|known| *known as u8 == method);
         let method = method.ok_or(Corrupt::Malformed("a session's login method"))?;
         Ok(Self { id, expires_ms, method, principal: Principal::from_text(&input.text()?) })
     }
@@ -98,19 +98,19 @@ fn shares_sessions(image: &Cluster) -> bool {
 }
 
 impl Broker {
-    /// A new session of a login, as text for a cookie. None for a caller that showed no credentials.
+    /// Creates a signed session for a login, encoded as a cookie value. Returns None if the caller presented no credentials.
     pub fn issue_session(&self, identity: &Identity) -> Option<String> {
         let method = match identity.verified {
-            Verified::Nothing => return None,
-            Verified::Password(Mechanism::Sha256, _) => Method::ScramSha256,
-            Verified::Password(Mechanism::Sha512, _) => Method::ScramSha512,
-            Verified::PlainUser => Method::PlainUser,
-            Verified::Token { .. } => Method::Token,
-            Verified::SingleSignOn { .. } => Method::SingleSignOn,
+            VerifiedCredential::Anonymous => return None,
+            VerifiedCredential::Password(Mechanism::Sha256, _) => LoginMethod::ScramSha256,
+            VerifiedCredential::Password(Mechanism::Sha512, _) => LoginMethod::ScramSha512,
+            VerifiedCredential::PlainUser => LoginMethod::PlainUser,
+            VerifiedCredential::Token { .. } => LoginMethod::Token,
+            VerifiedCredential::SingleSignOn { .. } => LoginMethod::SingleSignOn,
         };
         let (clock, principal) = (&self.env.clock, identity.principal.clone());
-        let left = identity.expires_at.map(|at| at.saturating_sub(clock.monotonic()));
-        let lifetime_ms = left.and_then(|left| i64::try_from(left.as_millis()).ok()).unwrap_or(i64::MAX);
+        let remaining = identity.expires_at.map(|at| at.saturating_sub(clock.monotonic()));
+        let lifetime_ms = remaining.and_then(|remaining| i64::try_from(remaining.as_millis()).ok()).unwrap_or(i64::MAX);
         let id = SessionId { issued_ms: clock.wall_ms(), nonce: self.env.entropy.u64() };
         let binding = self.binding(&identity.verified, &principal);
         let expires_ms = id.issued_ms + lifetime_ms.min(LIFETIME_MS_MAX);
@@ -119,22 +119,22 @@ impl Broker {
         Some(BASE64_URL_SAFE_NO_PAD.encode([signature, claims].concat()))
     }
 
-    /// The login of a session, if the session is valid. Rights are decided by `address`, the request's own.
+    /// Returns the identity of a session, if the session is valid. Authorization uses `address`, the address of the current request.
     pub fn resume_session(&self, session: &str, address: SocketAddr) -> Option<Identity> {
         let (claims, verified) = self.verify_session(session)?;
         let clock = &self.env.clock;
-        let left_ms = u64::try_from(claims.expires_ms - clock.wall_ms()).ok().filter(|left| *left > 0)?;
+        let remaining_ms = u64::try_from(claims.expires_ms - clock.wall_ms()).ok().filter(|remaining| *remaining > 0)?;
         let is_ended = self.sessions.ended.lock().contains(claims.principal.as_str(), claims.id);
         let mut identity =
-            self.begin_login(claims.principal, address, verified).ok().filter(|_| !is_ended)?;
-        identity.expires_at = Some(clock.monotonic() + Duration::from_millis(left_ms));
+            self.create_identity(claims.principal, address, verified).ok().filter(|_| !is_ended)?;
+        identity.expires_at = Some(clock.monotonic() + Duration::from_millis(remaining_ms));
         Some(identity)
     }
 
-    /// Ends a session on all brokers. A session that is not valid needs no logout.
+    /// Ends a session on all brokers. Does nothing if the session is invalid.
     ///
     /// # Errors
-    /// If only this broker has ended it.
+    /// If the session was ended only on this broker.
     #[klamm_env::boxed]
     pub async fn end_session(&self, session: &str, address: SocketAddr) -> Result<(), LogoutError> {
         let Some((Claims { id, principal, .. }, _)) = self.verify_session(session) else { return Ok(()) };
@@ -156,35 +156,36 @@ impl Broker {
         let change =
             SecurityChange::EndSession { user: principal.as_str().to_owned(), id, expired_before_ms };
         let shared = async {
-            while self.share_logout(&change).await.is_none() {
+            while self.propagate_logout(&change).await.is_none() {
                 tokio::time::sleep(BACKOFF.initial()).await;
             }
         };
         tokio::time::timeout(LOGOUT_TIMEOUT, shared).await.map_err(|_| LogoutError)
     }
 
-    async fn share_logout(&self, change: &SecurityChange) -> Option<()> {
+    async fn propagate_logout(&self, change: &SecurityChange) -> Option<()> {
         if self.local_shards.cluster().is_ok() {
-            return self.secure_everywhere(vec![change.clone()]).await.ok();
+            return self.alter_security_and_propagate(vec![change.clone()]).await.ok();
         }
-        let (image, others) = (self.local_shards.image.load(), self.local_shards.peers()?);
-        others.call(EndSession, &image, image.controller()?, change, LOGOUT_TIMEOUT).await.ok()
+        let (image, peers) = (self.local_shards.image.load(), self.local_shards.peers()?);
+        peers.call(EndSession, &image, image.controller()?, change, LOGOUT_TIMEOUT).await.ok()
     }
 
     /// Serves [`EndSession`].
-    pub(crate) async fn answer_end_session(&self, change: SecurityChange) -> Result<(), Refusal> {
+    pub(crate) async fn handle_end_session(&self, change: SecurityChange) -> Result<(), Refusal> {
         if !matches!(change, SecurityChange::EndSession { .. }) {
             return Err(Failure::Invalid("the call names no session".to_owned()).into());
         }
-        Ok(self.secure_everywhere(vec![change]).await?)
+        Ok(self.alter_security_and_propagate(vec![change]).await?)
     }
 
-    /// The claims of a session with a valid signature, unless it has expired or the cluster has ended it.
-    fn verify_session(&self, session: &str) -> Option<(Claims, Verified)> {
+    /// Verifies a session's signature and returns its claims. Returns None if the session is invalid, has expired, or was ended
+    /// cluster-wide.
+    fn verify_session(&self, session: &str) -> Option<(Claims, VerifiedCredential)> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(session).ok()?;
         let (signature, signed) = bytes.split_at_checked(SIGNATURE_BYTES)?;
         let (claims, image) = (Claims::decode(signed).ok()?, self.local_shards.image.load());
-        let verified = self.current_proof(&claims, &image)?;
+        let verified = self.current_credential(&claims, &image)?;
         let binding = self.binding(&verified, &claims.principal);
         let is_valid = claims.expires_ms > self.env.clock.wall_ms()
             && session::verify(&self.session_key(&image), &binding, signed, signature)
@@ -192,39 +193,39 @@ impl Broker {
         is_valid.then_some((claims, verified))
     }
 
-    /// The current credential behind a session's login. None if its user is gone, or its mechanism is disabled.
-    fn current_proof(&self, claims: &Claims, image: &Cluster) -> Option<Verified> {
+    /// Looks up the current credential for a session's user. Returns None if the user was deleted or the mechanism is disabled.
+    fn current_credential(&self, claims: &Claims, image: &Cluster) -> Option<VerifiedCredential> {
         let (logins, user, expires_ms) = (&self.config.logins, claims.principal.name(), claims.expires_ms);
         let is_enabled = |sasl| logins.mechanisms.contains(&sasl);
         let password = |mechanism| {
             let credential = image.credential(user, mechanism)?;
             (is_enabled(Sasl::Plain) || is_enabled(Sasl::Scram(mechanism)))
-                .then(|| Verified::Password(mechanism, Arc::clone(credential)))
+                .then(|| VerifiedCredential::Password(mechanism, Arc::clone(credential)))
         };
         match claims.method {
-            Method::ScramSha256 => password(Mechanism::Sha256),
-            Method::ScramSha512 => password(Mechanism::Sha512),
-            Method::PlainUser => (is_enabled(Sasl::Plain) && logins.plain_users.digest_of(user).is_some())
-                .then_some(Verified::PlainUser),
-            Method::Token => {
-                (is_enabled(Sasl::Token) && logins.tokens.is_some()).then_some(Verified::Token { expires_ms })
+            LoginMethod::ScramSha256 => password(Mechanism::Sha256),
+            LoginMethod::ScramSha512 => password(Mechanism::Sha512),
+            LoginMethod::PlainUser => (is_enabled(Sasl::Plain) && logins.plain_users.digest_of(user).is_some())
+                .then_some(VerifiedCredential::PlainUser),
+            LoginMethod::Token => {
+                (is_enabled(Sasl::Token) && logins.tokens.is_some()).then_some(VerifiedCredential::Token { expires_ms })
             }
-            Method::SingleSignOn => {
-                (!logins.single_sign_on.is_empty()).then_some(Verified::SingleSignOn { expires_ms })
+            LoginMethod::SingleSignOn => {
+                (!logins.single_sign_on.is_empty()).then_some(VerifiedCredential::SingleSignOn { expires_ms })
             }
         }
     }
 
-    /// Ties a signature to the user's current password, or to the current OpenID provider.
-    fn binding(&self, verified: &Verified, principal: &Principal) -> Vec<u8> {
+    /// Returns the extra signed bytes that tie a session to the user's current password, or to the current OpenID provider.
+    fn binding(&self, verified: &VerifiedCredential, principal: &Principal) -> Vec<u8> {
         let logins = &self.config.logins;
         match verified {
-            Verified::Password(_, credential) => [&credential.salt[..], &credential.stored_key[..]].concat(),
-            Verified::PlainUser => {
+            VerifiedCredential::Password(_, credential) => [&credential.salt[..], &credential.stored_key[..]].concat(),
+            VerifiedCredential::PlainUser => {
                 logins.plain_users.digest_of(principal.name()).unwrap_or_default().to_vec()
             }
-            Verified::SingleSignOn { .. } => logins.single_sign_on.clone().into_bytes(),
-            Verified::Nothing | Verified::Token { .. } => Vec::new(),
+            VerifiedCredential::SingleSignOn { .. } => logins.single_sign_on.clone().into_bytes(),
+            VerifiedCredential::Anonymous | VerifiedCredential::Token { .. } => Vec::new(),
         }
     }
 

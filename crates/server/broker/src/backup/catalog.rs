@@ -9,8 +9,8 @@ use crate::{Broker, LogConfig, Operation, Resource};
 
 pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
     let image = broker.local_shards.image.load();
-    let live = image.brokers().filter(|known| known.is_live());
-    let mut brokers: Vec<_> = live.map(|known| known.registration.id).collect();
+    let live = image.brokers().filter(|registered| registered.is_live());
+    let mut brokers: Vec<_> = live.map(|registered| registered.registration.id).collect();
     if brokers.is_empty() {
         brokers.push(broker.config.id);
     }
@@ -84,18 +84,18 @@ pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Resu
         catalog.omitted.push("delegation tokens".to_owned());
     }
     if request.with_security {
-        catalog.security = security(&image).iter().map(SecurityChange::to_bytes).collect();
+        catalog.security = security_changes(&image).iter().map(SecurityChange::to_bytes).collect();
         caller.audit("metadata and credentials exported", &catalog.cluster_id);
     }
     Ok(catalog)
 }
 
-/// As Metadata has it.
+/// Returns the cluster id in the format that Metadata responses use.
 pub(super) fn cluster_id(image: &Cluster) -> String {
     Uuid(image.id().unwrap_or_default()).to_string()
 }
 
-/// The configurations that decide which records are deleted.
+/// Returns the topic configurations that decide which records are deleted.
 pub(super) fn retention(log: &LogConfig) -> Configs {
     let policies = [log.cleanup_compact.then_some("compact"), log.cleanup_delete.then_some("delete")];
     let policies: Vec<_> = policies.into_iter().flatten().collect();
@@ -107,8 +107,8 @@ pub(super) fn retention(log: &LogConfig) -> Configs {
     ])
 }
 
-/// The changes that give another cluster the same users, ACLs, roles and quotas.
-fn security(image: &Cluster) -> Vec<SecurityChange> {
+/// Returns the changes that recreate this cluster's users, ACLs, roles and quotas in another cluster.
+fn security_changes(image: &Cluster) -> Vec<SecurityChange> {
     let mut changes: Vec<_> = image.acls().iter().cloned().map(SecurityChange::AddAcl).collect();
     changes.extend(image.roles().iter().map(SecurityChange::AddMember));
     for (user, mechanism, credential) in image.credentials() {

@@ -1,4 +1,4 @@
-//! Checks a part of a partition for `klamm cluster check`. No record leaves the broker.
+//! Verifies a range of a partition for `klamm cluster check`. No records leave the broker.
 
 use std::{ops::Range, time::Duration};
 
@@ -8,7 +8,7 @@ use klamm_shard::ReadError;
 use super::{Caller, not_leader};
 use crate::{Operation, Resource};
 
-/// A call begins no further step after this time, or after so many findings.
+/// A call starts no further step after this time, or after `FINDINGS_MAX` findings.
 const CALL_MAX: Duration = Duration::from_secs(1);
 const FINDINGS_MAX: usize = 100;
 
@@ -25,9 +25,9 @@ pub(super) async fn check(caller: &Caller, request: api::Check) -> Result<api::C
     while checked.next < end && checked.damaged.len() + checked.lost.len() < FINDINGS_MAX {
         let step = match located.shard.view.check(&view, checked.next).await {
             Ok(step) => step,
-            // The next call meets the error again, and reports it from this offset on.
+            // Return the progress so far. The next call starts at this offset, hits the error again, and reports it.
             Err(_) if checked.next > request.offset => break,
-            Err(ReadError::Storage(why)) => return Err(Failure::retriable(why)),
+            Err(ReadError::Storage(reason)) => return Err(Failure::retriable(reason)),
             Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader()),
         };
         checked.next = step.next;

@@ -1,6 +1,7 @@
-//! A broker's part in the cut of a backup: it holds back commits, and reports its groups and the ends of its partitions.
+//! A broker's part in taking a backup's consistent cut: it holds back transaction commits, and reports its groups and the end offsets of
+//! its partitions.
 //!
-//! Invariant: if [`hold`] and [`release`] name a shard with the same epoch, it decided no commit between them, and all
+//! Invariant: if [`hold`] and [`release`] report the same epoch for a shard, that shard decided no commit between the two calls, and all
 //! participants of its earlier commits had their markers before [`hold`] returned.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -17,8 +18,8 @@ use tokio::time::{sleep, timeout};
 use super::{Caller, share_groups};
 use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE};
 
-/// How often a hold looks whether the markers have arrived.
-const POLL: Duration = Duration::from_millis(2);
+/// How often a hold checks whether the transaction markers have been written.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(super) async fn hold(caller: &Caller, request: api::Hold) -> Result<api::Coordinators, Failure> {
     let broker = &caller.broker;
@@ -27,13 +28,13 @@ pub(super) async fn hold(caller: &Caller, request: api::Hold) -> Result<api::Coo
     }
     caller.audit("commits held", &format!("lease {:016x}", request.lease));
     let epochs = epochs(broker);
-    let why = match timeout(LEASE, drain(broker, &epochs)).await {
+    let reason = match timeout(LEASE, drain(broker, &epochs)).await {
         Ok(Ok(())) => return Ok(api::Coordinators { epochs }),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "a committed transaction can't write its markers; see `klamm txn list`".to_owned(),
     };
     broker.commit_gate.open(request.lease, broker.env.clock.monotonic());
-    Err(Failure::retriable(why))
+    Err(Failure::retriable(reason))
 }
 
 pub(super) async fn release(broker: &Broker, request: api::Release) -> Result<api::Coordinators, Failure> {
@@ -55,7 +56,7 @@ pub(super) async fn release(broker: &Broker, request: api::Release) -> Result<ap
     Ok(api::Coordinators { epochs })
 }
 
-/// The shards of groups that serve here.
+/// Returns the epoch of each group shard that this broker serves, by shard id.
 fn epochs(broker: &Broker) -> BTreeMap<u32, u32> {
     let mut epochs = BTreeMap::new();
     for (id, groups) in broker.local_shards.groups().iter() {
@@ -77,10 +78,10 @@ async fn drain(broker: &Broker, epochs: &BTreeMap<u32, u32>) -> Result<(), Shard
 }
 
 async fn drain_shard(groups: &GroupShard) -> Result<(), ShardError> {
-    // A request whose connection broke has returned its permit, and may have left its decision in the queue.
+    // A request whose connection broke has released its commit permit, but its command may still be in the shard's queue.
     groups.shard.settled().await?;
     while has_unfinished_commit(groups) {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -141,13 +142,13 @@ fn has_group_configs(broker: &Broker) -> bool {
     image.config_owners().any(|(owner, _)| matches!(owner, ConfigOwner::Group(_)))
 }
 
-/// Leaves out partitions whose shard can't prove that it is served here.
+/// Returns the end offsets of the partitions that this broker leads. Skips shards whose ownership can't be confirmed.
 pub(super) async fn ends(broker: &Broker) -> api::Ends {
     let (image, mut shards) = (broker.local_shards.image.load(), Vec::new());
-    for (id, known) in image.shards() {
-        shards.extend(broker.local_shards.shard(id).filter(|_| known.partitions > 0).map(|shard| (id, shard)));
+    for (id, metadata) in image.shards() {
+        shards.extend(broker.local_shards.shard(id).filter(|_| metadata.partitions > 0).map(|shard| (id, shard)));
     }
-    // The proof also makes durable what was acknowledged with acks=1.
+    // Confirming ownership also makes writes durable that were acknowledged with acks=1.
     let mut proofs = Vec::new();
     for (_, shard) in &shards {
         proofs.push(timeout(LEASE, shard.shard.proven()));
@@ -160,9 +161,9 @@ pub(super) async fn ends(broker: &Broker) -> api::Ends {
         }
     }
     for topic in image.topics() {
-        for (index, place) in (0..).zip(&topic.partitions) {
-            let Some(shard) = proven.get(&place.shard) else { continue };
-            // The view first: one that is taken while its shard loads is not complete.
+        for (index, location) in (0..).zip(&topic.partitions) {
+            let Some(shard) = proven.get(&location.shard) else { continue };
+            // Get the view before checking the shard's state: a view that is taken while the shard loads is incomplete.
             let Some(view) = shard.view.get(PartitionId { topic: topic.id, index }) else { continue };
             if matches!(shard.shard.state(), ShardState::Serving(_)) && view.phase() == MovePhase::Serving {
                 logs.push(log_end(&view));

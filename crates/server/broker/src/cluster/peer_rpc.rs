@@ -229,7 +229,7 @@ impl Broker {
                 serve(calls::GetRegistryRevision, input, |()| Box::pin(self.answer_registry_revision())).await
             }
             Kind::EndSession => {
-                serve(calls::EndSession, input, |change| Box::pin(self.answer_end_session(change))).await
+                serve(calls::EndSession, input, |change| Box::pin(self.handle_end_session(change))).await
             }
         }
     }

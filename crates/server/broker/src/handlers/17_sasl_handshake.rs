@@ -9,7 +9,7 @@ pub(crate) async fn handle<'a>(
     request: SaslHandshakeRequest<'a>,
 ) -> Result<SaslHandshakeResponse<'a>, Stop> {
     let enabled = &incoming.endpoint.listener.mechanisms;
-    let (error_code, told) = match incoming.login.choose(&request.mechanism, enabled, incoming.version == 0) {
+    let (error_code, told) = match incoming.login.select_mechanism(&request.mechanism, enabled, incoming.version == 0) {
         Ok(true) => (ErrorCode::NONE, &enabled[..]),
         Ok(false) => (ErrorCode::UNSUPPORTED_SASL_MECHANISM, &enabled[..]),
         Err(_) => (ErrorCode::ILLEGAL_SASL_STATE, &[][..]),

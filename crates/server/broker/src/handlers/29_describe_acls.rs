@@ -7,7 +7,7 @@ use klamm_protocol::{
 
 use crate::{
     auth::{
-        acls::{Refusal, Told, coded, disabled},
+        acls::{Refusal, AclFields, with_default_message, security_disabled},
         authorizer::{Operation, Resource},
     },
     request::context::{Incoming, Stop},
@@ -29,12 +29,12 @@ fn describe<'a>(
     request: &DescribeAclsRequest<'_>,
 ) -> Result<DescribeAclsResponse<'a>, Refusal> {
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
-        return Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        return Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
     if !incoming.broker.authorizer.has_acls() {
-        return Err(disabled());
+        return Err(security_disabled());
     }
-    let told = Told {
+    let told = AclFields {
         resource: request.resource_type_filter,
         name: request.resource_name_filter.as_deref(),
         pattern: request.pattern_type_filter,

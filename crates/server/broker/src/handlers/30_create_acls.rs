@@ -6,7 +6,7 @@ use klamm_security::Acl;
 
 use crate::{
     auth::{
-        acls::{Refusal, Told, coded, disabled},
+        acls::{Refusal, AclFields, with_default_message, security_disabled},
         authorizer::{Operation, Resource},
     },
     observability::audit,
@@ -18,14 +18,14 @@ pub(crate) async fn handle<'a>(
     request: CreateAclsRequest<'a>,
 ) -> Result<CreateAclsResponse<'a>, Stop> {
     let refused = match incoming.authorize(Operation::Alter, Resource::Cluster) {
-        false => Some(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
-        true => (!incoming.broker.authorizer.has_acls()).then(disabled),
+        false => Some(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+        true => (!incoming.broker.authorizer.has_acls()).then(security_disabled),
     };
     let rules: Vec<_> = request
         .creations
         .iter()
         .map(|new| {
-            let told = Told {
+            let told = AclFields {
                 resource: new.resource_type,
                 name: Some(&new.resource_name),
                 pattern: new.resource_pattern_type,

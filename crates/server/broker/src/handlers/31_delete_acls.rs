@@ -9,7 +9,7 @@ use klamm_security::Acl;
 
 use crate::{
     auth::{
-        acls::{Refusal, Told, coded, disabled},
+        acls::{Refusal, AclFields, with_default_message, security_disabled},
         authorizer::{Operation, Resource},
     },
     observability::audit,
@@ -39,12 +39,12 @@ pub(crate) async fn handle<'a>(
 /// Deletes the rules that a filter chooses, and gives them.
 async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Vec<Acl>, Refusal> {
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
-        return Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        return Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
     if !incoming.broker.authorizer.has_acls() {
-        return Err(disabled());
+        return Err(security_disabled());
     }
-    let told = Told {
+    let told = AclFields {
         resource: filter.resource_type_filter,
         name: filter.resource_name_filter.as_deref(),
         pattern: filter.pattern_type_filter,
@@ -57,7 +57,7 @@ async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Ve
     let image = incoming.broker.local_shards.image.load();
     let gone: Vec<Acl> = image.acls().iter().filter(|acl| filter.matches(acl)).cloned().collect();
     let changes = gone.iter().cloned().map(SecurityChange::RemoveAcl).collect();
-    incoming.broker.secure(changes).await.map_err(coded)?;
+    incoming.broker.secure(changes).await.map_err(with_default_message)?;
     gone.iter().for_each(|acl| audit::acl_changed(incoming, "removed", acl));
     Ok(gone)
 }

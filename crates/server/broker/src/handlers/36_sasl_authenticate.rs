@@ -3,7 +3,7 @@
 use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse};
 
 use crate::{
-    auth::sasl::{FAILURE_DELAY, Refused},
+    auth::sasl::{FAILURE_DELAY, SaslError},
     request::context::{Incoming, Stop},
 };
 
@@ -24,8 +24,8 @@ pub(crate) async fn handle<'a>(
                 ..Default::default()
             });
         }
-        Err(Refused::State(why)) => (ErrorCode::ILLEGAL_SASL_STATE, why.to_owned()),
-        Err(Refused::Failed(why)) => {
+        Err(SaslError::State(why)) => (ErrorCode::ILLEGAL_SASL_STATE, why.to_owned()),
+        Err(SaslError::Failed(why)) => {
             tokio::time::sleep(FAILURE_DELAY).await;
             (ErrorCode::SASL_AUTHENTICATION_FAILED, why)
         }

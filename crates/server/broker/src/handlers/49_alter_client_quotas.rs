@@ -13,7 +13,7 @@ use klamm_security::{Named, Quota, QuotaOwner, Rate};
 
 use crate::{
     auth::{
-        acls::{Refusal, coded},
+        acls::{Refusal, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
@@ -31,10 +31,10 @@ pub(crate) async fn handle<'a>(
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
         let changed = match changes(&entry) {
-            _ if !may => Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+            _ if !may => Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
             Ok(_) if request.validate_only => Ok(()),
             Ok(changes) => {
-                let done = incoming.broker.secure(changes).await.map_err(coded);
+                let done = incoming.broker.secure(changes).await.map_err(with_default_message);
                 done.inspect(|()| audit::quotas_changed(incoming, &entry))
             }
             Err(refusal) => Err(refusal),

@@ -13,7 +13,7 @@ use klamm_security::{Credential, Mechanism};
 
 use crate::{
     auth::{
-        acls::{Refusal, coded},
+        acls::{Refusal, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
@@ -34,7 +34,7 @@ pub(crate) async fn handle<'a>(
         let known = users.entry(user).or_insert_with(|| Ok(Vec::new()));
         let Ok(changes) = known else { continue };
         match change {
-            _ if !may => *known = Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+            _ if !may => *known = Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
             Err(refusal) => *known = Err(refusal),
             Ok(change) if changes.iter().any(|other| mechanism(other) == mechanism(&change)) => {
                 let why = "A user credential cannot be altered twice in the same request";
@@ -47,7 +47,7 @@ pub(crate) async fn handle<'a>(
     let failed = incoming.broker.secure(changes).await.err();
     let after = incoming.broker.local_shards.image.load();
     let result = |(user, changes): (&str, Result<_, Refusal>)| {
-        let refusal = changes.err().or_else(|| failed.map(coded));
+        let refusal = changes.err().or_else(|| failed.map(with_default_message));
         let has_password =
             Mechanism::ALL.into_iter().any(|mechanism| after.credential(user, mechanism).is_some());
         match refusal {

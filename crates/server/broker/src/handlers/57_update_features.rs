@@ -11,7 +11,7 @@ use klamm_protocol::{
 use super::api_versions::{FEATURES, Feature};
 use crate::{
     auth::{
-        acls::{Refusal, coded},
+        acls::{Refusal, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
@@ -36,7 +36,7 @@ pub(crate) async fn handle<'a>(
         ..Default::default()
     };
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
-        return Ok(told(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
+        return Ok(told(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
     }
     let updates = request.feature_updates;
     let mut refused = updates.iter().find_map(|update| check(incoming, update, &updates).err());
@@ -141,9 +141,9 @@ async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<
 
 async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
     let broker = &incoming.broker;
-    let cluster = broker.local_shards.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
+    let cluster = broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
     let reply = cluster.ask(Command::RaiseFormatLevel(level)).await;
-    match reply.map_err(|error| coded(errors::of_shard(&error)))? {
+    match reply.map_err(|error| with_default_message(errors::of_shard(&error)))? {
         Reply::FormatLevelRaised(Ok(())) => {
             audit::feature_changed(incoming, FormatLevel::FEATURE, level.0);
             broker.followers.have(cluster.durable()).await;
@@ -152,7 +152,7 @@ async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
         Reply::FormatLevelRaised(Err(error)) => {
             Err(invalid(FormatLevel::FEATURE, level.0, &error.to_string()))
         }
-        _ => Err(coded(ErrorCode::KAFKA_STORAGE_ERROR)),
+        _ => Err(with_default_message(ErrorCode::KAFKA_STORAGE_ERROR)),
     }
 }
 
@@ -163,10 +163,10 @@ async fn set(incoming: &Incoming, feature: Feature, level: i16) -> Result<(), Re
         false => ConfigChange::Set(level.to_string()),
     };
     let change = ConfigsChange::Incremental(vec![(feature.name.to_owned(), change)]);
-    let cluster = broker.local_shards.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
+    let cluster = broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
     let reply = cluster.ask(Command::Configure { owner: ConfigOwner::Features, change }).await;
-    let Reply::Configured(Ok(())) = reply.map_err(|error| coded(errors::of_shard(&error)))? else {
-        return Err(coded(ErrorCode::KAFKA_STORAGE_ERROR));
+    let Reply::Configured(Ok(())) = reply.map_err(|error| with_default_message(errors::of_shard(&error)))? else {
+        return Err(with_default_message(ErrorCode::KAFKA_STORAGE_ERROR));
     };
     audit::feature_changed(incoming, feature.name, level);
     broker.followers.have(cluster.durable()).await;

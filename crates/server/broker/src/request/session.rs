@@ -22,7 +22,7 @@ use crate::{
     Broker, Listener, PeerClient, Principal, Served,
     auth::{
         access_api,
-        sasl::{FAILURE_DELAY, Login, Refused, Step},
+        sasl::{FAILURE_DELAY, Login, SaslError, SaslStep},
     },
     backup,
     cluster::calls::Forwarded,
@@ -197,7 +197,7 @@ impl Session {
 
     /// The same of a client that another broker has made sure of.
     pub(crate) fn of(self, principal: Principal) -> Self {
-        Self { login: Arc::new(Login::of(principal)), is_passed_on: true, ..self }
+        Self { login: Arc::new(Login::authenticated(principal)), is_passed_on: true, ..self }
     }
 
     /// The client showed a certificate for this name. To be called before its first request.
@@ -209,7 +209,7 @@ impl Session {
             let why =
                 format!("no rule of ssl.principal.mapping.rules applies to '{subject}'; add one, or DEFAULT");
             self.broker.log_failed_login(Some(subject), self.peer, &why);
-            return self.login.refuse();
+            return self.login.reject_certificate();
         };
         if name.is_empty() && self.broker.empty_name_lines.allows(self.broker.env.clock.monotonic()) {
             tracing::warn!(
@@ -219,7 +219,7 @@ impl Session {
         }
         let principal = Principal::user(&name);
         self.broker.log_login(&principal, self.peer, "certificate");
-        self.login.identify(principal);
+        self.login.accept_certificate(principal);
     }
 
     /// How large a request may be. Nobody gets much memory before it is known who that is.
@@ -232,7 +232,7 @@ impl Session {
 
     /// Whether it is not known yet who the client is.
     pub fn is_before_login(&self) -> bool {
-        self.login.is_unknown()
+        self.login.is_unauthenticated()
     }
 
     /// Bytes that requests under way keep in memory beside their frames.
@@ -290,12 +290,12 @@ impl Session {
     /// Answers a token that came without a header.
     fn take_token(&self, token: &[u8]) -> Answer {
         match self.login.step(&self.broker, &self.endpoint.listener, self.peer, token) {
-            Ok(Step { token, .. }) => {
+            Ok(SaslStep { token, .. }) => {
                 let length = (token.len() as u32).to_be_bytes();
                 Answer::Frame(vec![Bytes::copy_from_slice(&length), token.into()])
             }
-            Err(Refused::State(why)) => self.refuse(why.to_owned()),
-            Err(Refused::Failed(why)) => Answer::Close(why),
+            Err(SaslError::IllegalState(why)) => self.refuse(why.to_owned()),
+            Err(SaslError::Failed(why)) => Answer::Close(why),
         }
     }
 

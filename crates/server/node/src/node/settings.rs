@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_broker::{AllowClients, Authorizer, BrokerConfig, ByAcls, LocalShards, Sasl};
+use klamm_broker::{AllowClients, Authorizer, BrokerConfig, AclAuthorizer, LocalShards, Sasl};
 use klamm_cluster::{Endpoint, version_with_levels};
 use klamm_env::{Listener, SteadyClock, host_name};
 use klamm_group::{Assignor, ConsumerConfig, GroupConfig, MigrationPolicy};
@@ -112,7 +112,7 @@ impl Starting<'_> {
         let named = config.super_users.split(';').map(|user| user.trim().to_owned());
         let first = config.sasl_first_user.split_once(':').map(|(user, _)| format!("User:{user}"));
         let super_users = named.chain(first).filter(|user| !user.is_empty()).collect();
-        Arc::new(ByAcls::new(parts.clone(), super_users, config.allow_everyone_if_no_acl_found))
+        Arc::new(AclAuthorizer::new(parts.clone(), super_users, config.allow_everyone_if_no_acl_found))
     }
 
     pub(super) fn broker(
