@@ -1,14 +1,14 @@
-//! Calls the controller, and retries while the controller changes.
+//! The client of the access API. It sends each request to the controller, and retries during a controller change.
 
 use klamm_client::{Client, JsonRequest};
 use serde::de::DeserializeOwned;
 
 use crate::{API, CLIENT_ID, Check, Decision, Failure, Members, Request, Role};
 
-/// Why a call failed.
+/// The error of a call to the access API.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The cluster refused it.
+    /// The cluster rejected the request.
     #[error(transparent)]
     Refused(#[from] Failure),
     /// The cluster did not respond.
@@ -19,27 +19,27 @@ pub enum Error {
     NotServed,
 }
 
-/// The roles of a cluster, and its access checks.
+/// A client that manages a cluster's roles and runs access checks.
 #[derive(Clone)]
 pub struct Access(Client);
 
 impl Access {
-    /// Calls the cluster of `client`, with that client's rights.
+    /// Creates an access client for the cluster of `client`, with that client's permissions.
     pub fn of(client: &Client) -> Self {
         Self(client.with_id(CLIENT_ID))
     }
 
-    /// All roles, by name.
+    /// Returns all roles, sorted by name.
     pub async fn roles(&self) -> Result<Vec<Role>, Error> {
         self.call(&Request::ListRoles).await
     }
 
-    /// Adds members to a role, and returns how many are new.
+    /// Adds members to a role, and returns the number that were not members already.
     pub async fn add_members(&self, role: &str, members: Vec<String>) -> Result<usize, Error> {
         self.call(&Request::AddMembers(Members { role: role.to_owned(), members })).await
     }
 
-    /// Removes members from a role, and returns how many it had.
+    /// Removes members from a role, and returns the number that were actually removed.
     pub async fn remove_members(&self, role: &str, members: Vec<String>) -> Result<usize, Error> {
         self.call(&Request::RemoveMembers(Members { role: role.to_owned(), members })).await
     }
@@ -49,7 +49,7 @@ impl Access {
         self.call(&Request::DeleteRole(role.to_owned())).await
     }
 
-    /// Asks whether a principal may do something.
+    /// Checks whether a principal may perform an operation on a resource.
     pub async fn check(&self, check: Check) -> Result<Decision, Error> {
         self.call(&Request::Check(check)).await
     }

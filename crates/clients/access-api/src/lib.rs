@@ -13,35 +13,35 @@ pub use client::{Access, Error};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The API's key, far from Kafka's (the bytes `KA`), and its only version.
+/// The API key and its only version. The key (the bytes `KA`) is far outside the range of Kafka's keys.
 pub const API: (i16, i16) = (0x4b41, 0);
-/// ApiVersions names the API only to clients with this id.
+/// The client id that callers must use: ApiVersions advertises this API only to such clients.
 pub const CLIENT_ID: &str = "klamm-access";
 
-/// A call. Roles are named without `Role:`, and members are principals.
+/// A request of the access API. Role names have no `Role:` prefix, and members are principals.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// Lists each [`Role`], by name.
+    /// Returns every [`Role`], sorted by name.
     ListRoles,
-    /// Adds members to a role, and returns how many are new.
+    /// Adds members to a role, and returns the number that were not members already.
     AddMembers(Members),
-    /// Removes members from a role, and returns how many it had.
+    /// Removes members from a role, and returns the number that were actually removed.
     RemoveMembers(Members),
     /// Deletes the members, the ACLs and the quotas of a role.
     DeleteRole(String),
-    /// Returns a [`Decision`].
+    /// Runs an access check, and returns a [`Decision`].
     Check(Check),
 }
 
 impl Request {
-    /// Whether the call changes the cluster.
+    /// Whether the request modifies the cluster's state.
     pub fn is_change(&self) -> bool {
         !matches!(self, Self::ListRoles | Self::Check(_))
     }
 }
 
-/// Some members of a role.
+/// The members to add to a role or to remove from it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Members {
     /// The role's name.
@@ -53,11 +53,11 @@ pub struct Members {
 /// A role. It exists while it has members or ACLs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct Role {
-    /// The name. ACLs call the role `Role:NAME`.
+    /// The role's name. ACLs refer to the role as `Role:NAME`.
     pub name: String,
     /// The members, such as `User:alice` and `Group:finance`.
     pub members: Vec<String>,
-    /// How many ACLs name the role.
+    /// The number of ACLs that refer to the role.
     pub acl_count: usize,
 }
 
@@ -66,10 +66,10 @@ pub struct Role {
 #[serde(deny_unknown_fields)]
 #[schema(as = AclCheck)]
 pub struct Check {
-    /// The principal that does it.
+    /// The principal that performs the operation.
     #[schema(example = "User:alice")]
     pub principal: String,
-    /// The groups that the principal's token names, without `Group:`.
+    /// The groups in the principal's token, without the `Group:` prefix.
     #[serde(default)]
     pub groups: Vec<String>,
     /// One operation, such as `read`; not `all`.
@@ -78,7 +78,7 @@ pub struct Check {
     /// One resource: `topic:NAME`, `group:NAME`, `transactionalid:NAME`, `delegationtoken:ID`, `user:PRINCIPAL` or `cluster`. It need not exist.
     #[schema(example = "topic:orders")]
     pub resource: String,
-    /// The IP address from which the principal connects; the caller's if it is not given.
+    /// The IP address from which the principal connects. Defaults to the caller's address.
     #[schema(example = "10.0.0.7")]
     pub host: Option<String>,
 }
@@ -88,30 +88,30 @@ pub struct Check {
 #[serde(rename_all = "snake_case")]
 #[schema(as = AclCheckReason)]
 pub enum Reason {
-    /// The cluster has no authorizer: clients may do everything but what only brokers do.
+    /// The cluster has no authorizer: clients may perform all operations except those reserved for brokers.
     NoAuthorizer,
-    /// The rules do not allow it, but the principal, or one of its groups or roles, is in `super.users`.
+    /// The rules do not allow the operation, but the principal, or one of its groups or roles, is in `super.users`.
     SuperUser,
-    /// A rule denies it.
+    /// A rule denies the operation.
     DenyRule,
     /// A rule allows the operation, or one that implies it.
     AllowRule,
-    /// No rule allows it. No rule can allow a change of the audit topic.
+    /// No rule allows the operation. No rule can allow a change of the audit topic.
     NoRule,
-    /// No rule names the resource, and `allow.everyone.if.no.acl.found` is set.
+    /// No rule matches the resource, and `allow.everyone.if.no.acl.found` is set.
     AllowEveryone,
     /// The rules changed during the check.
     Unknown,
 }
 
-/// The authorizer's verdict, with its grounds. `R` is the form of an ACL.
+/// The authorizer's decision, with the reason and the ACLs behind it. `R` is the representation of an ACL.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Decision<R = Rule> {
-    /// Whether the principal may do it.
+    /// Whether the principal may perform the operation.
     pub allowed: bool,
     /// The reason for the result.
     pub reason: Reason,
-    /// The address for which this holds.
+    /// The client address for which the check was evaluated.
     pub host: String,
     /// The roles of the principal and of its groups.
     pub roles: Vec<String>,
@@ -130,24 +130,24 @@ pub struct Rule {
     pub operation: String,
     /// The resource, such as `topic:sales-*`.
     pub resource: String,
-    /// The address, or `*`.
+    /// The client address that the ACL applies to, or `*` for any.
     pub host: String,
 }
 
-/// Why a broker refused a call.
+/// The reason why a broker rejected a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Failure {
-    /// The request is wrong, or the cluster's format level is too low.
+    /// The request is invalid, or the cluster's format level is too low.
     #[error("{0}")]
     Invalid(String),
-    /// The cluster does not authorize clients.
+    /// The cluster has no authorizer configured.
     #[error(
         "the cluster has no authorizer; first add your user to super.users (User:ANONYMOUS if you don't log in), \
          then restart the brokers with authorization=acls"
     )]
     NoAuthorizer,
-    /// The caller lacks a right.
+    /// The caller lacks a required permission.
     #[error("{0}")]
     Denied(String),
     /// The role does not exist.

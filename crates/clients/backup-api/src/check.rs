@@ -1,7 +1,7 @@
-//! The call that checks a partition, and the walk over all partitions that the command line and REST share.
+//! The request that verifies a partition's stored batches, and the paged scan of all partitions that the command line and REST share.
 //!
-//! Contract: a check is a series of short pages, and no broker keeps anything between them. So it outlasts restarts and changes of
-//! leaders. A partition that can't be checked is a finding, and is never skipped.
+//! Contract: a check is a series of short pages, and brokers hold no state between pages, so a check survives restarts and leader changes.
+//! A partition that can't be checked is reported as a finding, and is never skipped.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -14,16 +14,16 @@ use utoipa::ToSchema;
 
 use crate::{CLIENT_ID, CallError, Failure, call_broker};
 
-/// A page ends after this much work, or so many findings.
-const PAGE_WORK: Duration = Duration::from_secs(2);
-const PAGE_FINDINGS: usize = 1000;
+/// A page ends after this much time spent on checking, or after `PAGE_FINDINGS_MAX` findings.
+const PAGE_TIME_MAX: Duration = Duration::from_secs(2);
+const PAGE_FINDINGS_MAX: usize = 1000;
 /// A page retries failed calls for this long, which covers a change of leader.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(250));
-/// The timeout of a call.
-const CALL_MAX: Duration = Duration::from_secs(15);
+/// The timeout of one `Check` request.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Asks a partition's leader to check some batches in its store.
+/// Requests that a partition's leader verify a range of its stored batches.
 #[derive(Clone, PartialEq, Message)]
 pub struct Check {
     /// The topic's name.
@@ -32,108 +32,108 @@ pub struct Check {
     /// The partition's index.
     #[prost(int32, tag = "2")]
     pub partition: i32,
-    /// The first offset.
+    /// The first offset to check.
     #[prost(int64, tag = "3")]
     pub offset: i64,
-    /// No step begins at or after this offset.
+    /// The offset at which to stop. The broker checks in steps, and starts no step at or after this offset.
     #[prost(int64, tag = "4")]
     pub end: i64,
 }
 
 /// The reply to [`Check`].
 #[derive(Clone, PartialEq, Message)]
-pub struct Checked {
-    /// The offset for the next call.
+pub struct CheckReply {
+    /// The offset at which the next request continues.
     #[prost(int64, tag = "1")]
     pub next: i64,
-    /// The request's end, or the log's if that is lower.
+    /// The request's `end`, or the high watermark if that is lower.
     #[prost(int64, tag = "2")]
     pub end: i64,
-    /// The bytes that were read.
+    /// The number of bytes that were read.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
     /// Offsets whose segment is missing.
     #[prost(message, repeated, tag = "4")]
     pub lost: Vec<CheckedRange>,
-    /// Offsets that do not match their checksums.
+    /// Offsets whose batches do not match their checksums.
     #[prost(message, repeated, tag = "5")]
     pub damaged: Vec<CheckedRange>,
 }
 
-/// Offsets of a partition.
+/// An inclusive range of offsets in a partition.
 #[derive(Clone, PartialEq, Message)]
 pub struct CheckedRange {
-    /// The first.
+    /// The first offset.
     #[prost(int64, tag = "1")]
     pub first: i64,
-    /// The last.
+    /// The last offset, inclusive.
     #[prost(int64, tag = "2")]
     pub last: i64,
 }
 
-/// Records that consumers can't read.
+/// A range of records that consumers can't read.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct CheckFinding {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// The first offset.
+    /// The first affected offset.
     pub first_offset: i64,
-    /// The last offset; null for the rest of the partition.
+    /// The last affected offset; null if the rest of the partition is affected.
     pub last_offset: Option<i64>,
     /// `lost`, `damaged`, or `unchecked` if the leader or its store did not respond.
     pub kind: &'static str,
-    /// The cause.
+    /// A description of the cause.
     pub message: String,
 }
 
-/// A part of a check.
+/// One page of the results of a check.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct CheckPage {
-    /// The partitions that this page has finished.
+    /// The number of partitions whose check finished in this page.
     pub partitions: u64,
-    /// The bytes that it has read.
+    /// The number of bytes that were read for this page.
     pub bytes: u64,
-    /// Its findings.
+    /// The problems that were found in this page.
     pub findings: Vec<CheckFinding>,
-    /// Where the next page begins; null after the last.
+    /// The cursor of the next page; null on the last page.
     pub next: Option<String>,
 }
 
-/// Why a check can't go on.
+/// An error that aborts a check.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
-    /// The cluster did not respond, or lacks the topic.
+    /// The cluster did not respond, or the topic does not exist.
     #[error(transparent)]
     Client(#[from] klamm_client::Error),
-    /// The broker refuses, as it does if the caller lacks a right.
+    /// The broker rejected the request, for example because the caller lacks a permission.
     #[error("{0}")]
     Refused(String),
-    /// The broker lacks the API.
-    #[error("broker {0} is no Klamm, or an earlier release")]
+    /// The broker does not support the backup API.
+    #[error("broker {0} is not Klamm, or is an earlier release")]
     Unsupported(i32),
-    /// A response makes no sense.
+    /// The response of this broker can't be decoded.
     #[error("the response of broker {0} is malformed")]
     Malformed(i32),
-    /// The cursor is not that of a page.
+    /// The `after` cursor can't be parsed.
     #[error("`after` must be the value of `next` of an earlier page")]
     BadCursor,
 }
 
-/// Why a call failed that may succeed if it is retried.
+/// An error after which the request may succeed if it is retried.
 #[derive(Debug, thiserror::Error)]
 enum TransientError {
     #[error("the partition has no leader")]
     NoLeader,
     #[error(transparent)]
     Client(klamm_client::Error),
-    /// The field is the message in the broker's response.
+    /// The broker responded with a retriable failure, which has this message.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A [`Check`] as the cursor between two pages.
+/// The cursor between two pages: the next [`Check`] request, written as `topic:partition:offset:end`.
 struct Cursor(Check);
 
 impl fmt::Display for Cursor {
@@ -156,7 +156,7 @@ impl FromStr for Cursor {
     }
 }
 
-/// Checks the next part of a topic, or of all topics that the client may describe. `after` is [`CheckPage::next`].
+/// Checks the next page of a topic, or of all topics that the client may describe. `after` is the previous page's [`CheckPage::next`].
 ///
 /// # Errors
 /// See [`CheckError`].
@@ -173,18 +173,18 @@ pub async fn check_page(
         None => client.topics().await?,
     };
     let clock = &client.env().clock;
-    let (retry_until, mut work) = (clock.monotonic() + RETRY_TIMEOUT, Duration::ZERO);
-    // The topics are in the order of their names.
+    let (retry_until, mut work_time) = (clock.monotonic() + RETRY_TIMEOUT, Duration::ZERO);
+    // The topics are sorted by name, so those before the cursor's topic are already done.
     for topic in topics.iter().filter(|topic| !topic.internal) {
         if topic.name > request.topic {
             request = Check { topic: topic.name.clone(), partition: 0, offset: 0, end: i64::MAX };
         }
         while topic.name == request.topic && (request.partition as usize) < topic.partitions.len() {
-            if work >= PAGE_WORK || page.findings.len() >= PAGE_FINDINGS {
+            if work_time >= PAGE_TIME_MAX || page.findings.len() >= PAGE_FINDINGS_MAX {
                 return Ok(CheckPage { next: Some(Cursor(request).to_string()), ..page });
             }
-            let began = clock.monotonic();
-            let result = call(&client, &request).await?;
+            let started = clock.monotonic();
+            let result = call_leader(&client, &request).await?;
             if result.is_err() && clock.monotonic() < retry_until {
                 tokio::time::sleep(RETRY_BACKOFF.initial()).await;
                 if is_deleted(&client, &request.topic).await {
@@ -192,7 +192,7 @@ pub async fn check_page(
                 }
                 continue;
             }
-            work += clock.monotonic() - began;
+            work_time += clock.monotonic() - started;
             page.add(&mut request, result);
         }
     }
@@ -200,9 +200,9 @@ pub async fn check_page(
 }
 
 impl CheckPage {
-    /// Takes in the result of a call, and advances its request.
-    fn add(&mut self, request: &mut Check, result: Result<Checked, TransientError>) {
-        let mut found = |kind, first_offset, last_offset, message: &str| {
+    /// Adds the result of a request to the page, and advances `request` to the next offset or partition.
+    fn add(&mut self, request: &mut Check, result: Result<CheckReply, TransientError>) {
+        let mut add_finding = |kind, first_offset, last_offset, message: &str| {
             let (topic, partition) = (request.topic.clone(), request.partition);
             self.findings.push(CheckFinding {
                 topic,
@@ -214,42 +214,42 @@ impl CheckPage {
             });
         };
         match result {
-            Ok(checked) => {
-                for range in &checked.lost {
-                    found("lost", range.first, Some(range.last), "a segment is missing");
+            Ok(reply) => {
+                for range in &reply.lost {
+                    add_finding("lost", range.first, Some(range.last), "a segment is missing");
                 }
-                for range in &checked.damaged {
-                    found("damaged", range.first, Some(range.last), "no copy matches its checksum");
+                for range in &reply.damaged {
+                    add_finding("damaged", range.first, Some(range.last), "no copy matches its checksum");
                 }
-                self.bytes += checked.bytes;
-                if checked.next < checked.end {
-                    (request.offset, request.end) = (checked.next, checked.end);
+                self.bytes += reply.bytes;
+                if reply.next < reply.end {
+                    (request.offset, request.end) = (reply.next, reply.end);
                     return;
                 }
             }
-            Err(error) => found("unchecked", request.offset, None, &error.to_string()),
+            Err(error) => add_finding("unchecked", request.offset, None, &error.to_string()),
         }
         self.partitions += 1;
         (request.partition, request.offset, request.end) = (request.partition + 1, 0, i64::MAX);
     }
 }
 
-/// Refreshes a topic's leaders. True if the topic is gone.
+/// Refreshes a topic's metadata, including its leaders. Returns true if the topic no longer exists.
 async fn is_deleted(client: &Client, topic: &str) -> bool {
-    let Ok(known) = client.refresh(Some(&[topic.to_owned()]), false).await else { return false };
-    known.topics.get(topic).is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    let Ok(metadata) = client.refresh(Some(&[topic.to_owned()]), false).await else { return false };
+    metadata.topics.get(topic).is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-/// Calls the partition's leader once.
-async fn call(client: &Client, request: &Check) -> Result<Result<Checked, TransientError>, CheckError> {
-    let known = client.known();
+/// Sends `request` once to the partition's leader. The outer error is fatal, and the inner one is retriable.
+async fn call_leader(client: &Client, request: &Check) -> Result<Result<CheckReply, TransientError>, CheckError> {
+    let metadata = client.known();
     let partition =
-        known.topics.get(&request.topic).and_then(|topic| topic.partitions.get(request.partition as usize));
+        metadata.topics.get(&request.topic).and_then(|topic| topic.partitions.get(request.partition as usize));
     let Some(leader) = partition.map(|partition| partition.leader).filter(|leader| *leader >= 0) else {
         return Ok(Err(TransientError::NoLeader));
     };
-    match call_broker(client, leader, request, Bytes::new(), CALL_MAX).await {
-        Ok((checked, _)) => Ok(Ok(checked)),
+    match call_broker(client, leader, request, Bytes::new(), CALL_TIMEOUT).await {
+        Ok((reply, _)) => Ok(Ok(reply)),
         Err(CallError::Client(error)) => Ok(Err(TransientError::Client(error))),
         Err(CallError::Refused(Failure { message, is_retriable: true })) => {
             Ok(Err(TransientError::Refused(message)))

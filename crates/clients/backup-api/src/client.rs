@@ -1,4 +1,5 @@
-//! Makes one call of the API: encodes the request, sends it to a broker, and decodes the response. Callers choose the broker, and retry.
+//! Performs one call of the backup API: encodes the request, sends it to a broker, and decodes the response. The caller chooses the broker
+//! and handles retries.
 
 use std::time::Duration;
 
@@ -8,14 +9,14 @@ use prost::Message as _;
 
 use crate::{API_KEY, API_VERSION, Call, Envelope, Failure, REPLY};
 
-/// Why a call has no reply.
+/// The error of a call to the backup API.
 #[derive(Debug)]
 pub enum CallError {
     /// The broker did not respond.
     Client(klamm_client::Error),
-    /// The broker lacks the API.
+    /// The broker does not support the backup API.
     Unsupported,
-    /// The response is shorter than its envelope says.
+    /// The response is shorter than the length in its envelope.
     Truncated,
     /// The response's message can't be decoded.
     Malformed(prost::DecodeError),

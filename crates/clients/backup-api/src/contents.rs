@@ -1,47 +1,48 @@
-//! What a backup holds beside records and files. This is a persisted format: no tag is ever changed or used again.
+//! The metadata that a backup stores in addition to records and files. This is a persisted format: a protobuf tag is never changed or
+//! reused.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 
-/// A partition.
+/// Identifies a partition by topic id and index.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct PartitionKey {
-    /// Its topic's id, 16 bytes.
+    /// The topic's id, 16 bytes.
     #[prost(bytes = "vec", tag = "1")]
     pub topic_id: Vec<u8>,
-    /// Its index.
+    /// The partition's index.
     #[prost(int32, tag = "2")]
     pub index: i32,
 }
 
-/// A topic.
+/// A topic's metadata in a backup.
 #[derive(Clone, PartialEq, Message)]
 pub struct Topic {
-    /// Its name.
+    /// The topic's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its id, 16 bytes.
+    /// The topic's id, 16 bytes.
     #[prost(bytes = "vec", tag = "2")]
     pub id: Vec<u8>,
-    /// How many partitions it has.
+    /// The number of partitions.
     #[prost(int32, tag = "3")]
     pub partitions: i32,
-    /// The configurations that it sets itself.
+    /// The configuration overrides that are set on the topic itself.
     #[prost(btree_map = "string, string", tag = "4")]
     pub configs: BTreeMap<String, String>,
-    /// The configurations that decide which records are deleted, as they hold with the broker's defaults.
+    /// The effective values, including broker defaults, of the configurations that determine which records are deleted.
     #[prost(btree_map = "string, string", tag = "5")]
     pub retention: BTreeMap<String, String>,
 }
 
-/// A subscription to the metrics of clients (KIP-714).
+/// A client metrics subscription (KIP-714).
 #[derive(Clone, PartialEq, Message)]
 pub struct Subscription {
-    /// Its name.
+    /// The subscription's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its configurations.
+    /// The subscription's configurations.
     #[prost(btree_map = "string, string", tag = "2")]
     pub configs: BTreeMap<String, String>,
 }
@@ -52,7 +53,7 @@ pub struct GroupConfigs {
     /// The group's id.
     #[prost(string, tag = "1")]
     pub group: String,
-    /// The configurations that it sets itself.
+    /// The configuration overrides that are set on the group itself.
     #[prost(btree_map = "string, string", tag = "2")]
     pub configs: BTreeMap<String, String>,
 }
@@ -60,25 +61,25 @@ pub struct GroupConfigs {
 /// The cluster's metadata.
 #[derive(Clone, PartialEq, Message)]
 pub struct Catalog {
-    /// The cluster's id, as Metadata has it.
+    /// The cluster's id, as the Metadata API reports it.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
-    /// The topics, by name.
+    /// The topics, sorted by name.
     #[prost(message, repeated, tag = "2")]
     pub topics: Vec<Topic>,
-    /// The dynamic configurations of all brokers.
+    /// The cluster-wide dynamic broker configurations.
     #[prost(btree_map = "string, string", tag = "3")]
     pub broker_configs: BTreeMap<String, String>,
-    /// The subscriptions to the metrics of clients.
+    /// The client metrics subscriptions.
     #[prost(message, repeated, tag = "4")]
     pub subscriptions: Vec<Subscription>,
     /// SCRAM credentials, ACLs and quotas, each in the persisted form of shard 0.
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub security: Vec<Vec<u8>>,
-    /// No producer had an id from here on.
+    /// The lowest producer id that has not been allocated: all ids in use are below it.
     #[prost(int64, tag = "6")]
     pub next_producer_id: i64,
-    /// What else the cluster has, which no backup holds; for a person.
+    /// Human-readable descriptions of the cluster state that backups do not include.
     #[prost(string, repeated, tag = "7")]
     pub omitted: Vec<String>,
     /// The configurations of groups.
@@ -88,33 +89,33 @@ pub struct Catalog {
 
 /// A transaction that is open in a partition.
 #[derive(Clone, PartialEq, Message)]
-pub struct Open {
-    /// Its producer.
+pub struct OpenTransaction {
+    /// The id of the transaction's producer.
     #[prost(int64, tag = "1")]
     pub producer_id: i64,
     /// The producer's epoch.
     #[prost(int32, tag = "2")]
     pub producer_epoch: i32,
-    /// Its first record.
+    /// The offset of the transaction's first record.
     #[prost(int64, tag = "3")]
     pub first_offset: i64,
 }
 
 /// A transaction that was aborted in a partition.
 #[derive(Clone, PartialEq, Message)]
-pub struct Aborted {
-    /// Its producer.
+pub struct AbortedTransaction {
+    /// The id of the transaction's producer.
     #[prost(int64, tag = "1")]
     pub producer_id: i64,
-    /// Its first record.
+    /// The offset of the transaction's first record.
     #[prost(int64, tag = "2")]
     pub first_offset: i64,
-    /// Its marker.
+    /// The offset of the transaction's abort marker.
     #[prost(int64, tag = "3")]
     pub last_offset: i64,
 }
 
-/// Where a partition begins and ends at some moment.
+/// A partition's start and end offsets and its open transactions, at one point in time.
 #[derive(Clone, PartialEq, Message)]
 pub struct LogEnd {
     /// The partition.
@@ -131,7 +132,7 @@ pub struct LogEnd {
     pub end: i64,
     /// The transactions that are open at the high watermark.
     #[prost(message, repeated, tag = "5")]
-    pub open: Vec<Open>,
+    pub open: Vec<OpenTransaction>,
 }
 
 /// A committed offset.
@@ -146,26 +147,26 @@ pub struct GroupOffset {
     /// The partition's index.
     #[prost(int32, tag = "3")]
     pub partition: i32,
-    /// The offset.
+    /// The committed offset.
     #[prost(int64, tag = "4")]
     pub offset: i64,
-    /// The client's metadata.
+    /// The metadata string that the client committed with the offset.
     #[prost(string, tag = "5")]
     pub metadata: String,
 }
 
-/// Neighbouring offsets.
+/// A half-open range of consecutive offsets.
 #[derive(Clone, PartialEq, Message)]
 pub struct OffsetRange {
-    /// The first.
+    /// The first offset.
     #[prost(int64, tag = "1")]
     pub start: i64,
-    /// The one after the last.
+    /// The offset after the last one.
     #[prost(int64, tag = "2")]
     pub end: i64,
 }
 
-/// How far a share group has come in a partition.
+/// A share group's progress in a partition.
 #[derive(Clone, PartialEq, Message)]
 pub struct SharePartition {
     /// The partition's index.
@@ -174,7 +175,7 @@ pub struct SharePartition {
     /// The start offset: all records below it are done.
     #[prost(int64, tag = "2")]
     pub start: i64,
-    /// The records behind it that are done, ascending.
+    /// The ranges after the start offset whose records are done, in ascending order.
     #[prost(message, repeated, tag = "3")]
     pub done: Vec<OffsetRange>,
 }
@@ -185,7 +186,7 @@ pub struct ShareTopic {
     /// The topic's id, 16 bytes.
     #[prost(bytes = "vec", tag = "1")]
     pub topic_id: Vec<u8>,
-    /// How many partitions it had when the group first subscribed.
+    /// The number of partitions that the topic had when the group first subscribed to it.
     #[prost(int32, tag = "2")]
     pub first_count: i32,
     /// The partitions that have a start offset.
@@ -193,19 +194,19 @@ pub struct ShareTopic {
     pub partitions: Vec<SharePartition>,
 }
 
-/// A group. It has committed offsets, or is a share group.
+/// A group in a backup: either a group with committed offsets, or a share group.
 #[derive(Clone, PartialEq, Message)]
 pub struct Group {
-    /// Its id.
+    /// The group's id.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its committed offsets.
+    /// The group's committed offsets.
     #[prost(message, repeated, tag = "2")]
     pub offsets: Vec<GroupOffset>,
-    /// Its topics as a share group.
+    /// The progress in each topic, if this is a share group.
     #[prost(message, repeated, tag = "3")]
     pub share_topics: Vec<ShareTopic>,
-    /// Whether it uses the consumer protocol (KIP-848). Earlier releases restore it as a classic group.
+    /// Whether the group uses the consumer protocol (KIP-848). Earlier releases restore it as a classic group.
     #[prost(bool, tag = "4")]
     pub is_consumer: bool,
 }

@@ -1,16 +1,16 @@
-//! The calls of a backup. None of them changes what a cluster stores.
+//! The requests and replies used to create a backup. None of the requests changes what a cluster stores.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::contents::{Aborted, Group, LogEnd, PartitionKey};
+use crate::contents::{AbortedTransaction, Group, LogEnd, PartitionKey};
 
-/// Asks a broker what it knows of its cluster.
+/// Requests a broker's `Status`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Probe {}
 
-/// A cluster, as one broker knows it.
+/// One broker's view of the cluster, and the backup features that the broker supports.
 #[derive(Clone, PartialEq, Message)]
 pub struct Status {
     /// The live brokers.
@@ -19,22 +19,22 @@ pub struct Status {
     /// The shards that coordinate groups and transactions.
     #[prost(uint32, repeated, tag = "2")]
     pub group_shards: Vec<u32>,
-    /// How many groups this broker coordinates.
+    /// The number of groups that this broker coordinates.
     #[prost(uint64, tag = "3")]
     pub groups: u64,
-    /// The backup whose restore is unfinished; empty if there is none.
+    /// The id of the backup whose restore is unfinished; empty if there is none.
     #[prost(string, tag = "4")]
     pub restoring: String,
-    /// Whether this broker has a store for SQL's tables.
+    /// Whether this broker has a store for SQL tables.
     #[prost(bool, tag = "5")]
     pub has_table_store: bool,
-    /// Whether this broker restores share groups and the configurations of groups.
+    /// Whether this broker can restore share groups and group configurations.
     #[prost(bool, tag = "6")]
     pub knows_share_groups: bool,
-    /// Whether this broker exports and restores the schema registry.
+    /// Whether this broker can export and restore the schema registry.
     #[prost(bool, tag = "7")]
     pub knows_registry: bool,
-    /// Whether this broker keeps clients away from a single topic that is being restored.
+    /// Whether this broker can close a single topic to clients while that topic is being restored.
     #[prost(bool, tag = "8")]
     pub knows_closed_topics: bool,
     /// The cluster's id.
@@ -42,35 +42,36 @@ pub struct Status {
     pub cluster_id: String,
 }
 
-/// Asks the controller for the cluster's metadata.
+/// Requests the cluster's metadata from the controller.
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportCatalog {
-    /// Whether credentials, ACLs and quotas are wanted.
+    /// Whether to include credentials, ACLs and quotas.
     #[prost(bool, tag = "1")]
     pub with_security: bool,
-    /// Whether the caller keeps the schema registry. If not, a cluster that has used it refuses.
+    /// Whether the caller can back up the schema registry. If not, a cluster that has used the registry rejects the request.
     #[prost(bool, tag = "2")]
     pub knows_registry: bool,
 }
 
-/// Asks the controller for the schema registry, with all changes that were acknowledged.
+/// Requests the schema registry's contents from the controller, including all acknowledged changes. The registry is exported in numbered
+/// pieces.
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportRegistry {
-    /// The number of the first piece that is wanted, from 0.
+    /// The zero-based index of the first piece to return.
     #[prost(uint64, tag = "1")]
     pub first: u64,
 }
 
-/// What goes with the registry's pieces in the payload.
+/// The reply to `ExportRegistry`. The pieces themselves are in the payload.
 #[derive(Clone, PartialEq, Message)]
 pub struct RegistryPieces {
-    /// The registry's revision. Only pieces of one revision belong together.
+    /// The registry's revision. Pieces from different revisions must not be combined.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    /// How many schemas it has.
+    /// The number of schemas in the registry.
     #[prost(uint64, tag = "2")]
     pub schemas: u64,
-    /// How many pieces it has; 0 if it was never used.
+    /// The total number of pieces; 0 if the registry was never used.
     #[prost(uint64, tag = "3")]
     pub count: u64,
     /// The sizes of the pieces in the payload.
@@ -78,80 +79,80 @@ pub struct RegistryPieces {
     pub lengths: Vec<u64>,
 }
 
-/// Has a broker decide no commit until [`Release`], or until its lease ends. The reply comes when all participants have
-/// the markers of the commits that it decided before.
+/// Makes a broker defer new transaction commits until [`Release`], or until the lease expires. The broker replies once all participants
+/// have the markers of the commits that it decided earlier.
 #[derive(Clone, PartialEq, Message)]
-pub struct Hold {
-    /// A random number that names the lease.
+pub struct HoldCommits {
+    /// A random number that identifies the lease.
     #[prost(uint64, tag = "1")]
     pub lease: u64,
 }
 
-/// Ends a [`Hold`]. It fails if the lease had ended.
+/// Ends a [`HoldCommits`], so that transactions can commit again. It fails if the lease has already expired.
 #[derive(Clone, PartialEq, Message)]
 pub struct Release {
-    /// The lease.
+    /// The id of the lease to release.
     #[prost(uint64, tag = "1")]
     pub lease: u64,
 }
 
-/// The shards of groups and transactions that a broker serves.
+/// The shards for which a broker is the group and transaction coordinator.
 #[derive(Clone, PartialEq, Message)]
 pub struct Coordinators {
-    /// The epoch of each shard.
+    /// The epoch of each shard, by shard id.
     #[prost(btree_map = "uint32, uint32", tag = "1")]
     pub epochs: BTreeMap<u32, u32>,
 }
 
-/// Asks a broker for the groups that it coordinates.
+/// Requests the groups that a broker coordinates.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReadGroups {
-    /// Whether the caller keeps share groups and the configurations of groups. If not, a broker that has any refuses.
+    /// Whether the caller can back up share groups and group configurations. If not, a broker that has any rejects the request.
     #[prost(bool, tag = "1")]
     pub knows_share_groups: bool,
 }
 
-/// Groups with their offsets.
+/// The reply to `ReadGroups`: groups with their offsets.
 #[derive(Clone, PartialEq, Message)]
 pub struct Groups {
-    /// The groups.
+    /// The groups that the broker coordinates.
     #[prost(message, repeated, tag = "1")]
     pub groups: Vec<Group>,
 }
 
-/// Asks a broker where the partitions that it leads end, with all records that it has acknowledged.
+/// Requests the end offsets of the partitions that a broker leads. The offsets cover all records that the broker has acknowledged.
 #[derive(Clone, PartialEq, Message)]
-pub struct ReadEnds {}
+pub struct ReadLogEnds {}
 
-/// The partitions that a broker leads.
+/// The reply to `ReadLogEnds`.
 #[derive(Clone, PartialEq, Message)]
-pub struct Ends {
-    /// The partitions.
+pub struct LogEnds {
+    /// The offsets of each partition that the broker leads.
     #[prost(message, repeated, tag = "1")]
     pub logs: Vec<LogEnd>,
 }
 
-/// Reads batches as they are stored, also those without records.
+/// Reads a partition's batches as they are stored, including batches without records.
 #[derive(Clone, PartialEq, Message)]
 pub struct Read {
     /// The partition.
     #[prost(message, required, tag = "1")]
     pub partition: PartitionKey,
-    /// The first offset. Below the log start offset, the read begins there.
+    /// The first offset to read. If it is below the log start offset, the read starts at the log start offset.
     #[prost(int64, tag = "2")]
     pub offset: i64,
-    /// No batch from this offset on; -1 for the last stable offset.
+    /// The exclusive end offset: no batch that starts at or after it is returned. -1 means the last stable offset.
     #[prost(int64, tag = "3")]
     pub until: i64,
-    /// The most bytes. The first batch comes whole.
+    /// The maximum number of bytes to return. The first batch is returned complete even if it is larger.
     #[prost(uint64, tag = "4")]
     pub bytes_max: u64,
 }
 
-/// What goes with the batches in the payload.
+/// The reply to `Read`. The batches themselves are in the payload.
 #[derive(Clone, PartialEq, Message)]
 pub struct Batches {
-    /// Whether the broker knows no such topic.
+    /// True if the broker has no topic with the requested id.
     #[prost(bool, tag = "1")]
     pub is_deleted: bool,
     /// The log start offset.
@@ -160,21 +161,21 @@ pub struct Batches {
     /// The last stable offset before the read.
     #[prost(int64, tag = "3")]
     pub stable: i64,
-    /// The aborted transactions that overlap the batches. Below `stable`, they are all that there will be.
+    /// The aborted transactions that overlap the batches. Below `stable`, this list is final.
     #[prost(message, repeated, tag = "4")]
-    pub aborted: Vec<Aborted>,
+    pub aborted: Vec<AbortedTransaction>,
     /// The offset up to which the log was compacted.
     #[prost(int64, tag = "5")]
     pub compacted: i64,
     /// The leader epoch.
     #[prost(uint32, tag = "6")]
     pub leader_epoch: u32,
-    /// How long compaction keeps tombstones and markers, in milliseconds.
+    /// The time for which compaction retains tombstones and transaction markers, in milliseconds.
     #[prost(int64, tag = "7")]
     pub delete_retention_ms: i64,
 }
 
-/// Lists SQL's store.
+/// Lists the files below a folder of the SQL table store.
 #[derive(Clone, PartialEq, Message)]
 pub struct ListFiles {
     /// The folder, such as `_catalog`.
@@ -182,46 +183,46 @@ pub struct ListFiles {
     pub folder: String,
 }
 
-/// A file in SQL's store.
+/// A file in the SQL table store.
 #[derive(Clone, PartialEq, Message)]
 pub struct File {
-    /// Its path from the store's root.
+    /// The file's path, relative to the store's root.
     #[prost(string, tag = "1")]
     pub path: String,
-    /// Its size.
+    /// The file's size.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// When it was written, wall clock.
+    /// The wall-clock time at which the file was written.
     #[prost(int64, tag = "3")]
     pub modified_ms: i64,
 }
 
-/// The files below a folder.
+/// The reply to `ListFiles`: the files below a folder.
 #[derive(Clone, PartialEq, Message)]
 pub struct Files {
-    /// The files, by path.
+    /// The files, sorted by path.
     #[prost(message, repeated, tag = "1")]
     pub files: Vec<File>,
 }
 
-/// Reads a range of a file in SQL's store.
+/// Reads a byte range of a file in the SQL table store.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReadFile {
-    /// The file.
+    /// The file's path, relative to the store's root.
     #[prost(string, tag = "1")]
     pub path: String,
-    /// The first byte.
+    /// The position of the first byte to read.
     #[prost(uint64, tag = "2")]
     pub position: u64,
-    /// How many bytes; at least one.
+    /// The number of bytes to read; at least one.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
 }
 
-/// What goes with the bytes in the payload.
+/// The reply to `ReadFile`. The file's bytes are in the payload.
 #[derive(Clone, PartialEq, Message)]
 pub struct FileChunk {
-    /// Whether there is no such file.
+    /// True if the file does not exist.
     #[prost(bool, tag = "1")]
     pub is_missing: bool,
 }

@@ -1,19 +1,19 @@
-//! The calls of a restore. Each may be repeated. All after [`Begin`] or [`CreateClosedTopic`] need a cluster or a topic that is
-//! restoring the backup which they name.
+//! The requests and replies used to restore a backup. Every request may be repeated safely. The requests that follow [`Begin`] or
+//! [`CreateClosedTopic`] require a cluster or topic that is currently restoring the backup which they name.
 
 use prost::Message;
 
-use crate::contents::{Aborted, Catalog, Group, PartitionKey, Topic};
+use crate::contents::{AbortedTransaction, Catalog, Group, PartitionKey, Topic};
 
-/// What was done otherwise than the backup says.
+/// Warnings about where the restore deviates from the backup.
 #[derive(Clone, PartialEq, Message)]
 pub struct Notes {
-    /// One sentence each, for a person.
+    /// One human-readable sentence for each deviation.
     #[prost(string, repeated, tag = "1")]
     pub notes: Vec<String>,
 }
 
-/// Has the controller check that it can take a backup, and close the cluster to clients.
+/// Starts a restore: the controller checks that the cluster can accept the backup, and closes the cluster to clients.
 #[derive(Clone, PartialEq, Message)]
 pub struct Begin {
     /// The backup's id.
@@ -22,27 +22,27 @@ pub struct Begin {
     /// The backup's metadata.
     #[prost(message, required, tag = "2")]
     pub catalog: Catalog,
-    /// The names of its groups.
+    /// The names of the backup's groups.
     #[prost(string, repeated, tag = "3")]
     pub groups: Vec<String>,
-    /// The paths of the entries of its SQL catalog.
+    /// The paths of the entries in the backup's SQL catalog.
     #[prost(string, repeated, tag = "4")]
     pub sql_entries: Vec<String>,
-    /// Whether nothing is to be changed.
+    /// If true, the request is only validated, and nothing is changed.
     #[prost(bool, tag = "5")]
     pub validate_only: bool,
-    /// The size of its largest part, which one call carries.
+    /// The size of the backup's largest part, which must fit in one request.
     #[prost(uint64, tag = "6")]
     pub part_bytes_max: u64,
-    /// Whether any of its groups is a share group.
+    /// Whether the backup contains a share group.
     #[prost(bool, tag = "7")]
     pub has_share_groups: bool,
-    /// Whether it has a schema registry.
+    /// Whether the backup contains a schema registry.
     #[prost(bool, tag = "8")]
     pub has_registry: bool,
 }
 
-/// Has the schema registry take in the payload, which is one of its pieces. They come in the order of their export.
+/// Imports one piece of the schema registry, which is in the payload. Pieces must be sent in the order in which they were exported.
 #[derive(Clone, PartialEq, Message)]
 pub struct ImportRegistry {
     /// The backup's id.
@@ -50,7 +50,7 @@ pub struct ImportRegistry {
     pub backup: String,
 }
 
-/// Has the controller create a topic with its id.
+/// Requests that the controller create a topic with its original id.
 #[derive(Clone, PartialEq, Message)]
 pub struct CreateTopic {
     /// The backup's id.
@@ -59,32 +59,32 @@ pub struct CreateTopic {
     /// The topic.
     #[prost(message, required, tag = "2")]
     pub topic: Topic,
-    /// Where each of its partitions will end.
+    /// The end offset that each partition will have after the restore.
     #[prost(int64, repeated, tag = "3")]
     pub ends: Vec<i64>,
 }
 
-/// Appends the batches in the payload to a partition, at their offsets. It skips those that the partition has.
+/// Appends the batches in the payload to a partition, at their original offsets. Batches that the partition already has are skipped.
 #[derive(Clone, PartialEq, Message)]
-pub struct Import {
+pub struct ImportBatches {
     /// The backup's id.
     #[prost(string, tag = "1")]
     pub backup: String,
     /// The partition.
     #[prost(message, required, tag = "2")]
     pub partition: PartitionKey,
-    /// Where the partition begins, if this is its first import.
+    /// The partition's start offset, which is used only by its first import.
     #[prost(int64, tag = "3")]
     pub start: i64,
-    /// The end of the batches before these. If the partition has less, nothing is appended.
+    /// The end offset of the preceding batches. If the partition ends before this offset, nothing is appended.
     #[prost(int64, tag = "4")]
     pub after: i64,
-    /// Set if these are the last batches.
+    /// The partition's final state; set only with the last batches.
     #[prost(message, optional, tag = "5")]
     pub seal: Option<Seal>,
 }
 
-/// The state of a partition that has all its batches.
+/// The final state of a partition whose batches have all been imported.
 #[derive(Clone, PartialEq, Message)]
 pub struct Seal {
     /// The log start offset.
@@ -95,30 +95,30 @@ pub struct Seal {
     pub end: i64,
     /// The aborted transactions.
     #[prost(message, repeated, tag = "3")]
-    pub aborted: Vec<Aborted>,
-    /// Producers with lower ids may have written to it.
+    pub aborted: Vec<AbortedTransaction>,
+    /// An upper bound: only producers with lower ids may have written to the partition.
     #[prost(int64, tag = "4")]
     pub next_producer_id: i64,
 }
 
-/// How far the import of a partition is.
+/// The progress of a partition's import.
 #[derive(Clone, PartialEq, Message)]
 pub struct Position {
-    /// The end of the batches that it has.
+    /// The offset after the last imported batch.
     #[prost(int64, tag = "1")]
     pub next_offset: i64,
-    /// Whether it is complete.
+    /// Whether the import of the partition is complete.
     #[prost(bool, tag = "2")]
     pub is_sealed: bool,
 }
 
-/// Commits the offsets of those groups that the broker coordinates, or sets them if they are share groups.
+/// Restores the offsets of those listed groups that the broker coordinates: committed offsets, or start offsets for share groups.
 #[derive(Clone, PartialEq, Message)]
 pub struct CommitGroups {
     /// The backup's id.
     #[prost(string, tag = "1")]
     pub backup: String,
-    /// The groups.
+    /// The groups to restore.
     #[prost(message, repeated, tag = "2")]
     pub groups: Vec<Group>,
 }
@@ -126,55 +126,55 @@ pub struct CommitGroups {
 /// The groups whose offsets were committed.
 #[derive(Clone, PartialEq, Message)]
 pub struct Committed {
-    /// Their names.
+    /// The names of the groups.
     #[prost(string, repeated, tag = "1")]
     pub groups: Vec<String>,
 }
 
-/// Writes the payload as a chunk of a file in SQL's store. The file appears with its last chunk.
+/// Writes the payload as a chunk of a file in the SQL table store. The file becomes visible when its last chunk is written.
 #[derive(Clone, PartialEq, Message)]
 pub struct WriteFile {
     /// The backup's id.
     #[prost(string, tag = "1")]
     pub backup: String,
-    /// The file.
+    /// The file's path, relative to the store's root.
     #[prost(string, tag = "2")]
     pub path: String,
-    /// The chunk's number, from 0.
+    /// The chunk's zero-based index.
     #[prost(uint32, tag = "3")]
     pub chunk: u32,
-    /// How many chunks the file has.
+    /// The total number of chunks in the file.
     #[prost(uint32, tag = "4")]
     pub chunks: u32,
 }
 
-/// Has the controller restore credentials, ACLs and quotas, and open the cluster to clients.
+/// Finishes a restore: the controller restores credentials, ACLs and quotas, and opens the cluster to clients.
 #[derive(Clone, PartialEq, Message)]
-pub struct Finish {
+pub struct FinishRestore {
     /// The backup's id.
     #[prost(string, tag = "1")]
     pub backup: String,
-    /// As [`Catalog::security`].
+    /// The credentials, ACLs and quotas, in the form of [`Catalog::security`].
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub security: Vec<Vec<u8>>,
 }
 
-/// Has the controller of a running cluster create a topic that serves no clients until [`OpenTopics`]. [`Import`] fills it.
+/// Requests that the controller of a running cluster create a topic that is closed to clients until [`OpenTopics`]. [`ImportBatches`] fills it.
 #[derive(Clone, PartialEq, Message)]
 pub struct CreateClosedTopic {
-    /// Names the backup, its topic and the time limit. An [`Import`] has it in place of a backup's id.
+    /// Identifies the restore by its backup, source topic and time limit. An [`ImportBatches`] passes this value in place of a backup id.
     #[prost(string, tag = "1")]
     pub restore: String,
     /// The topic, with its new name. It gets a new id.
     #[prost(message, required, tag = "2")]
     pub topic: Topic,
-    /// Where each of its partitions will end.
+    /// The end offset that each partition will have after the restore.
     #[prost(int64, repeated, tag = "3")]
     pub ends: Vec<i64>,
-    /// The size of its largest part.
+    /// The size of the topic's largest part in the backup, which must fit in one request.
     #[prost(uint64, tag = "4")]
     pub part_bytes_max: u64,
-    /// Whether nothing is to be changed.
+    /// If true, the request is only validated, and nothing is changed.
     #[prost(bool, tag = "5")]
     pub validate_only: bool,
 }
@@ -185,15 +185,15 @@ pub struct ClosedTopic {
     /// The topic's id.
     #[prost(bytes = "vec", tag = "1")]
     pub id: Vec<u8>,
-    /// As [`Notes::notes`].
+    /// Deviations from the backup, as in [`Notes::notes`].
     #[prost(string, repeated, tag = "2")]
     pub notes: Vec<String>,
 }
 
-/// Has the controller open restored topics to clients, all at once.
+/// Requests that the controller open restored topics to clients, all at once.
 #[derive(Clone, PartialEq, Message)]
 pub struct OpenTopics {
-    /// Their ids.
+    /// The ids of the topics.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub ids: Vec<Vec<u8>>,
 }

@@ -1,10 +1,12 @@
-//! The broker's private API for what Kafka's protocol lacks for backup and restore (`docs/adr/0026`), and for checks of
-//! stored records. Only [`call_broker`] and [`check_page`] do I/O.
+//! The broker's private API for backup and restore (`docs/adr/0026`) and for checks of stored records. It covers the operations that
+//! Kafka's protocol lacks. Only [`call_broker`] and [`check_page`] do I/O.
 //!
-//! A request has Kafka's request header, version 1, with [`API_KEY`]; a response has the correlation id. An [`Envelope`] follows.
+//! A request starts with Kafka's request header, version 1, with [`API_KEY`]; a response starts with the correlation id. An [`Envelope`]
+//! follows.
 //!
-//! Contract: messages are protobuf, and only gain fields. `contents` is also a persisted format: archives hold it. For a
-//! field that must not be dropped, each side says that it knows it, and the other refuses it otherwise: see [`ReadGroups`] and [`Status`].
+//! Contract: messages are protobuf, and only ever gain fields. `contents` is also a persisted format, which archives contain. For a field
+//! that must not be dropped silently, each side declares its support with a flag, and the other side refuses to proceed without that flag:
+//! see [`ReadGroups`] and [`Status`].
 
 mod check;
 mod client;
@@ -15,40 +17,40 @@ mod import;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
 
-pub use check::{Check, CheckError, CheckFinding, CheckPage, Checked, CheckedRange, check_page};
+pub use check::{Check, CheckError, CheckFinding, CheckPage, CheckReply, CheckedRange, check_page};
 pub use client::{CallError, call_broker};
 pub use contents::{
-    Aborted, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, OffsetRange, Open, PartitionKey,
+    AbortedTransaction, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, OffsetRange, OpenTransaction, PartitionKey,
     SharePartition, ShareTopic, Subscription, Topic,
 };
 pub use export::{
-    Batches, Coordinators, Ends, ExportCatalog, ExportRegistry, File, FileChunk, Files, Groups, Hold,
-    ListFiles, Probe, Read, ReadEnds, ReadFile, ReadGroups, RegistryPieces, Release, Status,
+    Batches, Coordinators, LogEnds, ExportCatalog, ExportRegistry, File, FileChunk, Files, Groups, HoldCommits,
+    ListFiles, Probe, Read, ReadLogEnds, ReadFile, ReadGroups, RegistryPieces, Release, Status,
 };
 pub use import::{
-    Begin, ClosedTopic, CommitGroups, Committed, CreateClosedTopic, CreateTopic, Finish, Import,
+    Begin, ClosedTopic, CommitGroups, Committed, CreateClosedTopic, CreateTopic, FinishRestore, ImportBatches,
     ImportRegistry, Notes, OpenTopics, Position, Seal, WriteFile,
 };
 
-/// The API's key, far from Kafka's: the bytes `KL`.
+/// The API key. It is the bytes `KL`, far outside the range of Kafka's keys.
 pub const API_KEY: i16 = 0x4b4c;
-/// Its only version.
+/// The only version of the API.
 pub const API_VERSION: i16 = 0;
-/// ApiVersions names the API only to clients with this id.
+/// The client id that callers must use: ApiVersions advertises this API only to such clients.
 pub const CLIENT_ID: &str = "klamm-backup";
-/// The most bytes of batches or of a file that one call carries, unless a single batch is larger.
+/// The maximum size of the batches or file data in one call, unless a single batch is larger.
 pub const PAYLOAD_BYTES_MAX: usize = 8 << 20;
 
-/// The tag of a response with the call's reply.
+/// The envelope tag of a successful response, which contains the call's reply.
 pub const REPLY: u16 = 0;
-/// The tag of a response with a [`Failure`].
+/// The envelope tag of a response that contains a [`Failure`].
 pub const FAILURE: u16 = 1;
 
-/// A request, and its reply.
+/// A request message of the backup API, with its method number and reply type.
 pub trait Call: Message + Default {
-    /// The tag of its envelope.
+    /// The method number, which is the tag of the request's envelope.
     const METHOD: u16;
-    /// What it returns.
+    /// The message in a successful response.
     type Reply: Message + Default;
 }
 
@@ -64,30 +66,30 @@ macro_rules! calls {
 calls! {
     1: Probe -> Status;
     2: ExportCatalog -> Catalog;
-    3: Hold -> Coordinators;
+    3: HoldCommits -> Coordinators;
     4: Release -> Coordinators;
     5: ReadGroups -> Groups;
-    6: ReadEnds -> Ends;
+    6: ReadLogEnds -> LogEnds;
     7: Read -> Batches;
     8: ListFiles -> Files;
     9: ReadFile -> FileChunk;
     10: ExportRegistry -> RegistryPieces;
-    11: Check -> Checked;
+    11: Check -> CheckReply;
     32: Begin -> Notes;
     33: CreateTopic -> Notes;
-    34: Import -> Position;
+    34: ImportBatches -> Position;
     35: CommitGroups -> Committed;
     36: WriteFile -> Notes;
-    37: Finish -> Notes;
+    37: FinishRestore -> Notes;
     38: ImportRegistry -> Notes;
     39: CreateClosedTopic -> ClosedTopic;
     40: OpenTopics -> Notes;
 }
 
-/// Why a call failed.
+/// The error with which a broker responds to a failed call.
 #[derive(Clone, PartialEq, Message)]
 pub struct Failure {
-    /// What is wrong, for a person.
+    /// A human-readable description of the error.
     #[prost(string, tag = "1")]
     pub message: String,
     /// Whether the same call may succeed later, or at another broker.
@@ -96,19 +98,19 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// A failure that may pass.
-    pub fn retriable(why: impl std::fmt::Display) -> Self {
-        Self { message: why.to_string(), is_retriable: true }
+    /// Creates a transient failure, after which the caller may retry.
+    pub fn retriable(reason: impl std::fmt::Display) -> Self {
+        Self { message: reason.to_string(), is_retriable: true }
     }
 
-    /// A failure that stays.
-    pub fn fatal(why: impl std::fmt::Display) -> Self {
-        Self { message: why.to_string(), is_retriable: false }
+    /// Creates a permanent failure, which a retry would not fix.
+    pub fn fatal(reason: impl std::fmt::Display) -> Self {
+        Self { message: reason.to_string(), is_retriable: false }
     }
 }
 
-/// A tag of two bytes, a message with a length of four bytes, and a payload. The payload is outside of the message, so that
-/// neither side copies it.
+/// The body of a request or response: a two-byte tag, a message with a four-byte length prefix, and a payload. The payload is outside of
+/// the message, so that neither side copies it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
     /// A [`Call::METHOD`] in a request; [`REPLY`] or [`FAILURE`] in a response.
@@ -120,7 +122,7 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// The pieces that [`Self::decode`] reads, once they are joined.
+    /// Encodes an envelope as a list of buffers. [`Self::decode`] reads their concatenation.
     pub fn encode(tag: u16, message: &impl Message, payload: Vec<Bytes>) -> Vec<Bytes> {
         let message = message.encode_to_vec();
         let mut head = Vec::with_capacity(6);
@@ -130,7 +132,7 @@ impl Envelope {
         pieces.filter(|piece| !piece.is_empty()).collect()
     }
 
-    /// None if the bytes are cut short.
+    /// Decodes an envelope. Returns None if the bytes are truncated.
     pub fn decode(mut bytes: Bytes) -> Option<Self> {
         let tag = bytes.try_get_u16().ok()?;
         let length = bytes.try_get_u32().ok()? as usize;

@@ -1,4 +1,4 @@
-//! Calls of administration: topics and their configuration, groups and their offsets, users and what they may do.
+//! Administrative calls: topics and their configurations, groups and their offsets, users and their permissions.
 
 mod configs;
 mod features;

@@ -52,11 +52,11 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
     Ok(match tag {
         api::Probe::METHOD => encode_reply(&catalog::probe(&caller.broker)?),
         api::ExportCatalog::METHOD => encode_reply(&catalog::export(caller, decode_request(message)?).await?),
-        api::Hold::METHOD => encode_reply(&cut::hold(caller, decode_request(message)?).await?),
+        api::HoldCommits::METHOD => encode_reply(&cut::hold(caller, decode_request(message)?).await?),
         api::Release::METHOD => encode_reply(&cut::release(&caller.broker, decode_request(message)?).await?),
         api::ReadGroups::METHOD => encode_reply(&cut::groups(caller, decode_request(message)?)?),
-        api::ReadEnds::METHOD => encode_reply(&cut::ends(&caller.broker).await),
-        api::Read::METHOD => {
+        api::ReadLogEnds::METHOD => encode_reply(&cut::ends(&caller.broker).await),
+        api::ReadBatches::METHOD => {
             let (batches, pieces) = read::read(caller, decode_request(message)?).await?;
             Envelope::encode(api::REPLY, &batches, pieces)
         }
@@ -76,10 +76,10 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
         api::CreateTopic::METHOD => encode_reply(&restore::create_topic(caller, decode_request(message)?).await?),
         api::CreateClosedTopic::METHOD => encode_reply(&topics::create(caller, decode_request(message)?).await?),
         api::OpenTopics::METHOD => encode_reply(&topics::open(caller, decode_request(message)?).await?),
-        api::Import::METHOD => encode_reply(&import::batches(caller, decode_request(message)?, payload).await?),
+        api::ImportBatches::METHOD => encode_reply(&import::batches(caller, decode_request(message)?, payload).await?),
         api::CommitGroups::METHOD => encode_reply(&import::groups(caller, decode_request(message)?).await?),
         api::WriteFile::METHOD => encode_reply(&tables::write(caller, decode_request(message)?, payload).await?),
-        api::Finish::METHOD => encode_reply(&restore::finish(caller, decode_request(message)?).await?),
+        api::FinishRestore::METHOD => encode_reply(&restore::finish(caller, decode_request(message)?).await?),
         other => {
             return Err(Failure::fatal(format!("this broker does not know backup call {other}; upgrade it")));
         }

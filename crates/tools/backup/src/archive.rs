@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_backup_api::Aborted;
+use klamm_backup_api::AbortedTransaction;
 use klamm_env::{Entropy, Env};
 use klamm_store::{Blobs as _, Small, flatten};
 use klamm_store_object::ObjectBlobs;
@@ -264,7 +264,7 @@ impl Archive {
     }
 
     /// The body of a part, and its aborted transactions. `of` says whose data it has.
-    pub(crate) async fn part(&self, folder: &str, part: &Part, of: &str) -> Result<(Bytes, Vec<Aborted>)> {
+    pub(crate) async fn part(&self, folder: &str, part: &Part, of: &str) -> Result<(Bytes, Vec<AbortedTransaction>)> {
         let name = format!("{folder}/{}", part.name());
         let contents =
             self.get(&name, part.bytes.saturating_add(OVERHEAD_BYTES), &format!(" ({of})")).await?;

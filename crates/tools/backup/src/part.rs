@@ -9,7 +9,7 @@
 //! Invariant: the name has all that a later backup needs to use the part again, and never stands for other contents.
 
 use bytes::Bytes;
-use klamm_backup_api::Aborted;
+use klamm_backup_api::AbortedTransaction;
 use prost::Message;
 use twox_hash::XxHash3_64;
 
@@ -45,7 +45,7 @@ pub(crate) struct Part {
 struct Trailer {
     /// They are kept with their records, because the cluster forgets them once it has compacted the records.
     #[prost(message, repeated, tag = "1")]
-    aborted: Vec<Aborted>,
+    aborted: Vec<AbortedTransaction>,
 }
 
 /// The hash of checksums and identities.
@@ -63,7 +63,7 @@ impl Part {
     pub(crate) fn seal(
         mut self,
         body: Bytes,
-        aborted: Vec<Aborted>,
+        aborted: Vec<AbortedTransaction>,
         key: Option<&EncryptionKey>,
     ) -> (Self, Vec<Bytes>) {
         let mut trailer = Trailer { aborted }.encode_to_vec();
@@ -79,7 +79,7 @@ impl Part {
         &self,
         contents: &Bytes,
         key: Option<&EncryptionKey>,
-    ) -> Option<(Bytes, Vec<Aborted>)> {
+    ) -> Option<(Bytes, Vec<AbortedTransaction>)> {
         let (rest, length) = contents.split_last_chunk::<4>()?;
         let (body, trailer) = rest.split_at(rest.len().checked_sub(u32::from_be_bytes(*length) as usize)?);
         if contents.len() as u64 != self.bytes || blind(key, self.checksum_of(body, trailer)) != self.checksum
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn every_change_of_a_part_is_detected() {
-        let aborted = vec![Aborted { producer_id: 7, first_offset: 10, last_offset: 12 }];
+        let aborted = vec![AbortedTransaction { producer_id: 7, first_offset: 10, last_offset: 12 }];
         let (part, pieces) = Part { from: 10, end: 13, parent: 99, ..Part::default() }.seal(
             Bytes::from_static(b"batches"),
             aborted.clone(),

@@ -10,7 +10,7 @@ mod until;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use klamm_backup_api::{Begin, CommitGroups, CreateTopic, Finish, Group, ImportRegistry, Topic, WriteFile};
+use klamm_backup_api::{Begin, CommitGroups, CreateTopic, FinishRestore, Group, ImportRegistry, Topic, WriteFile};
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
@@ -103,7 +103,7 @@ pub async fn restore(
     begin.validate_only = false;
     progress.note(cluster.ask(&begin, Bytes::new()).await?.0.notes);
     Box::pin(Run { cluster: &cluster, archive, manifest: &manifest, progress }.import()).await?;
-    let finish = Finish { backup: manifest.id.clone(), security: manifest.catalog.security.clone() };
+    let finish = FinishRestore { backup: manifest.id.clone(), security: manifest.catalog.security.clone() };
     progress.note(cluster.ask(&finish, Bytes::new()).await?.0.notes);
     progress.note([manifest.omissions()]);
     Ok(summary)

@@ -14,57 +14,57 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 const BROKER_LOGGER: i8 = 8;
 
-/// What has a configuration.
+/// The resource that a configuration belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigOwner {
     /// A topic, by name.
     Topic(String),
-    /// All brokers.
+    /// The cluster-wide defaults of all brokers.
     Brokers,
-    /// A broker, by id. What it says is stronger than what is said of all.
+    /// A broker, by id. Its values override the cluster-wide defaults.
     Broker(i32),
-    /// How much a broker logs: levels by the name of what logs.
+    /// The log levels of a broker, by broker id. Each key is the name of a logger.
     Logs(i32),
-    /// A subscription to metrics that clients push (KIP-714), by name.
+    /// A client metrics subscription (KIP-714), by name.
     ClientMetrics(String),
 }
 
-/// A change of a configuration.
+/// A change to one configuration key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// A key gets a value.
+    /// Sets a key to a value.
     Set(String, String),
-    /// A key falls back to its default.
+    /// Removes a key's value, so that the key falls back to its default.
     Delete(String),
 }
 
-/// A key of a configuration.
+/// A configuration key with its current value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Its name.
+    /// The key's name.
     pub name: String,
-    /// Its value; `None` when it is not shown.
+    /// The key's value; `None` if the broker does not return one, as for a secret.
     pub value: Option<String>,
-    /// Whether somebody set it for this owner.
+    /// Whether the value is set on this resource itself, as opposed to being inherited or a default.
     pub own: bool,
 }
 
-/// What has a configuration, in the terms of Kafka's protocol.
+/// A configuration resource, as Kafka's protocol addresses it.
 struct Resource {
-    /// Kafka's number for its type.
+    /// Kafka's resource type code.
     kind: i8,
     name: String,
-    /// The source of the values that it has of its own.
+    /// The `config_source` code of the values that are set on this resource itself.
     own_source: i8,
-    /// The only broker that knows.
+    /// The broker that must be queried, if the configuration belongs to a single broker.
     broker: Option<i32>,
-    /// What it is called in errors.
-    what: String,
+    /// The resource's description in error messages.
+    description: String,
 }
 
 impl Resource {
     fn of(owner: &ConfigOwner) -> Self {
-        let (kind, name, own_source, broker, what) = match owner {
+        let (kind, name, own_source, broker, description) = match owner {
             ConfigOwner::Topic(name) => (2, name.clone(), 1, None, format!("topic {name}")),
             ConfigOwner::Brokers => (4, String::new(), 3, None, "all brokers".to_owned()),
             ConfigOwner::Broker(id) => (4, id.to_string(), 2, Some(*id), format!("broker {id}")),
@@ -73,18 +73,18 @@ impl Resource {
             }
             ConfigOwner::ClientMetrics(name) => (16, name.clone(), 7, None, format!("client metrics {name}")),
         };
-        Self { kind, name, own_source, broker, what }
+        Self { kind, name, own_source, broker, description }
     }
 
-    /// It is no [`ConfigOwner`], because programs match that exhaustively.
+    /// Returns the resource of a group. Groups are not a variant of [`ConfigOwner`], because users' programs match that enum exhaustively.
     fn group(name: &str) -> Self {
-        Self { kind: 32, name: name.to_owned(), own_source: 8, broker: None, what: format!("group {name}") }
+        Self { kind: 32, name: name.to_owned(), own_source: 8, broker: None, description: format!("group {name}") }
     }
 }
 
 impl Client {
-    /// A connection to a broker that somebody named: it may be none.
-    async fn registered(&self, id: i32) -> Result<Arc<Connection>> {
+    /// Connects to a broker whose id the user supplied. An unknown id fails with BROKER_ID_NOT_REGISTERED, which is not retriable.
+    async fn registered_broker_connection(&self, id: i32) -> Result<Arc<Connection>> {
         self.node(id).await.map_err(|error| match error {
             Error::Refused { what, code: ErrorCode::LEADER_NOT_AVAILABLE, message } => {
                 Error::Refused { what, code: ErrorCode::BROKER_ID_NOT_REGISTERED, message }
@@ -93,45 +93,45 @@ impl Client {
         })
     }
 
-    /// A configuration, defaults too, by name.
-    pub async fn configs(&self, of: &ConfigOwner) -> Result<Vec<ConfigEntry>> {
-        self.describe_resource(&Resource::of(of)).await
+    /// Returns a resource's configuration, including defaults, sorted by name.
+    pub async fn configs(&self, owner: &ConfigOwner) -> Result<Vec<ConfigEntry>> {
+        self.describe_resource(&Resource::of(owner)).await
     }
 
-    /// A group's configuration, defaults too, by name. The group need not exist.
+    /// Returns a group's configuration, including defaults, sorted by name. The group need not exist.
     pub async fn group_configs(&self, group: &str) -> Result<Vec<ConfigEntry>> {
         self.describe_resource(&Resource::group(group)).await
     }
 
     #[klamm_env::boxed]
-    async fn describe_resource(&self, of: &Resource) -> Result<Vec<ConfigEntry>> {
-        let resource = DescribeConfigsResource {
-            resource_type: of.kind,
-            resource_name: of.name.clone().into(),
+    async fn describe_resource(&self, resource: &Resource) -> Result<Vec<ConfigEntry>> {
+        let requested = DescribeConfigsResource {
+            resource_type: resource.kind,
+            resource_name: resource.name.clone().into(),
             configuration_keys: None,
         };
-        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-        let answer = match of.broker {
-            Some(id) => self.registered(id).await?.ask(&request, i16::MAX, self.timeout()).await?,
+        let request = DescribeConfigsRequest { resources: vec![requested], ..Default::default() };
+        let raw_response = match resource.broker {
+            Some(id) => self.registered_broker_connection(id).await?.ask(&request, i16::MAX, self.timeout()).await?,
             None => self.ask_any(&request).await?,
         };
-        let mut all = Vec::new();
-        for told in answer.get()?.results {
-            let what = || format!("asking for the configuration of {}", of.what);
-            Error::check(told.error_code, told.error_message.as_deref(), what)?;
-            all.extend(told.configs.into_iter().map(|config| ConfigEntry {
+        let mut entries = Vec::new();
+        for result in raw_response.get()?.results {
+            let what = || format!("describing the configuration of {}", resource.description);
+            Error::check(result.error_code, result.error_message.as_deref(), what)?;
+            entries.extend(result.configs.into_iter().map(|config| ConfigEntry {
                 name: config.name.into_owned(),
                 value: config.value.map(|value| value.into_owned()),
-                own: config.config_source == of.own_source,
+                own: config.config_source == resource.own_source,
             }));
         }
-        all.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(all)
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(entries)
     }
 
     /// Changes a configuration.
-    pub async fn alter_configs(&self, of: &ConfigOwner, changes: &[ConfigChange]) -> Result<()> {
-        self.alter_resource(&Resource::of(of), changes).await
+    pub async fn alter_configs(&self, owner: &ConfigOwner, changes: &[ConfigChange]) -> Result<()> {
+        self.alter_resource(&Resource::of(owner), changes).await
     }
 
     /// Changes a group's configuration, such as `share.auto.offset.reset`. The group need not exist.
@@ -140,7 +140,7 @@ impl Client {
     }
 
     #[klamm_env::boxed]
-    async fn alter_resource(&self, of: &Resource, changes: &[ConfigChange]) -> Result<()> {
+    async fn alter_resource(&self, resource: &Resource, changes: &[ConfigChange]) -> Result<()> {
         let change = |change: &ConfigChange| {
             let (name, config_operation, value) = match change {
                 ConfigChange::Set(name, value) => (name, SET, Some(value.clone().into())),
@@ -149,22 +149,21 @@ impl Client {
             AlterableConfig { name: name.clone().into(), config_operation, value }
         };
         let configs = changes.iter().map(change).collect();
-        let resource =
-            AlterConfigsResource { resource_type: of.kind, resource_name: of.name.clone().into(), configs };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let first = |told: &IncrementalAlterConfigsResponse<'_>| {
-            told.responses.first().map_or(ErrorCode::NONE, |owner| owner.error_code)
+        let altered = AlterConfigsResource { resource_type: resource.kind, resource_name: resource.name.clone().into(), configs };
+        let request = IncrementalAlterConfigsRequest { resources: vec![altered], validate_only: false };
+        let first_error = |response: &IncrementalAlterConfigsResponse<'_>| {
+            response.responses.first().map_or(ErrorCode::NONE, |owner| owner.error_code)
         };
-        let answer = match of.broker {
-            // Kept by that broker alone.
-            Some(id) if of.kind == BROKER_LOGGER => {
-                self.registered(id).await?.ask(&request, i16::MAX, self.timeout()).await?
+        let raw_response = match resource.broker {
+            // Log levels are local to each broker, so this request does not go to the controller.
+            Some(id) if resource.kind == BROKER_LOGGER => {
+                self.registered_broker_connection(id).await?.ask(&request, i16::MAX, self.timeout()).await?
             }
-            _ => self.ask_controller(&request, first).await?,
+            _ => self.ask_controller(&request, first_error).await?,
         };
-        for told in answer.get()?.responses {
-            let what = || format!("can't configure {}", of.what);
-            Error::check(told.error_code, told.error_message.as_deref(), what)?;
+        for result in raw_response.get()?.responses {
+            let what = || format!("can't configure {}", resource.description);
+            Error::check(result.error_code, result.error_message.as_deref(), what)?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The levels of a cluster's features (KIP-584), and the registrations that hold them back.
+//! Describes and upgrades a cluster's feature levels (KIP-584), and unregisters brokers that block an upgrade.
 
 use std::ops::RangeInclusive;
 
@@ -9,61 +9,61 @@ use klamm_protocol::{
 
 use crate::{Client, Error, Result, versions::API_VERSIONS};
 
-/// DescribeCluster's endpoint type of brokers.
-const BROKERS: i8 = 1;
-/// UpdateFeatures' upgrade type that lowers nothing.
-const UPGRADE: i8 = 1;
+/// The `endpoint_type` of DescribeCluster that selects brokers.
+const ENDPOINT_TYPE_BROKERS: i8 = 1;
+/// The `upgrade_type` of UpdateFeatures that allows no downgrade.
+const UPGRADE_TYPE_UPGRADE: i8 = 1;
 
-/// A feature, as the brokers of a cluster report it.
+/// The levels of a feature, as the brokers of a cluster report them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FeatureLevels {
-    /// The cluster's level, as the controller reports it; None if it reports none.
+    /// The cluster's finalized level, as the controller reports it; None if it reports none.
     pub finalized: Option<i16>,
     /// The levels that the controller supports; None if it does not know the feature.
     pub controller_supports: Option<RangeInclusive<i16>>,
-    /// All registered brokers, by id.
+    /// All registered brokers, sorted by id.
     pub brokers: Vec<BrokerFeature>,
 }
 
-/// What a broker supports of a feature.
+/// One broker's support for a feature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BrokerFeature {
-    /// Its id.
+    /// The broker's id.
     pub broker: i32,
-    /// Where clients reach it, `host:port`.
+    /// The broker's advertised address, as `host:port`.
     pub address: String,
-    /// Whether the controller has fenced it. A fenced broker is not asked.
+    /// Whether the controller has fenced the broker. A fenced broker is not queried.
     pub is_fenced: bool,
-    /// Whether it was asked, and has responded.
+    /// Whether the broker was queried and responded.
     pub has_responded: bool,
-    /// Its levels; None if it has not responded, or does not know the feature.
+    /// The levels that the broker supports; None if it has not responded, or does not know the feature.
     pub supports: Option<RangeInclusive<i16>>,
 }
 
-/// What one broker reports of a feature.
-struct Report {
+/// A feature's levels in the ApiVersions response of one broker.
+struct FeatureReport {
     finalized: Option<i16>,
     supports: Option<RangeInclusive<i16>>,
 }
 
 impl Client {
-    /// The level of a feature, and the levels that each broker supports.
+    /// Returns the finalized level of a feature, and the levels that each broker supports.
     pub async fn feature_levels(&self, feature: &str) -> Result<FeatureLevels> {
         let request = DescribeClusterRequest {
-            endpoint_type: BROKERS,
+            endpoint_type: ENDPOINT_TYPE_BROKERS,
             include_fenced_brokers: true,
             ..Default::default()
         };
-        let answer = self.controller().await?.ask(&request, i16::MAX, self.timeout()).await?;
+        let raw_response = self.controller().await?.ask(&request, i16::MAX, self.timeout()).await?;
         let mut brokers = Vec::new();
         {
-            let told = answer.get()?;
-            Error::check(told.error_code, told.error_message.as_deref(), || {
+            let response = raw_response.get()?;
+            Error::check(response.error_code, response.error_message.as_deref(), || {
                 "describing the cluster".to_owned()
             })?;
-            brokers.extend(told.brokers.iter().map(|broker| BrokerFeature {
+            brokers.extend(response.brokers.iter().map(|broker| BrokerFeature {
                 broker: broker.broker_id,
                 address: format!("{}:{}", broker.host, broker.port),
                 is_fenced: broker.is_fenced,
@@ -73,20 +73,20 @@ impl Client {
         }
         brokers.sort_unstable_by_key(|broker| broker.broker);
         for broker in &mut brokers {
-            // One that has just ended is not fenced yet.
+            // A broker that has just stopped is not fenced yet, so a failed query is not an error.
             if !broker.is_fenced
-                && let Ok(report) = self.report(Some(broker.broker), feature).await
+                && let Ok(report) = self.query_feature(Some(broker.broker), feature).await
             {
                 (broker.has_responded, broker.supports) = (true, report.supports);
             }
         }
-        let Report { finalized, supports } = self.report(None, feature).await?;
+        let FeatureReport { finalized, supports } = self.query_feature(None, feature).await?;
         Ok(FeatureLevels { finalized, controller_supports: supports, brokers })
     }
 
-    /// Asks a broker, or else the controller.
+    /// Queries a feature's levels at `broker`, or at the controller if `broker` is None.
     #[klamm_env::boxed]
-    async fn report(&self, broker: Option<i32>, feature: &str) -> Result<Report> {
+    async fn query_feature(&self, broker: Option<i32>, feature: &str) -> Result<FeatureReport> {
         let connection = match broker {
             Some(id) => self.node(id).await?,
             None => self.controller().await?,
@@ -96,12 +96,12 @@ impl Client {
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
-        let answer = connection.ask(&request, API_VERSIONS, self.timeout()).await?;
-        let told = answer.get()?;
-        Error::check(told.error_code, None, || "asking for features".to_owned())?;
-        let finalized = told.finalized_features.iter().find(|one| one.name == feature);
-        let supported = told.supported_features.iter().find(|one| one.name == feature);
-        Ok(Report {
+        let raw_response = connection.ask(&request, API_VERSIONS, self.timeout()).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, None, || "describing features".to_owned())?;
+        let finalized = response.finalized_features.iter().find(|one| one.name == feature);
+        let supported = response.supported_features.iter().find(|one| one.name == feature);
+        Ok(FeatureReport {
             finalized: finalized.map(|one| one.max_version_level),
             supports: supported.map(|one| one.min_version..=one.max_version),
         })
@@ -113,28 +113,28 @@ impl Client {
             feature: feature.to_owned().into(),
             max_version_level: level,
             allow_downgrade: false,
-            upgrade_type: UPGRADE,
+            upgrade_type: UPGRADE_TYPE_UPGRADE,
         };
         let request =
             UpdateFeaturesRequest { feature_updates: vec![update], validate_only, ..Default::default() };
-        let code = |told: &UpdateFeaturesResponse<'_>| told.error_code;
-        let answer = self.ask_controller(&request, code).await?;
-        let told = answer.get()?;
+        let code = |response: &UpdateFeaturesResponse<'_>| response.error_code;
+        let raw_response = self.ask_controller(&request, code).await?;
+        let response = raw_response.get()?;
         let what = || format!("can't raise {feature} to {level}");
-        Error::check(told.error_code, told.error_message.as_deref(), what)?;
-        for result in &told.results {
+        Error::check(response.error_code, response.error_message.as_deref(), what)?;
+        for result in &response.results {
             Error::check(result.error_code, result.error_message.as_deref(), what)?;
         }
         Ok(())
     }
 
-    /// Has the cluster forget a broker that has ended and will not return.
+    /// Unregisters a broker that has stopped and will not return.
     pub async fn unregister_broker(&self, id: i32) -> Result<()> {
         let request = UnregisterBrokerRequest { broker_id: id };
-        let code = |told: &UnregisterBrokerResponse<'_>| told.error_code;
-        let answer = self.ask_controller(&request, code).await?;
-        let told = answer.get()?;
-        Error::check(told.error_code, told.error_message.as_deref(), || {
+        let code = |response: &UnregisterBrokerResponse<'_>| response.error_code;
+        let raw_response = self.ask_controller(&request, code).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, response.error_message.as_deref(), || {
             format!("can't unregister broker {id}")
         })
     }

@@ -1,4 +1,4 @@
-//! Describes a group. Each type of group has its own API, so they are asked in turn.
+//! Describes a group. Each type of group has its own API, so the APIs are tried in turn.
 
 use klamm_protocol::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
@@ -7,66 +7,66 @@ use klamm_protocol::{
 
 use crate::{Client, Error, GroupType, Result, TopicPartition, membership::assigned};
 
-/// A member.
+/// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member's id.
     pub id: String,
-    /// Its client's name.
+    /// The member's `client.id`.
     pub client: String,
-    /// Where it is.
+    /// The host from which the member connects.
     pub host: String,
-    /// What it reads.
+    /// The partitions that are assigned to the member.
     pub assigned: Vec<TopicPartition>,
 }
 
-/// A group.
+/// The state and members of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Its state: Empty, Stable, PreparingRebalance, Dead, ….
+    /// The group's state: Empty, Stable, PreparingRebalance, Dead, ….
     pub state: String,
-    /// The assignor.
+    /// The name of the group's partition assignor.
     pub assignor: String,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<GroupMember>,
 }
 
-/// A member, with all that [`GroupMember`] has.
+/// A member of a group: the fields of [`GroupMember`], plus its instance id and epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberDetails {
-    /// Its id.
+    /// The member's id.
     pub id: String,
     /// The instance id of a static member.
     pub instance: Option<String>,
-    /// Its epoch; None in a classic group.
+    /// The member epoch; None in a classic group.
     pub epoch: Option<i32>,
-    /// Its client's name.
+    /// The member's `client.id`.
     pub client: String,
-    /// Where it is.
+    /// The host from which the member connects.
     pub host: String,
-    /// What it reads.
+    /// The partitions that are assigned to the member.
     pub assigned: Vec<TopicPartition>,
 }
 
-/// A group, with all that [`GroupDescription`] has.
+/// The description of a group: the fields of [`GroupDescription`], plus its type and epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupDetails {
-    /// Its type.
+    /// The group's type.
     pub group_type: GroupType,
-    /// Its state: Empty, Stable, PreparingRebalance, Reconciling, ….
+    /// The group's state: Empty, Stable, PreparingRebalance, Reconciling, ….
     pub state: String,
-    /// Its epoch; None for a classic group.
+    /// The group epoch; None for a classic group.
     pub epoch: Option<i32>,
-    /// The assignor.
+    /// The name of the group's partition assignor.
     pub assignor: String,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<MemberDetails>,
 }
 
 impl Client {
-    /// A group's state and members, whatever its type; `None` if there is no such group.
+    /// Returns the state and members of a group of any type, or `None` if there is no such group.
     pub async fn describe_group(&self, group: &str) -> Result<Option<GroupDescription>> {
         let Some(GroupDetails { state, assignor, members, .. }) = self.group_details(group).await? else {
             return Ok(None);
@@ -80,17 +80,17 @@ impl Client {
         Ok(Some(GroupDescription { state, assignor, members: members.into_iter().map(member).collect() }))
     }
 
-    /// As [`Self::describe_group`], with the group's type, the epochs and the instance ids.
+    /// Like [`Self::describe_group`], but also returns the group's type, the epochs and the instance ids.
     pub async fn group_details(&self, group: &str) -> Result<Option<GroupDetails>> {
         if let Some(details) = self.describe_classic_group(group).await? {
             return Ok(Some(details));
         }
         match self.describe_consumer_group(group).await {
-            Err(error) if is_of_other_type(&error) => {}
+            Err(error) if is_other_group_type(&error) => {}
             described => return described.map(Some),
         }
         match self.describe_share_group(group).await {
-            Err(error) if is_of_other_type(&error) => Ok(None),
+            Err(error) if is_other_group_type(&error) => Ok(None),
             described => described.map(Some),
         }
     }
@@ -98,17 +98,17 @@ impl Client {
     #[klamm_env::boxed]
     async fn describe_classic_group(&self, group: &str) -> Result<Option<GroupDetails>> {
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
-        let code = |told: &DescribeGroupsResponse<'_>| {
-            told.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
+        let code = |response: &DescribeGroupsResponse<'_>| {
+            response.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
         };
-        let answer = self.ask_coordinator(group, &request, i16::MAX, code).await?;
-        let response = answer.get()?;
-        let found = response.groups.first().ok_or_else(|| omitted(group))?;
-        // No classic group has this name: new brokers say that it is not found, old ones that it is dead.
+        let raw_response = self.ask_coordinator(group, &request, i16::MAX, code).await?;
+        let response = raw_response.get()?;
+        let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
+        // No classic group has this name: new brokers report GROUP_ID_NOT_FOUND, and old ones report the state Dead.
         if found.error_code == ErrorCode::GROUP_ID_NOT_FOUND || &*found.group_state == "Dead" {
             return Ok(None);
         }
-        Error::check(found.error_code, found.error_message.as_deref(), || what(group))?;
+        Error::check(found.error_code, found.error_message.as_deref(), || error_context(group))?;
         let mut members = Vec::new();
         for member in &found.members {
             members.push(MemberDetails {
@@ -116,7 +116,7 @@ impl Client {
                 instance: member.group_instance_id.as_deref().map(str::to_owned),
                 epoch: None,
                 client: member.client_id.to_string(),
-                host: host(&member.client_host),
+                host: strip_leading_slash(&member.client_host),
                 assigned: assigned(&member.member_assignment)?,
             });
         }
@@ -132,19 +132,19 @@ impl Client {
     #[klamm_env::boxed]
     async fn describe_consumer_group(&self, group: &str) -> Result<GroupDetails> {
         let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-        let code = |told: &ConsumerGroupDescribeResponse<'_>| {
-            told.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
+        let code = |response: &ConsumerGroupDescribeResponse<'_>| {
+            response.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
         };
-        let answer = self.ask_coordinator(group, &request, i16::MAX, code).await?;
-        let response = answer.get()?;
-        let found = response.groups.first().ok_or_else(|| omitted(group))?;
-        Error::check(found.error_code, found.error_message.as_deref(), || what(group))?;
+        let raw_response = self.ask_coordinator(group, &request, i16::MAX, code).await?;
+        let response = raw_response.get()?;
+        let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
+        Error::check(found.error_code, found.error_message.as_deref(), || error_context(group))?;
         let members = found.members.iter().map(|member| MemberDetails {
             id: member.member_id.to_string(),
             instance: member.instance_id.as_deref().map(str::to_owned),
             epoch: Some(member.member_epoch),
             client: member.client_id.to_string(),
-            host: host(&member.client_host),
+            host: strip_leading_slash(&member.client_host),
             assigned: (member.assignment.topic_partitions.iter())
                 .flat_map(|topic| partitions(&topic.topic_name, &topic.partitions))
                 .collect(),
@@ -161,19 +161,19 @@ impl Client {
     #[klamm_env::boxed]
     async fn describe_share_group(&self, group: &str) -> Result<GroupDetails> {
         let request = ShareGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-        let code = |told: &ShareGroupDescribeResponse<'_>| {
-            told.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
+        let code = |response: &ShareGroupDescribeResponse<'_>| {
+            response.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
         };
-        let answer = self.ask_coordinator(group, &request, i16::MAX, code).await?;
-        let response = answer.get()?;
-        let found = response.groups.first().ok_or_else(|| omitted(group))?;
-        Error::check(found.error_code, found.error_message.as_deref(), || what(group))?;
+        let raw_response = self.ask_coordinator(group, &request, i16::MAX, code).await?;
+        let response = raw_response.get()?;
+        let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
+        Error::check(found.error_code, found.error_message.as_deref(), || error_context(group))?;
         let members = found.members.iter().map(|member| MemberDetails {
             id: member.member_id.to_string(),
             instance: None,
             epoch: Some(member.member_epoch),
             client: member.client_id.to_string(),
-            host: host(&member.client_host),
+            host: strip_leading_slash(&member.client_host),
             assigned: (member.assignment.topic_partitions.iter())
                 .flat_map(|topic| partitions(&topic.topic_name, &topic.partitions))
                 .collect(),
@@ -188,24 +188,24 @@ impl Client {
     }
 }
 
-/// Whether an API for one type of group failed because the group is not of that type, or because the cluster has no such groups.
-pub(super) fn is_of_other_type(error: &Error) -> bool {
+/// Whether a request for one type of group failed because the group has another type, or because the cluster does not support that type.
+pub(super) fn is_other_group_type(error: &Error) -> bool {
     let codes = [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::INVALID_GROUP_ID, ErrorCode::UNSUPPORTED_VERSION];
     matches!(error, Error::NotServed { .. } | Error::NoCommonVersion { .. })
         || error.code().is_some_and(|code| codes.contains(&code))
 }
 
-/// The error for a response that lacks the group that was asked for.
-pub(super) fn omitted(group: &str) -> Error {
+/// Returns the error for a response that omits the requested group.
+pub(super) fn group_omitted_error(group: &str) -> Error {
     Error::Other(format!("the broker's response omits group {group}"))
 }
 
-fn what(group: &str) -> String {
+fn error_context(group: &str) -> String {
     format!("describing group {group}")
 }
 
-/// Java writes an address with a slash before it.
-fn host(address: &str) -> String {
+/// Strips the leading slash with which Java formats an IP address.
+fn strip_leading_slash(address: &str) -> String {
     address.trim_start_matches('/').to_owned()
 }
 

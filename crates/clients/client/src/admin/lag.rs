@@ -1,53 +1,53 @@
-//! How far groups are behind, and where their offsets would go.
+//! Computes the lag of groups, and prepares resets of their offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::group_details::is_of_other_type;
+use super::group_details::is_other_group_type;
 use crate::{At, Client, Error, GroupType, Result, TopicPartition};
 
-/// How far a group is with a partition.
+/// A group's lag in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lag {
     /// The partition.
     pub of: TopicPartition,
-    /// What the group has committed: the next offset it reads.
+    /// The committed offset, which is the next offset that the group reads.
     pub committed: i64,
-    /// Where the partition ends. None if it is gone.
+    /// The partition's end offset; None if the partition no longer exists.
     pub end: Option<i64>,
 }
 
 impl Lag {
-    /// The records behind what is committed.
+    /// Returns the number of offsets between the committed offset and the end of the partition.
     pub fn records(&self) -> Option<i64> {
         self.end.map(|end| (end - self.committed).max(0))
     }
 }
 
-/// How far a group of any type is with a partition.
+/// The offset and lag of a group of any type in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupOffset {
     /// The partition.
     pub of: TopicPartition,
-    /// The committed offset; of a share group, the start offset.
+    /// The committed offset, or the start offset for a share group.
     pub offset: i64,
-    /// Where the partition ends. None if it is gone.
+    /// The partition's end offset; None if the partition no longer exists.
     pub end: Option<i64>,
-    /// The records that are left. A share group may be done with some of those after its start offset.
+    /// The number of records left to consume. A share group may already be done with some of the records after its start offset.
     pub lag: Option<i64>,
 }
 
-/// A reset of a group's offsets that has changed nothing yet: see [`Client::prepare_reset`].
+/// A prepared reset of a group's offsets, which has not changed anything yet: see [`Client::prepare_reset`].
 #[derive(Debug, Clone)]
 pub struct OffsetReset {
-    /// The committed offsets so far; of a share group, the start offsets. Partitions without one are left out.
+    /// The current committed offsets, or the start offsets for a share group. Partitions without an offset are omitted.
     pub current: BTreeMap<TopicPartition, i64>,
     group: String,
     is_share: bool,
 }
 
 impl OffsetReset {
-    /// Sets these offsets.
+    /// Performs the reset by setting the group's offsets to `offsets`.
     pub async fn execute(&self, client: &Client, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
         if self.is_share {
             client.set_share_offsets(&self.group, offsets).await
@@ -58,27 +58,27 @@ impl OffsetReset {
 }
 
 impl Client {
-    /// How far a classic or consumer group is. `only_committed` counts up to the first record of an open transaction.
+    /// Returns the lag of a classic or consumer group. With `only_committed`, the lag is measured to the last stable offset.
     pub async fn lag(&self, group: &str, only_committed: bool) -> Result<Vec<Lag>> {
         let committed = self.committed(group, None).await?;
-        self.behind(committed, only_committed).await
+        self.with_end_offsets(committed, only_committed).await
     }
 
-    /// How far a group of any type is; empty if there is no such group. `only_committed` is that of [`Self::lag`], but the broker counts a
-    /// share group's lag by its own rule.
+    /// Returns the offsets and lag of a group of any type; empty if there is no such group. `only_committed` is as for [`Self::lag`], but
+    /// the broker computes a share group's lag by its own rule.
     pub async fn group_offsets(&self, group: &str, only_committed: bool) -> Result<Vec<GroupOffset>> {
-        let mut lags = or_empty(Box::pin(self.lag(group, only_committed)).await)?;
-        let mut counted = BTreeMap::new();
+        let mut lags = empty_if_other_type(Box::pin(self.lag(group, only_committed)).await)?;
+        let mut broker_lags = BTreeMap::new();
         if lags.is_empty() {
             let mut starts = BTreeMap::new();
-            for one in or_empty(Box::pin(self.share_offsets(group)).await)? {
-                counted.extend(one.lag.map(|lag| (one.of.clone(), lag)));
+            for one in empty_if_other_type(Box::pin(self.share_offsets(group)).await)? {
+                broker_lags.extend(one.lag.map(|lag| (one.of.clone(), lag)));
                 starts.insert(one.of, one.start);
             }
-            lags = Box::pin(self.behind(starts, only_committed)).await?;
+            lags = Box::pin(self.with_end_offsets(starts, only_committed)).await?;
         }
         let offset = |one: Lag| GroupOffset {
-            lag: counted.get(&one.of).copied().or(one.records()),
+            lag: broker_lags.get(&one.of).copied().or(one.records()),
             offset: one.committed,
             end: one.end,
             of: one.of,
@@ -86,53 +86,53 @@ impl Client {
         Ok(lags.into_iter().map(offset).collect())
     }
 
-    /// These offsets beside the ends of their partitions.
-    async fn behind(
+    /// Pairs each committed offset with the end offset of its partition.
+    async fn with_end_offsets(
         &self,
         committed: BTreeMap<TopicPartition, i64>,
         only_committed: bool,
     ) -> Result<Vec<Lag>> {
-        let mut topics: Vec<_> = committed.keys().map(|of| of.topic.clone()).collect();
+        let mut topics: Vec<_> = committed.keys().map(|tp| tp.topic.clone()).collect();
         topics.dedup();
         if topics.is_empty() {
             return Ok(vec![]);
         }
-        let known = self.refresh(Some(&topics), false).await?;
-        let exists = |of: &&TopicPartition| {
-            let topic = known.topics.get(&of.topic);
-            topic.is_some_and(|topic| topic.partitions.iter().any(|one| one.index == of.partition))
+        let metadata = self.refresh(Some(&topics), false).await?;
+        let exists = |tp: &&TopicPartition| {
+            let topic = metadata.topics.get(&tp.topic);
+            topic.is_some_and(|topic| topic.partitions.iter().any(|one| one.index == tp.partition))
         };
         let ends = self.offsets(committed.keys().filter(exists), At::Latest, only_committed).await?;
-        let lag = |(of, committed)| {
-            let end = ends.get(&of).copied();
-            Lag { of, committed, end }
+        let lag = |(tp, committed)| {
+            let end = ends.get(&tp).copied();
+            Lag { of: tp, committed, end }
         };
         Ok(committed.into_iter().map(lag).collect())
     }
 
-    /// The offset that is nearest to `offset` in each partition.
+    /// Returns `offset` for each partition, clamped to the partition's start and end offsets.
     pub async fn nearest(
         &self,
         partitions: &[TopicPartition],
         offset: i64,
     ) -> Result<BTreeMap<TopicPartition, i64>> {
-        let begins = self.offsets(partitions, At::Earliest, false).await?;
+        let starts = self.offsets(partitions, At::Earliest, false).await?;
         let ends = self.offsets(partitions, At::Latest, false).await?;
-        // Retention may move a beginning between the two questions.
-        let nearest = |(of, end): (TopicPartition, i64)| {
-            let begin = begins[&of];
-            (of, offset.clamp(begin, end.max(begin)))
+        // Retention may advance the start offset between the two requests.
+        let nearest = |(tp, end): (TopicPartition, i64)| {
+            let start = starts[&tp];
+            (tp, offset.clamp(start, end.max(start)))
         };
         Ok(ends.into_iter().map(nearest).collect())
     }
 
-    /// Makes sure that a group has no members, so that its offsets can be set. The group need not exist.
+    /// Checks that a group has no members, so that its offsets can be set. The group need not exist.
     pub async fn check_is_empty(&self, group: &str) -> Result<()> {
         self.type_of_empty_group(group).await.map(drop)
     }
 
-    /// Begins to reset the offsets of a group of any type in these partitions. The group must have no members. If it does not exist, the
-    /// reset creates it: as a share group if `share` is set.
+    /// Prepares a reset of the offsets of a group of any type in these partitions. The group must have no members. If it does not exist,
+    /// the reset creates it, as a share group if `share` is set.
     pub async fn prepare_reset(
         &self,
         group: &str,
@@ -161,7 +161,7 @@ impl Client {
         Ok(OffsetReset { current, group: group.to_owned(), is_share })
     }
 
-    /// The type of a group without members; None if there is no such group.
+    /// Returns a group's type, or None if there is no such group. Fails if the group has members.
     #[klamm_env::boxed]
     async fn type_of_empty_group(&self, group: &str) -> Result<Option<GroupType>> {
         let Some(details) = self.group_details(group).await? else { return Ok(None) };
@@ -177,10 +177,10 @@ impl Client {
     }
 }
 
-/// The list, which is empty if the group is not of the type that was asked for.
-fn or_empty<T>(list: Result<Vec<T>>) -> Result<Vec<T>> {
+/// Returns `list`, or an empty list if the request failed because the group has another type.
+fn empty_if_other_type<T>(list: Result<Vec<T>>) -> Result<Vec<T>> {
     match list {
-        Err(error) if is_of_other_type(&error) => Ok(Vec::new()),
+        Err(error) if is_other_group_type(&error) => Ok(Vec::new()),
         list => list,
     }
 }

@@ -1,4 +1,4 @@
-//! Where the partitions of a topic are kept, and how far those are that move to another place.
+//! Describes where partitions are stored (DescribeLogDirs), and the progress of partitions that are moving to another directory or store.
 
 use std::collections::BTreeMap;
 
@@ -6,28 +6,29 @@ use klamm_protocol::{DescribeLogDirsRequest, describe_log_dirs::DescribableLogDi
 
 use crate::{Client, Error, Result};
 
-/// A partition in a log directory; with Klamm, in the store of a storage class.
+/// A partition's data in one log directory. With Klamm, a log directory is the store of a storage class.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// The directory or store.
+    /// The name of the log directory or store.
     pub name: String,
-    /// The partition.
+    /// The partition's index.
     pub partition: i32,
-    /// Its bytes there.
+    /// The partition's size in this directory or store.
     pub bytes: u64,
-    /// For a partition that moves there: how many offsets it still lacks.
+    /// If the partition is moving to this directory or store, the number of offsets that are still to be copied.
     pub arriving: Option<i64>,
 }
 
 impl Client {
-    /// Where a topic is kept, or all topics, as the leaders say.
+    /// Returns the storage locations of a topic's partitions, or of all topics, as the leaders report them.
     pub async fn places(&self, topic: Option<&str>) -> Result<Vec<Place>> {
         let mut places = Vec::new();
         self.visit_places(topic, |_, place| places.push(place)).await?;
         Ok(places)
     }
 
-    /// The bytes of each topic, as the brokers that respond report them. Klamm reports a partition once, however many replicas it has.
+    /// Returns each topic's size in bytes, summed over the brokers that respond. Klamm reports a partition once, however many replicas it
+    /// has.
     pub async fn topic_sizes(&self) -> Result<BTreeMap<String, u64>> {
         let mut sizes = BTreeMap::new();
         self.visit_places(None, |topic, place| *sizes.entry(topic.to_owned()).or_default() += place.bytes)
@@ -43,23 +44,23 @@ impl Client {
         }
         let request = DescribeLogDirsRequest { topics, ..Default::default() };
         for broker in self.refresh(Some(&[]), false).await?.brokers.keys() {
-            // One that just went is told of next time.
+            // Skip a broker that has just gone down. A later call reports its partitions.
             let Ok(connection) = self.node(*broker).await else { continue };
-            let answer = connection.ask(&request, i16::MAX, self.timeout()).await?;
-            for folder in answer.get()?.results {
-                Error::check(folder.error_code, None, || "describing log directories".to_owned())?;
-                let partitions = folder
+            let raw_response = connection.ask(&request, i16::MAX, self.timeout()).await?;
+            for log_dir in raw_response.get()?.results {
+                Error::check(log_dir.error_code, None, || "describing log directories".to_owned())?;
+                let partitions = log_dir
                     .topics
                     .iter()
-                    .flat_map(|topic| topic.partitions.iter().map(move |told| (&topic.name, told)));
-                for (topic, told) in partitions {
+                    .flat_map(|topic| topic.partitions.iter().map(move |partition| (&topic.name, partition)));
+                for (topic, partition) in partitions {
                     visit(
                         topic,
                         Place {
-                            name: folder.log_dir.to_string(),
-                            partition: told.partition_index,
-                            bytes: told.partition_size.max(0).unsigned_abs(),
-                            arriving: told.is_future_key.then_some(told.offset_lag),
+                            name: log_dir.log_dir.to_string(),
+                            partition: partition.partition_index,
+                            bytes: partition.partition_size.max(0).unsigned_abs(),
+                            arriving: partition.is_future_key.then_some(partition.offset_lag),
                         },
                     );
                 }

@@ -1,4 +1,4 @@
-//! Which brokers keep and lead partitions.
+//! Reassigns the replicas and leaders of partitions to other brokers.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,26 @@ use klamm_protocol::{
 use crate::{Client, Error, Result, TopicPartition};
 
 impl Client {
-    /// Has partitions move to other brokers, the future leader first. This returns when the moves have begun.
+    /// Reassigns partitions to other brokers; the first replica in each list is the future leader. Returns once the moves have started.
     pub async fn reassign(&self, replicas: &BTreeMap<TopicPartition, Vec<i32>>) -> Result<()> {
         let mut topics: Vec<ReassignableTopic<'_>> = Vec::new();
-        for (of, replicas) in replicas {
+        for (tp, replicas) in replicas {
             let partition =
-                ReassignablePartition { partition_index: of.partition, replicas: Some(replicas.clone()) };
-            match topics.last_mut().filter(|last| last.name == of.topic) {
+                ReassignablePartition { partition_index: tp.partition, replicas: Some(replicas.clone()) };
+            match topics.last_mut().filter(|last| last.name == tp.topic) {
                 Some(last) => last.partitions.push(partition),
                 None => {
-                    let name = of.topic.clone().into();
+                    let name = tp.topic.clone().into();
                     topics.push(ReassignableTopic { name, partitions: vec![partition] });
                 }
             }
         }
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-        let answer = self.ask_controller(&request, |told| told.error_code).await?;
-        let told = answer.get()?;
+        let raw_response = self.ask_controller(&request, |response| response.error_code).await?;
+        let response = raw_response.get()?;
         let what = || "can't move partitions to other brokers".to_owned();
-        Error::check(told.error_code, told.error_message.as_deref(), what)?;
-        for topic in told.responses {
+        Error::check(response.error_code, response.error_message.as_deref(), what)?;
+        for topic in response.responses {
             for one in topic.partitions {
                 let what = || format!("can't move partition {} of topic {}", one.partition_index, topic.name);
                 Error::check(one.error_code, one.error_message.as_deref(), what)?;
@@ -38,13 +38,13 @@ impl Client {
         Ok(())
     }
 
-    /// How many partitions move to other brokers.
+    /// Returns the number of partitions whose reassignment is in progress.
     pub async fn reassignments(&self) -> Result<usize> {
         let request = ListPartitionReassignmentsRequest::default();
-        let answer = self.ask_controller(&request, |told| told.error_code).await?;
-        let told = answer.get()?;
-        let what = || "asking which partitions move".to_owned();
-        Error::check(told.error_code, told.error_message.as_deref(), what)?;
-        Ok(told.topics.iter().map(|topic| topic.partitions.len()).sum())
+        let raw_response = self.ask_controller(&request, |response| response.error_code).await?;
+        let response = raw_response.get()?;
+        let what = || "listing partition reassignments".to_owned();
+        Error::check(response.error_code, response.error_message.as_deref(), what)?;
+        Ok(response.topics.iter().map(|topic| topic.partitions.len()).sum())
     }
 }

@@ -11,7 +11,7 @@ use klamm_protocol::{
     describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup,
 };
 
-use super::group_details::omitted;
+use super::group_details::group_omitted_error;
 use crate::{Client, Error, Result, TopicPartition};
 
 /// How far a share group is with a partition.
@@ -40,7 +40,7 @@ impl Client {
         };
         let answer = self.ask_coordinator(group, &request, i16::MAX, code).await?;
         let response = answer.get()?;
-        let found = response.groups.first().ok_or_else(|| omitted(group))?;
+        let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
         let what = || format!("asking for the offsets of group {group}");
         Error::check(found.error_code, found.error_message.as_deref(), what)?;
         let mut all = Vec::new();

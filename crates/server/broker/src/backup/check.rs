@@ -12,14 +12,14 @@ use crate::{Operation, Resource};
 const CALL_MAX: Duration = Duration::from_secs(1);
 const FINDINGS_MAX: usize = 100;
 
-pub(super) async fn check(caller: &Caller, request: api::Check) -> Result<api::Checked, Failure> {
+pub(super) async fn check(caller: &Caller, request: api::Check) -> Result<api::CheckReply, Failure> {
     let broker = &caller.broker;
     caller.require(Operation::Describe, Resource::Topic(&request.topic))?;
     let topic = broker.local_shards.image.load().topic_named(&request.topic).cloned().ok_or_else(not_leader)?;
     let located = broker.locate(topic, request.partition).map_err(|_| not_leader())?;
     let (view, _) = located.leading_view(-1).map_err(|_| not_leader())?;
     let end = request.end.min(view.watermarks().high_watermark);
-    let mut checked = api::Checked { next: request.offset, end, ..api::Checked::default() };
+    let mut checked = api::CheckReply { next: request.offset, end, ..api::CheckReply::default() };
     let range = |offsets: Range<i64>| api::CheckedRange { first: offsets.start, last: offsets.end - 1 };
     let deadline = broker.env.clock.monotonic() + CALL_MAX;
     while checked.next < end && checked.damaged.len() + checked.lost.len() < FINDINGS_MAX {

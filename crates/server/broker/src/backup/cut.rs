@@ -21,7 +21,7 @@ use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE};
 /// How often a hold checks whether the transaction markers have been written.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-pub(super) async fn hold(caller: &Caller, request: api::Hold) -> Result<api::Coordinators, Failure> {
+pub(super) async fn hold(caller: &Caller, request: api::HoldCommits) -> Result<api::Coordinators, Failure> {
     let broker = &caller.broker;
     if !broker.commit_gate.close(request.lease, broker.env.clock.monotonic()) {
         return Err(Failure::retriable("too many backups are taking their cuts"));
@@ -143,7 +143,7 @@ fn has_group_configs(broker: &Broker) -> bool {
 }
 
 /// Returns the end offsets of the partitions that this broker leads. Skips shards whose ownership can't be confirmed.
-pub(super) async fn ends(broker: &Broker) -> api::Ends {
+pub(super) async fn ends(broker: &Broker) -> api::LogEnds {
     let (image, mut shards) = (broker.local_shards.image.load(), Vec::new());
     for (id, metadata) in image.shards() {
         shards.extend(broker.local_shards.shard(id).filter(|_| metadata.partitions > 0).map(|shard| (id, shard)));
@@ -170,12 +170,12 @@ pub(super) async fn ends(broker: &Broker) -> api::Ends {
             }
         }
     }
-    api::Ends { logs }
+    api::LogEnds { logs }
 }
 
 fn log_end(view: &PartitionView) -> api::LogEnd {
     let (offsets, transactions) = view.offsets_and_transactions();
-    let open = transactions.all_open().map(|(producer_id, open)| api::Open {
+    let open = transactions.all_open().map(|(producer_id, open)| api::OpenTransaction {
         producer_id,
         producer_epoch: open.epoch.into(),
         first_offset: open.first_offset,

@@ -23,7 +23,7 @@ const IMPORT: u64 = 1;
 
 pub(super) async fn batches(
     caller: &Caller,
-    request: api::Import,
+    request: api::ImportBatches,
     payload: Bytes,
 ) -> Result<api::Position, Failure> {
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);

@@ -13,7 +13,7 @@ use crate::{Operation, Resource};
 /// The most reads for one call; each may be a request to a remote store.
 const READS_MAX: usize = 128;
 
-pub(super) async fn read(caller: &Caller, request: api::Read) -> Result<(api::Batches, Vec<Bytes>), Failure> {
+pub(super) async fn read(caller: &Caller, request: api::ReadBatches) -> Result<(api::Batches, Vec<Bytes>), Failure> {
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
     let topic = broker.local_shards.image.load().topic(id.topic).cloned();
     let Some(topic) = topic else {
@@ -62,7 +62,7 @@ pub(super) async fn read(caller: &Caller, request: api::Read) -> Result<(api::Ba
         return Err(Failure::retriable("the partition was compacted while it was read"));
     }
     let aborted = if next > from { transactions.aborted(from, next) } else { Vec::new() };
-    let aborted = aborted.into_iter().map(|aborted| api::Aborted {
+    let aborted = aborted.into_iter().map(|aborted| api::AbortedTransaction {
         producer_id: aborted.producer,
         first_offset: aborted.first_offset,
         last_offset: aborted.last_offset,

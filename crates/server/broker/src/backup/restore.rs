@@ -290,7 +290,7 @@ pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec
     Ok((NewTopic { id: topic_id(&topic.id)?, ..new }, notes))
 }
 
-pub(super) async fn finish(caller: &Caller, request: api::Finish) -> Result<api::Notes, Failure> {
+pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
     let image = broker.local_shards.image.load();
     if image.restoring_backup().is_none() && image.restored_backup() == Some(request.backup.as_str()) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::try_join;
 use klamm_backup_api::{
-    Catalog, Coordinators, ExportCatalog, Group, Hold, LogEnd, PartitionKey, ReadEnds, ReadGroups, Release,
+    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogEnd, PartitionKey, ReadLogEnds, ReadGroups, Release,
     Status, Topic,
 };
 
@@ -64,7 +64,7 @@ async fn hold_and_read(
     lease: u64,
     tables: Vec<Table>,
 ) -> Result<(Vec<Coordinators>, Cut)> {
-    let held = cluster.call_each(&status.brokers, &Hold { lease }).await?;
+    let held = cluster.call_each(&status.brokers, &HoldCommits { lease }).await?;
     let mut shards: Vec<u32> = held.iter().flat_map(|broker| broker.epochs.keys().copied()).collect();
     shards.sort_unstable();
     if shards != status.group_shards {
@@ -90,7 +90,7 @@ async fn read(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
     let groups = cluster.call_each(brokers, &request).await?.into_iter().flat_map(|broker| broker.groups);
     let request = ExportCatalog { with_security: true, knows_registry: true };
     let (catalog, _) = cluster.ask(&request, Bytes::new()).await?;
-    let logs = cluster.call_each(brokers, &ReadEnds {}).await?.into_iter().flat_map(|broker| broker.logs);
+    let logs = cluster.call_each(brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|broker| broker.logs);
     let mut found: BTreeMap<PartitionKey, LogEnd> = logs.map(|log| (log.partition.clone(), log)).collect();
     let mut ends = BTreeMap::new();
     for topic in &catalog.topics {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{Aborted, Import, LogEnd, PartitionKey, Position, Seal};
+use klamm_backup_api::{AbortedTransaction, ImportBatches, LogEnd, PartitionKey, Position, Seal};
 use klamm_records::{EndTxnMarker, PatchedHead, batches};
 
 use super::{Run, until::up_to};
@@ -68,7 +68,7 @@ pub(super) async fn import(run: &Run<'_>, log: &Log, target: Target<'_>) -> Resu
 }
 
 impl Importer<'_> {
-    async fn read(&self, part: Option<&Part>) -> Result<Option<(Part, Bytes, Vec<Aborted>)>> {
+    async fn read(&self, part: Option<&Part>) -> Result<Option<(Part, Bytes, Vec<AbortedTransaction>)>> {
         let Some(part) = part else { return Ok(None) };
         let (body, aborted) = self.run.archive.part(&self.folder, part, &self.of).await?;
         Ok(Some((*part, body, aborted)))
@@ -88,7 +88,7 @@ impl Importer<'_> {
         let start = if offsets.start < offsets.end { 0 } else { offsets.end };
         let partition = PartitionKey { topic_id: self.target.id.to_vec(), index: offsets.partition.index };
         let backup = self.target.restore.to_owned();
-        let request = Import { backup, partition, start, after, seal };
+        let request = ImportBatches { backup, partition, start, after, seal };
         Ok(self.run.cluster.ask_leader((self.target.topic, offsets.partition.index), &request, body).await?.0)
     }
 
@@ -107,7 +107,7 @@ fn from_offset(body: Bytes, start: i64) -> Bytes {
 }
 
 /// The markers that abort the open transactions. They are the same in every run.
-fn abort_open(offsets: &LogEnd, time_ms: i64, aborted: &mut Vec<Aborted>) -> Result<Bytes> {
+fn abort_open(offsets: &LogEnd, time_ms: i64, aborted: &mut Vec<AbortedTransaction>) -> Result<Bytes> {
     let mut markers = Vec::<u8>::new();
     for (offset, open) in (offsets.end..).zip(&offsets.open) {
         let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 };
@@ -115,7 +115,7 @@ fn abort_open(offsets: &LogEnd, time_ms: i64, aborted: &mut Vec<Aborted>) -> Res
         let batch = batch.map_err(|error| Error::Damaged(vec![format!("an open transaction: {error}")]))?;
         let (head, rest) = PatchedHead::assign_offset(&batch, offset, 0);
         markers.extend_from_slice(&head.join(&rest));
-        aborted.push(Aborted {
+        aborted.push(AbortedTransaction {
             producer_id: open.producer_id,
             first_offset: open.first_offset,
             last_offset: offset,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use klamm_backup_api::{LogEnd, Open};
+use klamm_backup_api::{LogEnd, OpenTransaction};
 use klamm_records::{
     BatchError, DecompressCap, Limits, PatchedHead, batches, before, first_at_or_after, validate,
 };
@@ -24,7 +24,7 @@ pub(super) struct Search<'a> {
     /// The end of the records so far.
     end: i64,
     /// The transactions that are open there, by producer.
-    open: BTreeMap<i64, Open>,
+    open: BTreeMap<i64, OpenTransaction>,
 }
 
 impl<'a> Search<'a> {
@@ -60,7 +60,7 @@ impl<'a> Search<'a> {
             if header.attributes.is_control() {
                 self.open.remove(&producer_id);
             } else if is_transactional && header.record_count > 0 {
-                self.open.entry(producer_id).or_insert(Open {
+                self.open.entry(producer_id).or_insert(OpenTransaction {
                     producer_id,
                     producer_epoch,
                     first_offset: header.base_offset,
