@@ -13,7 +13,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use crate::service::{Answer, AnswerFuture, Call};
+use crate::service::{Response, ResponseFuture, Call};
 
 /// A queue that grew above this gives its memory back when it is empty.
 const KEEP: usize = 16;
@@ -33,8 +33,8 @@ struct Slot {
 }
 
 enum State {
-    Pending(AnswerFuture),
-    Ready(Answer),
+    Pending(ResponseFuture),
+    Ready(Response),
     Panicked(Panic),
 }
 
@@ -70,7 +70,7 @@ impl Calls {
         assert!(!self.barred(), "a call that runs alone is the last");
         self.frame_bytes += frame_bytes;
         let turn = call.overlaps || self.slots.is_empty();
-        let state = State::Pending(call.answer);
+        let state = State::Pending(call.response);
         let mut slot = Slot { alone: !call.overlaps, started: false, frame_bytes, state };
         if turn {
             slot.poll(cx);
@@ -88,7 +88,7 @@ impl Calls {
     }
 
     /// The first call's answer, if it is ready; an error if that call panicked. Starts a call whose turn has come.
-    pub(crate) fn pop(&mut self, cx: &mut Context<'_>) -> Result<Option<Answer>, Panic> {
+    pub(crate) fn pop(&mut self, cx: &mut Context<'_>) -> Result<Option<Response>, Panic> {
         if let Some(slot) = self.slots.front_mut().filter(|slot| !slot.started) {
             slot.poll(cx);
         }

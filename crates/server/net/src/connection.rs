@@ -33,7 +33,7 @@ use crate::{
     outgoing::Outgoing,
     registry::{Admitted, Shared},
     service::Session,
-    signals::Order,
+    signals::ServerCommand,
 };
 
 /// So often a wake-up goes round before other tasks get their turn.
@@ -132,7 +132,7 @@ impl<S: Session> Driver<S> {
     /// What the peer did wrong is told to whoever runs the server. The service tells itself what it refused.
     fn log(&self, reason: &CloseReason) {
         let (connection, address) = (self.admitted.id, self.peer);
-        let may_log = || self.shared().closed_lines.allows(self.now);
+        let may_log = || self.shared().closed_log_limit.allows(self.now);
         match reason {
             CloseReason::BadLength(_) if may_log() => warn!(why = %reason, %address, "connection closed"),
             CloseReason::Slow | CloseReason::Stalled if may_log() => {
@@ -160,10 +160,10 @@ impl<S: Session> Driver<S> {
     fn step(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.admitted.signals.register(cx.waker());
         self.now = self.shared().clock.monotonic();
-        match self.admitted.signals.order() {
-            Order::Serve => {}
-            Order::Drain => self.end(CloseReason::Shutdown, None),
-            Order::Kill => return Poll::Ready(CloseReason::Shutdown),
+        match self.admitted.signals.command() {
+            ServerCommand::Serve => {}
+            ServerCommand::Drain => self.end(CloseReason::Shutdown, None),
+            ServerCommand::Kill => return Poll::Ready(CloseReason::Shutdown),
         }
         let mut rounds = 0;
         loop {
@@ -192,7 +192,7 @@ impl<S: Session> Driver<S> {
     /// The peer sends nothing more. What it asked for before goes on for a while.
     fn peer_ended(&mut self, error: Option<io::Error>) {
         self.ended = true;
-        let only_parked = self.calls.barred() && self.calls.len() == 1 && !self.framer.frame_waits();
+        let only_parked = self.calls.barred() && self.calls.len() == 1 && !self.framer.has_buffered_frame();
         let grace = if only_parked { PARKED_AFTER_CLOSE_MAX } else { DRAIN_MAX };
         self.last_until(Some(grace));
         if let Some(error) = error {
@@ -218,6 +218,6 @@ impl<S: Session> Driver<S> {
     /// Whether all that can be done is done, and nothing more will come.
     fn is_over(&self) -> bool {
         let answered = self.calls.is_empty() && self.outgoing.is_empty();
-        answered && (self.close_reason.is_some() || self.ended && !self.framer.frame_waits())
+        answered && (self.close_reason.is_some() || self.ended && !self.framer.has_buffered_frame())
     }
 }

@@ -1,10 +1,10 @@
-//! What the server counted.
+//! The server's connection and traffic counters.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Counts since the server started.
+        /// A snapshot of the server's counters, which run from its start.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         pub struct Counts { $($(#[$doc])* pub $name: u64,)* }
 
@@ -24,15 +24,15 @@ counters! {
     open,
     /// Connections accepted, without those refused.
     accepted,
-    /// Connections refused because of the limit in all.
+    /// Connections refused because the total connection limit was reached.
     refused_total,
     /// Connections refused because of the limit per address.
     refused_address,
-    /// Connections refused because the service did not want one more of the address now.
+    /// Connections refused by the service's limit on the rate of new connections from one address.
     refused_rate,
-    /// Errors of accepting.
+    /// Failed `accept` calls.
     accept_errors,
-    /// Complete frames.
+    /// Complete frames received.
     frames,
     /// Bytes read.
     bytes_in,
@@ -40,9 +40,9 @@ counters! {
     bytes_out,
     /// Connections closed for a frame length that is not positive or above the limit.
     closed_bad_length,
-    /// Connections closed because a frame, or the first one, did not come in time.
+    /// Connections closed because a started frame, the first frame or the login did not complete in time.
     closed_slow,
-    /// Connections closed because nothing happened.
+    /// Connections closed by the idle timeout.
     closed_idle,
     /// Connections closed by the service.
     closed_by_service,

@@ -1,40 +1,39 @@
-//! Cuts a stream of bytes into frames. A frame is a length of four bytes (big-endian, positive) and that many
-//! bytes. This file has no I/O.
+//! Splits a byte stream into frames. A frame is a four-byte length prefix (big-endian, positive) followed by that many bytes. This file has
+//! no I/O.
 //!
-//! Contract: the frames do not depend on how the stream is cut into pieces. A frame of at least
-//! [`OWN_BUFFER_MIN`] bytes that was not complete in its first piece is read from the socket directly into
-//! its own buffer ([`Framer::direct`]). This buffer grows with the received bytes, not with the claimed
-//! length. Each such read asks for four more bytes than the frame, so that a stream of large frames needs one
-//! read for each frame. If a frame may not start yet ([`Room`]), at most one piece of it is buffered.
+//! Contract: the frames do not depend on how the stream is divided into pieces (the bytes of one read). If at least [`DIRECT_READ_BYTES_MIN`]
+//! bytes of a frame are missing, they are read from the socket directly into the frame's own buffer ([`Framer::direct_buffer`]). This buffer grows
+//! with the received bytes, not with the claimed length. Each such read requests four bytes beyond the frame, so that a stream of large
+//! frames needs one read per frame. If a frame may not start yet ([`FrameBudget`]), at most one piece of it is buffered.
 
 use std::fmt;
 
 use bytes::{Buf as _, BufMut as _, Bytes, buf::Limit};
 
-/// How much is read at once when no large frame is under way; also what may wait unparsed.
+/// The size of one read when no large frame is being received. It also bounds the unparsed bytes that are buffered.
 pub(crate) const PIECE_BYTES: usize = 8192;
-/// With so much missing, a frame is read into its own buffer.
-const OWN_BUFFER_MIN: usize = 4096;
-/// So much of a frame must have come before its buffer is made larger than [`SMALL_BYTES`].
-const PROOF_BYTES: usize = 4096;
-/// A buffer of this size is made on the word of the peer.
-const SMALL_BYTES: usize = 16 << 10;
-/// The first size of a large buffer: fits the usual largest request of 1 MiB. It doubles from there.
-const STEP_BYTES: usize = (1 << 20) + SMALL_BYTES;
-const HEAD_BYTES: usize = 4;
+/// A frame is read directly into its own buffer while at least this many of its bytes are missing.
+const DIRECT_READ_BYTES_MIN: usize = 4096;
+/// The bytes of a frame that must have arrived before its buffer may grow beyond [`EAGER_BUFFER_BYTES_MAX`].
+const GROW_AFTER_BYTES: usize = 4096;
+/// The largest frame whose buffer is allocated on the strength of its length prefix alone.
+const EAGER_BUFFER_BYTES_MAX: usize = 16 << 10;
+/// The initial size of a large frame's buffer. It fits the usual largest request of 1 MiB, and doubles from there.
+const LARGE_BUFFER_BYTES: usize = (1 << 20) + EAGER_BUFFER_BYTES_MAX;
+const LENGTH_PREFIX_BYTES: usize = 4;
 
-/// What may start now.
+/// The limits that decide whether a connection may start its next frame now.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Room {
-    /// Whether any frame may.
+pub(crate) struct FrameBudget {
+    /// Whether any frame may start.
     pub(crate) open: bool,
-    /// A longer frame waits, in bytes.
+    /// The longest frame that may start now, in bytes. A longer one waits.
     pub(crate) bytes: usize,
-    /// A longer frame is an error, in bytes.
+    /// The longest valid frame, in bytes. A longer one is an error.
     pub(crate) frame_bytes_max: usize,
 }
 
-/// A length that is not positive, or above the limit.
+/// A frame length that is not positive, or above the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BadLength {
     pub(crate) length: i32,
@@ -54,99 +53,100 @@ impl fmt::Display for BadLength {
     }
 }
 
-/// The frame under way and what waits behind it.
+/// The frame parser of a connection: the partially received frame, and buffered bytes that are not parsed yet.
 #[derive(Debug, Default)]
 pub(crate) struct Framer {
-    body: Option<Body>,
-    waiting: Bytes,
+    body: Option<PartialFrame>,
+    buffered: Bytes,
 }
 
 #[derive(Debug)]
-struct Body {
+struct PartialFrame {
     length: usize,
-    /// The peer sent the head together with what came before: the buffer may be large at once.
-    flowing: bool,
+    /// Whether the length prefix arrived with the end of the previous large frame. The buffer may then be large from the start.
+    pipelined: bool,
     bytes: Vec<u8>,
 }
 
 impl Framer {
-    /// Whether a frame has started and is not complete, or waits.
+    /// Whether a frame is partially received, or unparsed bytes are buffered.
     pub(crate) fn is_partial(&self) -> bool {
-        self.body.is_some() || !self.waiting.is_empty()
+        self.body.is_some() || !self.buffered.is_empty()
     }
 
-    /// Bytes of the frame under way.
-    pub(crate) fn received(&self) -> usize {
+    /// Returns the number of bytes received so far for the partial frame.
+    pub(crate) fn received_bytes(&self) -> usize {
         self.body.as_ref().map_or(0, |body| body.bytes.len())
     }
 
-    /// The size of the buffer of the frame under way.
+    /// Returns the capacity of the partial frame's buffer.
     pub(crate) fn reserved(&self) -> usize {
         self.body.as_ref().map_or(0, |body| body.bytes.capacity())
     }
 
-    /// Whether a complete frame waits.
-    pub(crate) fn frame_waits(&self) -> bool {
-        let length = self.waiting.first_chunk().map(|head| i32::from_be_bytes(*head));
-        length.is_some_and(|length| self.waiting.len() >= HEAD_BYTES + usize::try_from(length).unwrap_or(0))
+    /// Whether the buffered bytes contain a complete frame.
+    pub(crate) fn has_buffered_frame(&self) -> bool {
+        let length = self.buffered.first_chunk().map(|prefix| i32::from_be_bytes(*prefix));
+        length.is_some_and(|length| self.buffered.len() >= LENGTH_PREFIX_BYTES + usize::try_from(length).unwrap_or(0))
     }
 
-    /// Whether a frame waits because there is no room for it now.
-    pub(crate) fn waits_for_room(&self, room: Room) -> bool {
-        let length = self.waiting.first_chunk().map(|head| i32::from_be_bytes(*head));
+    /// Whether the next frame is blocked because it is longer than `budget` currently allows.
+    pub(crate) fn exceeds_budget(&self, budget: FrameBudget) -> bool {
+        let length = self.buffered.first_chunk().map(|prefix| i32::from_be_bytes(*prefix));
         let length = length.and_then(|length| usize::try_from(length).ok());
-        self.body.is_none() && length.is_some_and(|length| length > room.bytes)
+        self.body.is_none() && length.is_some_and(|length| length > budget.bytes)
     }
 
-    /// How many bytes a piece may have now.
+    /// Returns the maximum size of the next piece, so that the buffered bytes stay within `PIECE_BYTES`.
     pub(crate) fn piece_bytes_max(&self) -> usize {
-        PIECE_BYTES - self.waiting.len()
+        PIECE_BYTES - self.buffered.len()
     }
 
-    /// Takes what waits out, followed by `piece`. What [`Framer::cut`] leaves of it goes to [`Framer::wait`].
-    pub(crate) fn join(&mut self, piece: &[u8]) -> Bytes {
-        let waiting = std::mem::take(&mut self.waiting);
+    /// Removes the buffered bytes and returns them followed by `piece`. The caller passes the bytes that [`Framer::next_frame`] does not consume
+    /// to [`Framer::buffer_remainder`].
+    pub(crate) fn take_buffered_with(&mut self, piece: &[u8]) -> Bytes {
+        let waiting = std::mem::take(&mut self.buffered);
         if piece.is_empty() { waiting } else { [&waiting[..], piece].concat().into() }
     }
 
-    /// Whether bytes wait that no frame could start with so far.
-    pub(crate) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    /// Whether unparsed bytes are buffered: an incomplete length prefix, or a frame that could not start yet.
+    pub(crate) fn has_buffered(&self) -> bool {
+        !self.buffered.is_empty()
     }
 
-    /// Keeps what may not start yet.
-    pub(crate) fn wait(&mut self, rest: Bytes) {
-        assert!(self.waiting.is_empty() && rest.len() <= PIECE_BYTES, "at most a piece waits");
-        self.waiting = rest;
+    /// Buffers the bytes of frames that may not start yet.
+    pub(crate) fn buffer_remainder(&mut self, rest: Bytes) {
+        assert!(self.buffered.is_empty() && rest.len() <= PIECE_BYTES, "at most one piece is buffered");
+        self.buffered = rest;
     }
 
-    /// The next frame of `piece`, if it is complete; what was used is cut off `piece`. `None`: the rest of `piece`
-    /// is to wait.
-    pub(crate) fn cut(&mut self, piece: &mut &[u8], room: Room) -> Result<Option<Bytes>, BadLength> {
-        self.cut_flowing(piece, room, false)
+    /// Consumes bytes from the front of `piece`, and returns the next frame if it is complete. After `None`, the caller must buffer the
+    /// rest of `piece`.
+    pub(crate) fn next_frame(&mut self, piece: &mut &[u8], budget: FrameBudget) -> Result<Option<Bytes>, BadLength> {
+        self.parse_frame(piece, budget, false)
     }
 
-    fn cut_flowing(
+    fn parse_frame(
         &mut self,
         piece: &mut &[u8],
-        room: Room,
-        flowing: bool,
+        budget: FrameBudget,
+        pipelined: bool,
     ) -> Result<Option<Bytes>, BadLength> {
         let body = match &mut self.body {
             Some(body) => body,
             None => {
-                let Some(head) = piece.first_chunk().filter(|_| room.open) else { return Ok(None) };
-                let length = i32::from_be_bytes(*head);
-                let bad = BadLength { length, frame_bytes_max: room.frame_bytes_max };
+                let Some(prefix) = piece.first_chunk().filter(|_| budget.open) else { return Ok(None) };
+                let length = i32::from_be_bytes(*prefix);
+                let bad = BadLength { length, frame_bytes_max: budget.frame_bytes_max };
                 let length = usize::try_from(length).map_err(|_| bad)?;
-                if length == 0 || length > room.frame_bytes_max {
+                if length == 0 || length > budget.frame_bytes_max {
                     return Err(bad);
                 }
-                if length > room.bytes {
+                if length > budget.bytes {
                     return Ok(None);
                 }
-                piece.advance(HEAD_BYTES);
-                self.body.insert(Body { length, flowing, bytes: Vec::new() })
+                piece.advance(LENGTH_PREFIX_BYTES);
+                self.body.insert(PartialFrame { length, pipelined, bytes: Vec::new() })
             }
         };
         let missing = body.length - body.bytes.len();
@@ -170,60 +170,59 @@ impl Framer {
         body.bytes.into()
     }
 
-    /// The buffer to read into, when the frame under way is large enough for that.
-    pub(crate) fn direct(&mut self) -> Option<Limit<&mut Vec<u8>>> {
+    /// Returns the partial frame's own buffer for the next read, if enough of the frame is missing to justify a direct read.
+    pub(crate) fn direct_buffer(&mut self) -> Option<Limit<&mut Vec<u8>>> {
         let body = self.body.as_mut()?;
         let missing = body.length - body.bytes.len();
-        if missing < OWN_BUFFER_MIN || !body.may_grow(body.bytes.len()) {
+        if missing < DIRECT_READ_BYTES_MIN || !body.may_grow(body.bytes.len()) {
             return None;
         }
         body.reserve(1);
         let spare = body.bytes.capacity() - body.bytes.len();
-        Some((&mut body.bytes).limit(spare.min(missing + HEAD_BYTES)))
+        Some((&mut body.bytes).limit(spare.min(missing + LENGTH_PREFIX_BYTES)))
     }
 
-    /// After a read into [`Framer::direct`]: the frame, if it is complete. The head of the next one may have
-    /// started it, or waits.
-    pub(crate) fn filled(&mut self) -> Option<Bytes> {
+    /// Returns the frame if a read into [`Framer::direct_buffer`] completed it. Any bytes of the next frame's length prefix stay buffered.
+    pub(crate) fn finish_direct_read(&mut self) -> Option<Bytes> {
         let body = self.body.take_if(|body| body.bytes.len() >= body.length)?;
         let mut bytes = body.bytes;
-        let mut head = [0; HEAD_BYTES];
+        let mut prefix = [0; LENGTH_PREFIX_BYTES];
         let extra = bytes.len() - body.length;
-        head[..extra].copy_from_slice(&bytes[body.length..]);
+        prefix[..extra].copy_from_slice(&bytes[body.length..]);
         bytes.truncate(body.length);
-        self.waiting = Bytes::copy_from_slice(&head[..extra]);
+        self.buffered = Bytes::copy_from_slice(&prefix[..extra]);
         Some(bytes.into())
     }
 
-    /// Starts the frame whose head [`Framer::filled`] found, if there is room.
-    pub(crate) fn start(&mut self, room: Room) -> Result<(), BadLength> {
-        if self.body.is_none() && self.waiting.len() == HEAD_BYTES {
-            let waiting = std::mem::take(&mut self.waiting);
+    /// Starts the frame whose length prefix [`Framer::finish_direct_read`] buffered, if `budget` allows it.
+    pub(crate) fn start_next_frame(&mut self, budget: FrameBudget) -> Result<(), BadLength> {
+        if self.body.is_none() && self.buffered.len() == LENGTH_PREFIX_BYTES {
+            let waiting = std::mem::take(&mut self.buffered);
             let mut piece = &waiting[..];
-            let frame = self.cut_flowing(&mut piece, room, true)?;
+            let frame = self.parse_frame(&mut piece, budget, true)?;
             assert!(frame.is_none(), "a head is no frame");
             if !piece.is_empty() {
-                self.waiting = waiting;
+                self.buffered = waiting;
             }
         }
         Ok(())
     }
 }
 
-impl Body {
-    /// Whether the buffer may be large, once it has so many bytes.
+impl PartialFrame {
+    /// Whether a large buffer may be allocated once `bytes` of the frame have arrived.
     fn may_grow(&self, bytes: usize) -> bool {
-        self.flowing || self.length <= SMALL_BYTES || bytes >= PROOF_BYTES
+        self.pipelined || self.length <= EAGER_BUFFER_BYTES_MAX || bytes >= GROW_AFTER_BYTES
     }
 
-    /// Makes room for `more` bytes at least, and for the whole frame when it is not too large.
+    /// Reserves capacity for at least `more` bytes, and for the whole frame if it is not too large.
     fn reserve(&mut self, more: usize) {
         let needed = self.bytes.len() + more;
         if needed <= self.bytes.capacity() {
             return;
         }
-        let step = if self.may_grow(needed) { STEP_BYTES.max(2 * self.bytes.len()) } else { 0 };
-        let capacity = (self.length + HEAD_BYTES).min(step).max(needed);
+        let step = if self.may_grow(needed) { LARGE_BUFFER_BYTES.max(2 * self.bytes.len()) } else { 0 };
+        let capacity = (self.length + LENGTH_PREFIX_BYTES).min(step).max(needed);
         self.bytes.reserve_exact(capacity - self.bytes.len());
     }
 }

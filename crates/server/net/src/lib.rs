@@ -1,10 +1,9 @@
-//! TCP: framing, pipelining, limits, shutdown. Of Kafka, this crate knows only the length of four bytes
-//! before a frame.
+//! The TCP server: framing, pipelining, limits and shutdown. This crate knows nothing of Kafka's protocol except the four-byte length
+//! prefix of a frame.
 //!
-//! Contract: the frames of a connection reach [`Session::call`] in order of arrival, and the answers leave in
-//! the same order. A call that may overlap runs beside neighbours that may overlap too. Any other call runs
-//! alone. [`Limits`] bounds every wait and every buffer. Nothing is allocated for data that a peer has only
-//! announced.
+//! Contract: the frames of a connection reach [`Session::call`] in order of arrival, and the responses are sent in the same order. A call
+//! that may overlap runs concurrently with adjacent calls that may overlap too. Any other call runs alone. [`Limits`] bounds every wait and
+//! every buffer. Nothing is allocated for data that a peer has only announced.
 
 mod accept_loop;
 mod calls;
@@ -26,4 +25,4 @@ pub use counters::Counts;
 pub use framer::pieces::frames;
 pub use limits::Limits;
 pub use server::Server;
-pub use service::{Answer, AnswerFuture, Call, Ends, Service, Session};
+pub use service::{Response, ResponseFuture, Call, ConnectionInfo, Service, Session};

@@ -2,28 +2,29 @@
 
 use std::time::Duration;
 
-/// What a connection, and all of them, may take.
+/// Limits on the time and memory of each connection, and of all connections together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// The largest frame (`socket.request.max.bytes`).
     pub frame_bytes_max: usize,
-    /// Connections in all; one above is closed at once.
+    /// The maximum number of open connections. A connection beyond it is closed at once.
     pub connections_max: usize,
-    /// Connections from one address.
+    /// The maximum number of open connections from one IP address.
     pub connections_per_address_max: usize,
-    /// A connection without traffic and without calls under way is closed after this time
-    /// (`connections.max.idle.ms`); so is one whose peer takes none of its answers.
+    /// A connection without traffic and without in-flight calls is closed after this time (`connections.max.idle.ms`). So is one whose peer
+    /// reads none of its responses.
     pub idle_max: Duration,
-    /// The first frame, and each frame that has started, must be complete after this time, prolonged by a second for
-    /// each 4 KiB that came: a slow upload passes, a dribbled header does not.
+    /// The time within which the first frame, and any frame that has started, must be complete. Each 4 KiB received extends it by a second,
+    /// so a slow upload succeeds but a trickled header times out.
     pub first_request_max: Duration,
-    /// A peer that has to log in must have done so after this time.
+    /// The time after connecting within which a peer must authenticate, if it has to.
     pub login_max: Duration,
-    /// Calls of a connection that are under way; reading stops there.
+    /// The maximum number of in-flight calls per connection. Reading pauses at this limit.
     pub in_flight_max: usize,
-    /// Bytes of the frames of calls under way in a connection; a frame that would go above waits, unless it is alone.
+    /// The maximum total frame bytes of one connection's in-flight calls. A frame that would exceed it waits, unless no other call is in
+    /// flight.
     pub in_flight_bytes_max: usize,
-    /// Bytes of the frames of calls under way in all connections; from there on, large frames wait.
+    /// The maximum total frame bytes of in-flight calls across all connections. Once it is reached, large frames wait.
     pub requests_bytes_max: usize,
 }
 
@@ -43,16 +44,16 @@ impl Default for Limits {
     }
 }
 
-/// A frame under way must come at this rate or faster.
+/// The minimum rate at which a partially received frame must arrive.
 pub(crate) const FRAME_BYTES_PER_SECOND_MIN: usize = 4096;
-/// Answers waiting to be written above which no further call starts.
+/// No further call starts while more than this many response bytes are waiting to be written.
 pub(crate) const OUTGOING_BYTES_MAX: usize = 1 << 20;
-/// Segments waiting to be written above which no further call starts.
+/// No further call starts while more than this many response segments are waiting to be written.
 pub(crate) const OUTGOING_SEGMENTS_MAX: usize = 1024;
-/// How long calls go on after the peer closed its end, if something it asked for would otherwise be lost.
+/// How long calls may continue after the peer closed its side, so that requests it already sent are not lost.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// How long a call that runs alone goes on after the peer closed its end.
+/// How long a call that runs alone may continue after the peer closed its side, if no other request is pending.
 pub(crate) const PARKED_AFTER_CLOSE_MAX: Duration = Duration::from_secs(1);
-/// How long the peer may take to close after we did: closing with unread data would reset the connection, and the
-/// last answers might be lost.
+/// How long to wait for the peer to close after the server has closed its side. Closing a socket with unread data would reset the
+/// connection, and the last responses might be lost.
 pub(crate) const LINGER_MAX: Duration = Duration::from_millis(500);

@@ -1,5 +1,5 @@
-//! The memory for the requests of all connections. While it is used up, no connection starts to read a large frame, so producers get
-//! backpressure from TCP. Small frames always pass: heartbeats, fetches and administration do not wait for a stalled store.
+//! The memory budget for the requests of all connections. While it is exhausted, no connection starts to read a large frame, so producers
+//! get backpressure from TCP. Small frames always pass: heartbeats, fetches and admin requests do not wait for a stalled store.
 
 use std::{
     collections::BTreeMap,
@@ -13,21 +13,21 @@ use std::{
 
 use klamm_env::{MemoryLease, MemoryPool};
 
-/// A frame up to this size never waits for memory, and a connection that holds no more is not counted.
+/// A frame up to this size never waits for memory, and a connection that holds at most this many bytes is not charged.
 pub(crate) const SMALL_FRAME_BYTES: usize = 8 << 10;
 
-/// A frame that is being read counts for this long. Otherwise all waiting connections would start one at the same release. A peer
-/// that stops within a frame holds the others up no longer.
-pub(crate) const PARTIAL_FRAME_COUNTS: Duration = Duration::from_secs(1);
+/// How long a partially read frame is charged to the pool. Without the charge, all waiting connections would start a large frame at the
+/// same release. The time limit stops a peer that stalls within a frame from blocking the other connections.
+pub(crate) const PARTIAL_FRAME_CHARGE_DURATION: Duration = Duration::from_secs(1);
 
-/// The pool, and the connections that wait for it.
+/// The pool of request memory, and the connections that wait for free memory in it.
 pub(crate) struct RequestMemory {
     pub(crate) pool: Arc<MemoryPool>,
     has_waiters: AtomicBool,
     waiters: Mutex<BTreeMap<u64, Waker>>,
 }
 
-/// The bytes of one connection's requests.
+/// The bytes that one connection's requests have leased from the pool. They are released on drop.
 pub(crate) struct HeldBytes {
     lease: MemoryLease,
     memory: Arc<RequestMemory>,
@@ -47,13 +47,14 @@ impl RequestMemory {
         self.pool.used() >= self.pool.limit()
     }
 
-    /// Wakes a connection at the next release that leaves memory free. The caller checks again after this call.
+    /// Registers a connection to be woken at the next release that leaves memory free. The caller must check the pool again after this
+    /// call.
     pub(crate) fn register(&self, connection: u64, waker: &Waker) {
         self.waiters.lock().unwrap_or_else(PoisonError::into_inner).insert(connection, waker.clone());
         self.has_waiters.store(true, SeqCst);
     }
 
-    fn released(&self) {
+    fn wake_waiters(&self) {
         if self.has_waiters.load(SeqCst) && !self.is_exhausted() && self.has_waiters.swap(false, SeqCst) {
             let waiters = std::mem::take(&mut *self.waiters.lock().unwrap_or_else(PoisonError::into_inner));
             waiters.into_values().for_each(Waker::wake);
@@ -66,7 +67,7 @@ impl HeldBytes {
         let before = self.lease.bytes();
         self.lease.set(if bytes > SMALL_FRAME_BYTES { bytes } else { 0 });
         if self.lease.bytes() < before {
-            self.memory.released();
+            self.memory.wake_waiters();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Answers on their way out: segments in order, written with as few system calls as the kernel allows.
+//! The write queue of a connection: response segments in order, written with as few system calls as the kernel allows.
 
 use std::{
     collections::VecDeque,
@@ -10,14 +10,14 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use klamm_env::Connection;
 
-/// The kernel's limit on slices in one call.
+/// The kernel's limit on the number of slices in one vectored write.
 const SLICES_MAX: usize = 1024;
-/// So many slices need no allocation.
-const SLICES_FEW: usize = 16;
-/// A queue that grew above this gives its memory back when it is empty.
-const KEEP: usize = 16;
+/// A vectored write of up to this many slices uses a stack array, and needs no allocation.
+const STACK_SLICES_MAX: usize = 16;
+/// A queue whose capacity grew beyond this frees its allocation once it is empty.
+const RETAINED_CAPACITY_MAX: usize = 16;
 
-/// Segments not yet written.
+/// Response segments that are not yet written.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     segments: VecDeque<Bytes>,
@@ -50,7 +50,7 @@ impl Outgoing {
         *self = Self::default();
     }
 
-    /// One write; how many bytes went out. There must be something to write.
+    /// Performs one write and returns the number of bytes written. The queue must not be empty.
     pub(crate) fn poll_write(
         &mut self,
         connection: &mut dyn Connection,
@@ -61,8 +61,8 @@ impl Outgoing {
         let slices = self.segments.iter().map(|segment| IoSlice::new(segment));
         let written = if count == 1 {
             connection.poll_write(cx, &self.segments[0])
-        } else if count <= SLICES_FEW {
-            let mut few = [IoSlice::new(&[]); SLICES_FEW];
+        } else if count <= STACK_SLICES_MAX {
+            let mut few = [IoSlice::new(&[]); STACK_SLICES_MAX];
             few.iter_mut().zip(slices).for_each(|(slot, slice)| *slot = slice);
             connection.poll_write_vectored(cx, &few[..count])
         } else {
@@ -87,7 +87,7 @@ impl Outgoing {
             written -= first.len();
             self.segments.pop_front();
         }
-        if self.segments.is_empty() && self.segments.capacity() > KEEP {
+        if self.segments.is_empty() && self.segments.capacity() > RETAINED_CAPACITY_MAX {
             self.segments = VecDeque::new();
         }
     }

@@ -1,4 +1,4 @@
-//! Who is connected: the limits in all and per address, and the way to reach every connection.
+//! The registry of open connections. It enforces the total and per-address limits, and lets the server signal every connection.
 
 use std::{
     collections::BTreeMap,
@@ -17,10 +17,10 @@ use crate::{
     counters::{Counters, add},
     limits::Limits,
     memory::RequestMemory,
-    signals::{Order, Signals},
+    signals::{ServerCommand, Signals},
 };
 
-/// What the connections of a server share.
+/// The state that all connections of a server share.
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) connections_max: AtomicUsize,
@@ -28,29 +28,29 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) counters: Counters,
     pub(crate) memory: Arc<RequestMemory>,
-    /// Limits the log's lines about connections that are refused.
-    pub(crate) refused_lines: LogLimit,
-    /// Limits the log's lines about connections that are closed because of what their peers do.
-    pub(crate) closed_lines: LogLimit,
-    open: Mutex<Open>,
+    /// Rate limit for log lines about refused connections.
+    pub(crate) refused_log_limit: LogLimit,
+    /// Rate limit for log lines about connections that are closed because their peer misbehaved.
+    pub(crate) closed_log_limit: LogLimit,
+    open: Mutex<OpenConnections>,
     all_closed: Notify,
 }
 
 #[derive(Default)]
-struct Open {
-    next: u64,
+struct OpenConnections {
+    next_id: u64,
     connections: BTreeMap<u64, Arc<Signals>>,
     addresses: BTreeMap<IpAddr, usize>,
 }
 
-/// Why a connection is refused.
+/// The limit that caused a connection to be refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum RefusalReason {
     Total,
     Address,
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Total => write!(f, "too many connections"),
@@ -68,33 +68,33 @@ impl Shared {
             limits,
             clock,
             counters: Counters::default(),
-            refused_lines: LogLimit::for_client_events(),
-            closed_lines: LogLimit::for_client_events(),
+            refused_log_limit: LogLimit::for_client_events(),
+            closed_log_limit: LogLimit::for_client_events(),
             open: Mutex::default(),
             all_closed: Notify::new(),
         }
     }
 
-    fn open(&self) -> MutexGuard<'_, Open> {
+    fn connections(&self) -> MutexGuard<'_, OpenConnections> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Admits a connection, unless there are too many.
-    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Result<Admitted, Refused> {
+    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Result<Admitted, RefusalReason> {
         let address = peer.ip().to_canonical();
-        let mut open = self.open();
+        let mut open = self.connections();
         if open.connections.len() >= self.connections_max.load(Relaxed) {
             add(&self.counters.refused_total, 1);
-            return Err(Refused::Total);
+            return Err(RefusalReason::Total);
         }
         let from_address = open.addresses.entry(address).or_default();
         if *from_address >= self.connections_per_address_max.load(Relaxed) {
             add(&self.counters.refused_address, 1);
-            return Err(Refused::Address);
+            return Err(RefusalReason::Address);
         }
         *from_address += 1;
-        let id = open.next;
-        open.next += 1;
+        let id = open.next_id;
+        open.next_id += 1;
         let signals = Arc::new(Signals::default());
         open.connections.insert(id, Arc::clone(&signals));
         drop(open);
@@ -103,16 +103,16 @@ impl Shared {
         Ok(Admitted { id, address, signals, shared: Arc::clone(self) })
     }
 
-    /// Gives every connection an order.
-    pub(crate) fn give(&self, order: Order) {
-        self.open().connections.values().for_each(|signals| signals.give(order));
+    /// Sends a command to every open connection.
+    pub(crate) fn broadcast(&self, command: ServerCommand) {
+        self.connections().connections.values().for_each(|signals| signals.send_command(command));
     }
 
     /// Waits until no connection is open.
     pub(crate) async fn all_closed(&self) {
         loop {
             let closed = self.all_closed.notified();
-            if self.open().connections.is_empty() {
+            if self.connections().connections.is_empty() {
                 return;
             }
             closed.await;
@@ -120,7 +120,7 @@ impl Shared {
     }
 }
 
-/// A connection's place; given back when dropped.
+/// A connection's registration, which counts toward the connection limits until it is dropped.
 pub(crate) struct Admitted {
     pub(crate) id: u64,
     pub(crate) signals: Arc<Signals>,
@@ -130,7 +130,7 @@ pub(crate) struct Admitted {
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        let mut open = self.shared.open();
+        let mut open = self.shared.connections();
         open.connections.remove(&self.id);
         let from_address = open.addresses.get_mut(&self.address).expect("an admitted address is counted");
         *from_address -= 1;
@@ -139,13 +139,13 @@ impl Drop for Admitted {
         }
         let empty = open.connections.is_empty();
         drop(open);
-        sub(&self.shared.counters.open);
+        decrement(&self.shared.counters.open);
         if empty {
             self.shared.all_closed.notify_waiters();
         }
     }
 }
 
-fn sub(counter: &AtomicU64) {
+fn decrement(counter: &AtomicU64) {
     counter.fetch_sub(1, Relaxed);
 }

@@ -1,4 +1,4 @@
-//! The accepting task, and the server's end.
+//! The server: its accept loops and its shutdown.
 
 use std::{
     io,
@@ -17,25 +17,25 @@ use crate::{
     counters::{Counts, add},
     limits::Limits,
     registry::{Admitted, Shared},
-    service::{Ends, Service},
-    signals::Order,
+    service::{ConnectionInfo, Service},
+    signals::ServerCommand,
 };
 
 /// The delay after `accept` fails.
 const ACCEPT_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(5), Duration::from_secs(1));
-/// A connection that the service does not want is closed after this time (Kafka's `quota.window.size.seconds`).
+/// How long a connection that the service refused stays open before it is closed (Kafka's `quota.window.size.seconds`).
 const REFUSED_HOLD: Duration = Duration::from_secs(1);
 
-/// A server: one task accepts at each listener, and one serves each connection. Dropping it closes all at once.
+/// A TCP server, with one accept task per listener and one task per connection. Dropping it closes all connections at once.
 pub struct Server {
     shared: Arc<Shared>,
-    accepting: Mutex<Vec<JoinHandle<()>>>,
+    accept_tasks: Mutex<Vec<JoinHandle<()>>>,
     local: Vec<SocketAddr>,
 }
 
 impl Server {
-    /// Serves each listener's service, in tasks of the current runtime. The limits are for all listeners together. Fails when a
-    /// listener has no address.
+    /// Starts serving each listener with its service, in tasks of the current runtime. The limits apply to all listeners together. Fails if
+    /// a listener has no local address.
     pub fn start<S: Service>(
         listeners: Vec<(Box<dyn Listener>, Arc<S>)>,
         limits: Limits,
@@ -48,51 +48,51 @@ impl Server {
             tokio::spawn(accept(listener, service, Arc::clone(&shared), *local))
         };
         let accepting = listeners.into_iter().zip(&local).map(accept).collect();
-        Ok(Self { shared, accepting: Mutex::new(accepting), local })
+        Ok(Self { shared, accept_tasks: Mutex::new(accepting), local })
     }
 
-    /// The memory of the requests under way.
+    /// Returns the memory pool to which in-flight requests are charged.
     pub fn request_memory(&self) -> &klamm_env::MemoryPool {
         &self.shared.memory.pool
     }
 
-    /// Where it listens, in the order of the listeners.
+    /// Returns the bound addresses, in the order of the listeners.
     pub fn local_addresses(&self) -> &[SocketAddr] {
         &self.local
     }
 
-    /// Lets so many connections in from now on, in all and from one address. Open ones stay.
+    /// Changes the total and per-address connection limits. Connections that are already open stay open.
     pub fn set_connections_max(&self, total: usize, per_address: usize) {
         self.shared.connections_max.store(total, Relaxed);
         self.shared.connections_per_address_max.store(per_address, Relaxed);
     }
 
-    /// What it counted.
+    /// Returns a snapshot of the server's counters.
     pub fn counts(&self) -> Counts {
         self.shared.counters.read()
     }
 
-    /// Logs how many lines about refused and closed connections were left out until now, if any. To be called now and then.
-    pub fn log_left_out(&self, now: Duration) {
-        if let Some(count) = self.shared.refused_lines.take_suppressed(now) {
+    /// Logs how many lines about refused and closed connections the rate limits have suppressed, if any. Call it periodically.
+    pub fn log_suppressed(&self, now: Duration) {
+        if let Some(count) = self.shared.refused_log_limit.take_suppressed(now) {
             info!(count, "more connections were refused, not logged one by one");
         }
-        if let Some(count) = self.shared.closed_lines.take_suppressed(now) {
+        if let Some(count) = self.shared.closed_log_limit.take_suppressed(now) {
             info!(count, "more connections were closed, not logged one by one");
         }
     }
 
-    /// Stops accepting and reading, lets the calls under way be answered for at most `grace`, then closes.
+    /// Stops accepting and reading, waits up to `grace` for in-flight calls to respond, then closes all connections.
     pub async fn shutdown(&self, grace: Duration) {
-        let accepting = std::mem::take(&mut *self.accepting.lock().unwrap_or_else(PoisonError::into_inner));
+        let accepting = std::mem::take(&mut *self.accept_tasks.lock().unwrap_or_else(PoisonError::into_inner));
         for accepting in accepting {
             accepting.abort();
-            // An error says that it was aborted.
+            // An error only means that the task was aborted.
             let _ = accepting.await;
         }
-        self.shared.give(Order::Drain);
+        self.shared.broadcast(ServerCommand::Drain);
         if tokio::time::timeout(grace, self.shared.all_closed()).await.is_err() {
-            self.shared.give(Order::Kill);
+            self.shared.broadcast(ServerCommand::Kill);
             self.shared.all_closed().await;
         }
     }
@@ -100,10 +100,10 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let accepting = self.accepting.lock().unwrap_or_else(PoisonError::into_inner);
+        let accepting = self.accept_tasks.lock().unwrap_or_else(PoisonError::into_inner);
         accepting.iter().for_each(JoinHandle::abort);
         drop(accepting);
-        self.shared.give(Order::Kill);
+        self.shared.broadcast(ServerCommand::Kill);
     }
 }
 
@@ -122,7 +122,7 @@ async fn accept<S: Service>(
             }
             Err(error) => {
                 add(&shared.counters.accept_errors, 1);
-                if shared.refused_lines.allows(shared.clock.monotonic()) {
+                if shared.refused_log_limit.allows(shared.clock.monotonic()) {
                     warn!(%error, "cannot accept connections; trying again");
                 }
                 failures = failures.saturating_add(1);
@@ -144,21 +144,21 @@ fn admit<S: Service>(
     let admitted: Admitted = match shared.admit(peer) {
         Ok(admitted) => admitted,
         Err(refused) => {
-            if shared.refused_lines.allows(shared.clock.monotonic()) {
+            if shared.refused_log_limit.allows(shared.clock.monotonic()) {
                 warn!(why = %refused, address = %peer, "connection refused");
             }
             return;
         }
     };
     let local = connection.local_address().unwrap_or(listener);
-    let ends = Ends { connection: admitted.id, local, peer };
-    match guard(|| service.may_connect(peer.ip()).then(|| service.open(ends))) {
+    let info = ConnectionInfo { connection: admitted.id, local, peer };
+    match guard(|| service.may_connect(peer.ip()).then(|| service.open(info))) {
         Ok(None) => {
             add(&shared.counters.refused_rate, 1);
-            if shared.refused_lines.allows(shared.clock.monotonic()) {
+            if shared.refused_log_limit.allows(shared.clock.monotonic()) {
                 warn!(why = "too many new connections from this address", address = %peer, "connection refused");
             }
-            // It keeps its place meanwhile: who tries again at once is slowed down.
+            // The connection counts toward the limits during the delay, which slows down a client that reconnects at once.
             tokio::spawn(async move {
                 tokio::time::sleep(REFUSED_HOLD).await;
                 drop((connection, admitted));

@@ -1,4 +1,4 @@
-//! What the broker implements: a session for each connection, a call for each frame.
+//! The traits that the broker implements: a session for each connection, and a call for each frame.
 
 use std::{
     borrow::Cow,
@@ -8,86 +8,85 @@ use std::{
 
 use bytes::Bytes;
 
-/// The two ends of a connection.
+/// The id and the two socket addresses of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ends {
-    /// The connection's number, unique in its server and rising.
+pub struct ConnectionInfo {
+    /// The connection's id, which is unique and increasing within its server.
     pub connection: u64,
-    /// This end, as the peer reached it.
+    /// The local address that the peer connected to.
     pub local: SocketAddr,
-    /// The other end.
+    /// The peer's address.
     pub peer: SocketAddr,
 }
 
-/// Opens sessions.
+/// Opens a session for each accepted connection.
 pub trait Service: Send + Sync + 'static {
-    /// What a connection's state is kept in.
+    /// The per-connection state.
     type Session: Session;
 
-    /// Whether one more connection from this address is served now; else it is closed after a moment. Must not wait.
+    /// Whether a new connection from this address is allowed now. If not, it is closed after a short delay. Must not block.
     fn may_connect(&self, _address: IpAddr) -> bool {
         true
     }
 
-    /// A connection was accepted. Must not wait.
-    fn open(&self, ends: Ends) -> Self::Session;
+    /// Creates the session of an accepted connection. Must not block.
+    fn open(&self, info: ConnectionInfo) -> Self::Session;
 }
 
-/// A connection's state. Dropped when the connection is gone, after its calls.
+/// A connection's state. It is dropped when the connection closes, after its calls.
 pub trait Session: Send + 'static {
-    /// The peer showed a certificate for this name. Comes before the first call.
+    /// Notifies the session that the peer presented a certificate with this subject. Called before the first frame is handled.
     fn has_certificate(&mut self, _subject: &str) {}
 
-    /// Handles a frame, without its length of four bytes. Frames arrive in order. A frame of 4 KiB or more
-    /// has its own allocation, and was read from the socket directly into it.
+    /// Handles a frame, without its four-byte length prefix. Frames arrive in order. A frame of 4 KiB or more has its own allocation, and
+    /// was read from the socket directly into it.
     ///
-    /// This is not called while an earlier call runs alone. So the state that such a call changed is visible
-    /// here.
+    /// This is not called while an earlier call runs alone, so any state that such a call changed is visible here.
     fn call(&mut self, frame: Bytes) -> Call;
 
-    /// Bytes that the calls under way keep in memory beside their frames; they count as frames do
-    /// ([`Limits::in_flight_bytes_max`](crate::Limits)).
+    /// Returns the bytes that in-flight calls hold in addition to their frames. They count toward
+    /// [`Limits::in_flight_bytes_max`](crate::Limits).
     fn extra_bytes(&self) -> usize {
         0
     }
 
-    /// Whether the peer still has to say who it is. It has [`Limits::login_max`](crate::Limits) for that.
+    /// Whether the peer still has to authenticate. It must do so within [`Limits::login_max`](crate::Limits).
     fn is_before_login(&self) -> bool {
         false
     }
 
-    /// A longer frame is an error now, in bytes; [`Limits::frame_bytes_max`](crate::Limits) holds all the same.
+    /// Returns the longest frame that the session currently accepts, in bytes. [`Limits::frame_bytes_max`](crate::Limits) applies as well.
     fn frame_bytes_max(&self) -> usize {
         usize::MAX
     }
 }
 
-/// The future of an answer.
-pub type AnswerFuture = Pin<Box<dyn Future<Output = Answer> + Send>>;
+/// The future that produces a call's response.
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
 
-/// What a frame started.
+/// The handling of one request frame.
 pub struct Call {
-    /// Whether it runs beside the calls before and after it that overlap too. Otherwise it is first polled when all
-    /// earlier answers are ready, and nothing after it is called before its own answer is.
+    /// Whether the call runs concurrently with adjacent calls that also overlap. Otherwise it runs alone: it is first polled when all
+    /// earlier responses are ready, and no later frame is handled until its own response is ready.
     pub overlaps: bool,
-    /// The answer. A call that overlaps is polled once before the next frame is called, so what it does in
-    /// its first poll happens in order of arrival. Dropped unfinished when the connection ends.
-    pub answer: AnswerFuture,
+    /// The response. A call that overlaps is polled once before the next frame is handled, so the work of its first poll happens in order
+    /// of arrival. The future is dropped unfinished if the connection closes.
+    pub response: ResponseFuture,
 }
 
-/// What goes back to the peer.
+/// The outcome of a call, which decides what the peer receives.
 #[derive(Debug)]
-pub enum Answer {
-    /// A complete frame with its four length bytes, in segments that are written without being copied.
+pub enum Response {
+    /// A complete frame with its four-byte length prefix, in segments that are written without being copied.
     Frame(Vec<Bytes>),
-    /// Nothing (`acks=0`).
+    /// No response is sent (`acks=0`).
     Nothing,
-    /// Close the connection once the earlier answers are written. The reason is logged at DEBUG.
+    /// Close the connection once the earlier responses are written. The reason is logged at DEBUG.
     Close(Cow<'static, str>),
 }
 
-impl Answer {
-    /// Close the connection, and why.
+impl Response {
+    /// Creates a response that closes the connection for `reason`.
     pub fn close(reason: impl Into<Cow<'static, str>>) -> Self {
         Self::Close(reason.into())
     }

@@ -1,5 +1,5 @@
-//! What wakes a connection's task, told apart: a call made progress, or the server stops. A socket that became
-//! ready sets neither, so it costs no poll of the calls.
+//! Records why a connection's task was woken: a call made progress, or the server is stopping. Socket readiness sets neither signal, so it
+//! does not cause the calls to be polled.
 
 use std::{
     sync::{
@@ -11,46 +11,46 @@ use std::{
 
 use futures_util::task::AtomicWaker;
 
-/// What the server wants of a connection.
+/// The server's command to a connection. It only ever escalates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Order {
-    /// Go on.
+pub(crate) enum ServerCommand {
+    /// Continue serving requests.
     Serve = 0,
-    /// Start no further call; close when those under way are answered.
+    /// Start no further calls, and close once the in-flight calls have responded.
     Drain = 1,
     /// Close now.
     Kill = 2,
 }
 
-/// The signals of one connection.
+/// The wake-up signals of one connection. It also serves as the waker of the connection's calls.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
-    called: AtomicBool,
-    order: AtomicU8,
+    call_woken: AtomicBool,
+    command: AtomicU8,
     task: AtomicWaker,
 }
 
 impl Signals {
-    /// The connection's task, to be woken from now on. Before the signals are read.
+    /// Registers the waker of the connection's task. Call this before reading the signals.
     pub(crate) fn register(&self, task: &Waker) {
         self.task.register(task);
     }
 
-    /// Whether a call was woken since the last time.
-    pub(crate) fn take_called(&self) -> bool {
-        self.called.load(Ordering::Relaxed) && self.called.swap(false, Ordering::Acquire)
+    /// Returns whether a call was woken since the last check, and clears the flag.
+    pub(crate) fn take_call_woken(&self) -> bool {
+        self.call_woken.load(Ordering::Relaxed) && self.call_woken.swap(false, Ordering::Acquire)
     }
 
-    pub(crate) fn order(&self) -> Order {
-        match self.order.load(Ordering::Acquire) {
-            0 => Order::Serve,
-            1 => Order::Drain,
-            _ => Order::Kill,
+    pub(crate) fn command(&self) -> ServerCommand {
+        match self.command.load(Ordering::Acquire) {
+            0 => ServerCommand::Serve,
+            1 => ServerCommand::Drain,
+            _ => ServerCommand::Kill,
         }
     }
 
-    pub(crate) fn give(&self, order: Order) {
-        self.order.fetch_max(order as u8, Ordering::AcqRel);
+    pub(crate) fn send_command(&self, command: ServerCommand) {
+        self.command.fetch_max(command as u8, Ordering::AcqRel);
         self.task.wake();
     }
 }
@@ -61,7 +61,7 @@ impl Wake for Signals {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if !self.called.swap(true, Ordering::AcqRel) {
+        if !self.call_woken.swap(true, Ordering::AcqRel) {
             self.task.wake();
         }
     }

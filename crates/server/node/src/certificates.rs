@@ -1,4 +1,4 @@
-//! The broker's certificates. When the files of one change, new connections get the new one. A bad one is never used.
+//! The broker's TLS certificates. When a certificate's files change, new connections use the new certificate. An invalid one is never used.
 
 mod material;
 #[cfg(test)]
@@ -17,18 +17,18 @@ use klamm_env::Env;
 use klamm_tls::{Acceptor, BadPem, CipherSuites, ClientAuth, Connector, SecuredNet, Trust};
 use tokio::{sync::Mutex, task::JoinHandle};
 
-use self::material::{Material, Pem, Stored};
+use self::material::{Material, Pem, RawMaterial};
 use crate::{Config, config::Door};
 
-/// Between two looks at the files.
-const INTERVAL: Duration = Duration::from_secs(30);
+/// How often the certificate files are checked for changes.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Why there is no certificate. The text is for the person who configured it.
+/// The reason why a certificate could not be loaded. The text is meant for the operator.
 #[derive(Debug, thiserror::Error)]
 #[error("no certificate for TLS: {0}")]
 pub struct CertificateError(String);
 
-/// What the configuration says of a certificate. Listeners for which it says the same share one.
+/// The TLS settings of one certificate. Listeners with equal settings share a certificate.
 #[derive(PartialEq, Eq)]
 struct Files {
     material: Material,
@@ -40,37 +40,38 @@ struct Files {
 struct Certificate {
     files: Files,
     acceptor: Arc<Acceptor>,
-    /// The network between brokers, if it uses this certificate.
+    /// The TLS network between brokers, if it uses this certificate.
     peers: Option<Arc<SecuredNet>>,
-    known: Mutex<Stored>,
+    known: Mutex<RawMaterial>,
 }
 
-struct Watched {
+struct WatchedCertificates {
     env: Env,
     all: Vec<Certificate>,
-    refused: Arc<AtomicU64>,
+    failed_reloads: Arc<AtomicU64>,
 }
 
-/// The certificates that are in use, and a task that looks after them. Dropping this ends the task.
+/// The certificates in use, and a task that reloads them periodically. Dropping this stops the task.
 pub(crate) struct Certificates {
-    watched: Arc<Watched>,
+    watched: Arc<WatchedCertificates>,
     by_listener: BTreeMap<String, Arc<Acceptor>>,
-    of_http: Option<Arc<Acceptor>>,
+    http_acceptor: Option<Arc<Acceptor>>,
     watch: Option<JoinHandle<()>>,
 }
 
-/// The environment in which the brokers of a cluster reach each other, for somebody who is none of them.
+/// Returns an environment whose network can connect to the peer ports of a cluster's brokers, for a tool that is not itself a broker.
 ///
 /// # Errors
-/// If they use TLS, and there is no certificate.
+/// If the brokers use TLS between them and the certificate can't be loaded.
 pub async fn between_brokers(env: &Env, config: &Config) -> Result<Env, CertificateError> {
     match config.peer_ssl {
-        true => Ok(Certificates::load(env, config, &[]).await?.between_brokers()),
+        true => Ok(Certificates::load(env, config, &[]).await?.peer_env()),
         false => Ok(env.clone()),
     }
 }
 
-/// When the certificates of a broker and of its listeners expire, in seconds since 1970, by file or key. Of several, the first counts.
+/// Returns the expiry times of the certificates of a broker and its listeners, in Unix seconds, by file name or configuration key. If a
+/// source has several certificates, the result is the earliest expiry.
 pub async fn certificate_expiries(
     env: &Env,
     config: &Config,
@@ -91,59 +92,59 @@ pub async fn certificate_expiries(
 }
 
 impl CertificateError {
-    /// The cause alone.
+    /// Returns the cause, without the error's prefix.
     pub fn cause(&self) -> &str {
         &self.0
     }
 }
 
 impl Certificates {
-    /// Reads the files of everything that uses TLS.
+    /// Loads the certificates of all listeners and peer connections that use TLS, and starts the reload task.
     #[klamm_env::boxed]
-    pub(crate) async fn load(env: &Env, config: &Config, doors: &[Door]) -> Result<Self, CertificateError> {
-        let mut watched = Watched { env: env.clone(), all: Vec::new(), refused: Arc::default() };
+    pub(crate) async fn load(env: &Env, config: &Config, listeners: &[Door]) -> Result<Self, CertificateError> {
+        let mut watched = WatchedCertificates { env: env.clone(), all: Vec::new(), failed_reloads: Arc::default() };
         if config.peer_ssl {
             watched.all.push(Certificate::load(env, Files::of(config), true).await?);
         }
-        let of_http = match config.http_ssl {
+        let http_acceptor = match config.http_ssl {
             true => Some(watched.acceptor(Files::of(config)).await?),
             false => None,
         };
         let mut by_listener = BTreeMap::new();
-        for door in doors.iter().filter(|door| door.protocol.has_tls()) {
-            let files = Files::of(&config.of_listener(&door.name));
-            by_listener.insert(door.name.clone(), watched.acceptor(files).await?);
+        for listener in listeners.iter().filter(|listener| listener.protocol.has_tls()) {
+            let files = Files::of(&config.of_listener(&listener.name));
+            by_listener.insert(listener.name.clone(), watched.acceptor(files).await?);
         }
         let watched = Arc::new(watched);
         let watch = (!watched.all.is_empty()).then(|| tokio::spawn(Arc::clone(&watched).watch()));
-        Ok(Self { watched, by_listener, of_http, watch })
+        Ok(Self { watched, by_listener, http_acceptor, watch })
     }
 
-    /// The environment in which brokers reach each other.
-    pub(crate) fn between_brokers(&self) -> Env {
-        let Watched { env, all, .. } = &*self.watched;
+    /// Returns the environment for connections between brokers, which uses TLS if `peer.ssl` is set.
+    pub(crate) fn peer_env(&self) -> Env {
+        let WatchedCertificates { env, all, .. } = &*self.watched;
         match all.iter().find_map(|certificate| certificate.peers.clone()) {
             Some(peers) => Env { net: peers, ..env.clone() },
             None => env.clone(),
         }
     }
 
-    /// The TLS of a listener, if it has any.
-    pub(crate) fn of_listener(&self, name: &str) -> Option<Arc<Acceptor>> {
+    /// Returns the TLS acceptor of a Kafka listener, if it uses TLS.
+    pub(crate) fn listener_acceptor(&self, name: &str) -> Option<Arc<Acceptor>> {
         self.by_listener.get(name).cloned()
     }
 
-    /// The TLS of HTTP, gRPC and PostgreSQL's protocol, if they have any.
-    pub(crate) fn of_http(&self) -> Option<Arc<Acceptor>> {
-        self.of_http.clone()
+    /// Returns the TLS acceptor for HTTP, gRPC and the PostgreSQL protocol, if they use TLS.
+    pub(crate) fn http_acceptor(&self) -> Option<Arc<Acceptor>> {
+        self.http_acceptor.clone()
     }
 
-    /// Counts the reloads that failed.
-    pub(crate) fn refused(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.watched.refused)
+    /// Returns the counter of failed reloads.
+    pub(crate) fn failed_reloads(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.watched.failed_reloads)
     }
 
-    /// Looks at the files now.
+    /// Reloads every certificate whose files have changed.
     #[klamm_env::boxed]
     pub(crate) async fn reload(&self) {
         self.watched.reload().await;
@@ -158,8 +159,8 @@ impl Drop for Certificates {
     }
 }
 
-impl Watched {
-    /// The acceptor of these files, which are read unless they are watched already.
+impl WatchedCertificates {
+    /// Returns the acceptor for `settings`. Loads the certificate unless one with the same settings is already watched.
     async fn acceptor(&mut self, files: Files) -> Result<Arc<Acceptor>, CertificateError> {
         if let Some(known) = self.all.iter().find(|known| known.files == files) {
             return Ok(Arc::clone(&known.acceptor));
@@ -172,7 +173,7 @@ impl Watched {
 
     async fn watch(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             self.reload().await;
         }
     }
@@ -180,7 +181,7 @@ impl Watched {
     async fn reload(&self) {
         for certificate in &self.all {
             if let Err(error) = certificate.reload(&self.env).await {
-                self.refused.fetch_add(1, Relaxed);
+                self.failed_reloads.fetch_add(1, Relaxed);
                 tracing::error!(%error, "the certificate stays as it was");
             }
         }
@@ -196,10 +197,10 @@ impl Certificate {
                 "ssl.cipher.suites has no suite of a version in ssl.enabled.protocols".to_owned(),
             )
         })?;
-        let acceptor = Acceptor::with_suites(pem.own.identity(), pem.clients(&files), suites.clone())
-            .map_err(|error| files.unfit(&error))?;
+        let acceptor = Acceptor::with_suites(pem.own.identity(), pem.client_auth(&files), suites.clone())
+            .map_err(|error| files.invalid_pem(&error))?;
         let peers =
-            is_for_peers.then(|| pem.peers(env, suites)).transpose().map_err(|error| files.unfit(&error))?;
+            is_for_peers.then(|| pem.peer_net(env, suites)).transpose().map_err(|error| files.invalid_pem(&error))?;
         Ok(Self { files, acceptor: Arc::new(acceptor), peers: peers.map(Arc::new), known: Mutex::new(known) })
     }
 
@@ -209,13 +210,13 @@ impl Certificate {
         if new == *known {
             return Ok(());
         }
-        // A bad one is told of once.
+        // Remember the bytes before validating them, so that an invalid certificate is reported only once.
         *known = new;
-        let unfit = |error| self.files.unfit(&error);
+        let invalid = |error| self.files.invalid_pem(&error);
         let pem = self.files.open(&known)?;
-        self.acceptor.replace(pem.own.identity(), pem.clients(&self.files)).map_err(unfit)?;
+        self.acceptor.replace(pem.own.identity(), pem.client_auth(&self.files)).map_err(invalid)?;
         if let Some(peers) = &self.peers {
-            pem.replace_peers(peers).map_err(unfit)?;
+            pem.replace_peers(peers).map_err(invalid)?;
         }
         tracing::info!(file = self.files.material.names()[0], "new connections get the new certificate");
         Ok(())
@@ -223,8 +224,9 @@ impl Certificate {
 }
 
 impl Pem {
-    /// Brokers show certificates when they are called. They know each other by the cluster's secret.
-    fn peers(&self, env: &Env, suites: CipherSuites) -> Result<SecuredNet, BadPem> {
+    /// Creates the TLS network between brokers. Only the accepting broker presents a certificate, because brokers authenticate each other
+    /// with the cluster's secret.
+    fn peer_net(&self, env: &Env, suites: CipherSuites) -> Result<SecuredNet, BadPem> {
         let acceptor = Arc::new(Acceptor::with_suites(self.own.identity(), ClientAuth::Disabled, suites)?);
         let connector = Connector::new(Trust::Only(&self.roots), None)?;
         Ok(SecuredNet::new(Arc::clone(&env.net), acceptor, connector))
@@ -234,7 +236,7 @@ impl Pem {
         peers.replace(self.own.identity(), Connector::new(Trust::Only(&self.roots), None)?)
     }
 
-    fn clients(&self, files: &Files) -> ClientAuth<'_> {
+    fn client_auth(&self, files: &Files) -> ClientAuth<'_> {
         match files.client_auth.as_str() {
             "required" => ClientAuth::Required(&self.roots),
             "requested" => ClientAuth::Optional(&self.roots),
@@ -253,7 +255,7 @@ impl Files {
         }
     }
 
-    fn open(&self, stored: &Stored) -> Result<Pem, CertificateError> {
+    fn open(&self, stored: &RawMaterial) -> Result<Pem, CertificateError> {
         let pem = self.material.open(stored)?;
         if let Some(alias) = &pem.own.selected_alias {
             let file = self.material.names()[0];
@@ -262,7 +264,7 @@ impl Files {
         Ok(pem)
     }
 
-    fn unfit(&self, error: &BadPem) -> CertificateError {
+    fn invalid_pem(&self, error: &BadPem) -> CertificateError {
         CertificateError(format!("{}: {error}", self.material))
     }
 }

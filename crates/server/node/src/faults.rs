@@ -7,7 +7,7 @@ mod tests;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use klamm_net::{Answer, Call};
+use klamm_net::{Response, Call};
 use klamm_protocol::{ApiKey, Decoder, ErrorCode, decode_request_header};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -171,13 +171,13 @@ impl Injector {
     /// Gives a request to `handle`, unless a fault takes its place. A request that fails has no effect on the broker.
     pub(crate) fn call(&self, frame: Bytes, handle: impl FnOnce(Bytes) -> Call) -> Call {
         let Some((delay, injection)) = self.faults.strike(self.broker, &frame) else { return handle(frame) };
-        let ready = |answer| -> klamm_net::AnswerFuture { Box::pin(std::future::ready(answer)) };
+        let ready = |answer| -> klamm_net::ResponseFuture { Box::pin(std::future::ready(answer)) };
         let answer = match injection {
-            Injection::Handle => handle(frame).answer,
-            Injection::Disconnect => ready(Answer::close("an injected fault")),
-            Injection::Respond(frame) | Injection::EndFetchSession(frame) => ready(Answer::Frame(frame)),
+            Injection::Handle => handle(frame).response,
+            Injection::Disconnect => ready(Response::close("an injected fault")),
+            Injection::Respond(frame) | Injection::EndFetchSession(frame) => ready(Response::Frame(frame)),
             Injection::FailTopics { version, code } => {
-                let answer = handle(frame).answer;
+                let answer = handle(frame).response;
                 Box::pin(async move { error_response::fail_topics(answer.await, version, code) })
             }
         };
@@ -188,6 +188,6 @@ impl Injector {
             answer.await
         };
         // Later requests of the connection must not overtake it.
-        Call { overlaps: false, answer: Box::pin(answer) }
+        Call { overlaps: false, response: Box::pin(answer) }
     }
 }

@@ -4,7 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use klamm_broker::{Broker, Listener};
-use klamm_net::{Answer, Call, Ends, Service, Session};
+use klamm_net::{Response, Call, ConnectionInfo, Service, Session};
 
 use crate::faults::Injector;
 
@@ -25,10 +25,10 @@ impl Service for KafkaService {
         self.broker.may_connect(address)
     }
 
-    fn open(&self, ends: Ends) -> KafkaSession {
+    fn open(&self, info: ConnectionInfo) -> KafkaSession {
         let (broker, listener) = (Arc::clone(&self.broker), Arc::clone(&self.listener));
         KafkaSession(
-            klamm_broker::Session::open(broker, listener, ends.local, ends.peer),
+            klamm_broker::Session::open(broker, listener, info.local, info.peer),
             self.injector.clone(),
         )
     }
@@ -63,10 +63,10 @@ fn handle(session: &mut klamm_broker::Session, frame: Bytes) -> Call {
     let (overlaps, answer) = session.call(frame);
     let answer = async move {
         match answer.await {
-            klamm_broker::Answer::Frame(frame) => Answer::Frame(frame),
-            klamm_broker::Answer::Nothing => Answer::Nothing,
-            klamm_broker::Answer::Close(reason) => Answer::close(reason),
+            klamm_broker::Answer::Frame(frame) => Response::Frame(frame),
+            klamm_broker::Answer::Nothing => Response::Nothing,
+            klamm_broker::Answer::Close(reason) => Response::close(reason),
         }
     };
-    Call { overlaps, answer: Box::pin(answer) }
+    Call { overlaps, response: Box::pin(answer) }
 }

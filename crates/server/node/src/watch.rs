@@ -88,7 +88,7 @@ impl Drop for Watch {
 
 /// Says how many lines the log left out until now, since the last time.
 pub(crate) fn log_left_out(server: &Server, broker: &Broker, now: Duration) {
-    server.log_left_out(now);
+    server.log_suppressed(now);
     broker.log_left_out(now);
 }
 

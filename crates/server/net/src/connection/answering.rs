@@ -14,21 +14,21 @@ use crate::{
     close_reason::CloseReason,
     counters::add,
     limits::DRAIN_MAX,
-    service::{Answer, Session},
+    service::{Response, Session},
 };
 
 impl<S: Session> Driver<S> {
     /// Polls the calls that were woken and moves the answers that are ready out.
     pub(super) fn advance_calls(&mut self) -> bool {
         let cx = &mut Context::from_waker(&self.calls_waker);
-        if self.admitted.signals.take_called() {
+        if self.admitted.signals.take_call_woken() {
             self.calls.poll(cx);
         }
         let mut progress = false;
         loop {
             let answer = match self.calls.pop(cx) {
                 Ok(None) => {
-                    self.count_memory();
+                    self.charge_memory();
                     return progress;
                 }
                 Ok(Some(answer)) => answer,
@@ -37,13 +37,13 @@ impl<S: Session> Driver<S> {
             progress = true;
             self.active = self.now;
             match answer {
-                Answer::Frame(frame) if !self.broken => self.outgoing.push(frame),
+                Response::Frame(frame) if !self.broken => self.outgoing.push(frame),
                 // Nobody is there to take the answers to what follows. Kafka gives it up here, too.
-                Answer::Frame(_) => {
+                Response::Frame(_) => {
                     self.close_reason.get_or_insert(CloseReason::PeerClosed);
                 }
-                Answer::Nothing => {}
-                Answer::Close(reason) => {
+                Response::Nothing => {}
+                Response::Close(reason) => {
                     self.calls.clear();
                     self.held.set(0);
                     self.end(CloseReason::Service(reason), Some(DRAIN_MAX));
@@ -53,10 +53,10 @@ impl<S: Session> Driver<S> {
         }
     }
 
-    pub(super) fn panicked(&self, panic: &Panic) -> Answer {
+    pub(super) fn panicked(&self, panic: &Panic) -> Response {
         add(&self.shared().counters.panics, 1);
         error!(panic = %panic.0, address = %self.peer, "a call panicked; its connection is closed");
-        Answer::close("a call panicked")
+        Response::close("a call panicked")
     }
 
     /// Writes until all is written or the kernel takes no more. Whether frames that wait may now start.
@@ -64,7 +64,7 @@ impl<S: Session> Driver<S> {
         let mut any = false;
         while !self.outgoing.is_empty() {
             match self.outgoing.poll_write(&mut *self.stream, cx) {
-                Poll::Pending => return any && self.framer.has_waiting(),
+                Poll::Pending => return any && self.framer.has_buffered(),
                 Poll::Ready(Ok(bytes)) => {
                     add(&self.shared().counters.bytes_out, bytes as u64);
                     self.active = self.now;
@@ -84,6 +84,6 @@ impl<S: Session> Driver<S> {
                 Poll::Ready(Err(error)) => self.peer_ended(Some(error)),
             }
         }
-        any && self.framer.has_waiting()
+        any && self.framer.has_buffered()
     }
 }

@@ -45,11 +45,11 @@ impl Timer {
 impl<S: Session> Driver<S> {
     /// Ends the connection when its time is over, and sees to being woken then.
     pub(super) fn check_time(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        let room = self.room();
+        let room = self.frame_budget();
         let waits_for_peer = self.close_reason.is_none()
             && !self.ended
             && match self.framer.is_partial() {
-                true => room.open && !self.framer.waits_for_room(room),
+                true => room.open && !self.framer.exceeds_budget(room),
                 false => !self.had_frame,
             };
         if waits_for_peer {
@@ -62,7 +62,7 @@ impl<S: Session> Driver<S> {
             if at <= self.now {
                 return Poll::Ready(self.close_reason.take().unwrap_or(why));
             }
-            let at = self.count_memory().map_or(at, |until| until.min(at));
+            let at = self.charge_memory().map_or(at, |until| until.min(at));
             if self.timer.poll(self.now, at, cx).is_pending() {
                 return Poll::Pending;
             }
@@ -77,7 +77,7 @@ impl<S: Session> Driver<S> {
             (!self.outgoing.is_empty()).then(|| (self.active + limits.idle_max, CloseReason::Stalled));
         let idle = self.calls.is_empty().then(|| (self.active + limits.idle_max, CloseReason::Idle));
         let slow = self.frame_since.map(|since| {
-            let earned = (self.framer.received() / FRAME_BYTES_PER_SECOND_MIN) as u64;
+            let earned = (self.framer.received_bytes() / FRAME_BYTES_PER_SECOND_MIN) as u64;
             (since + limits.first_request_max + Duration::from_secs(earned), CloseReason::Slow)
         });
         let login =

@@ -1,4 +1,4 @@
-//! Reading: from the socket to calls.
+//! The read side of a connection: reads frames from the socket and starts a call for each.
 
 use std::{
     io,
@@ -16,15 +16,15 @@ use crate::{
     calls::guard,
     close_reason::CloseReason,
     counters::add,
-    framer::{PIECE_BYTES, Room},
+    framer::{PIECE_BYTES, FrameBudget},
     limits::{DRAIN_MAX, OUTGOING_BYTES_MAX, OUTGOING_SEGMENTS_MAX},
-    memory::{PARTIAL_FRAME_COUNTS, SMALL_FRAME_BYTES},
+    memory::{PARTIAL_FRAME_CHARGE_DURATION, SMALL_FRAME_BYTES},
     service::Session,
 };
 
 impl<S: Session> Driver<S> {
-    /// What may start now.
-    pub(super) fn room(&self) -> Room {
+    /// Returns the limits that currently apply to the next frame.
+    pub(super) fn frame_budget(&self) -> FrameBudget {
         let limits = &self.shared().limits;
         let open = self.close_reason.is_none()
             && !self.calls.barred()
@@ -39,49 +39,50 @@ impl<S: Session> Driver<S> {
         };
         let bytes = if self.shared().memory.is_exhausted() { bytes.min(SMALL_FRAME_BYTES) } else { bytes };
         let frame_bytes_max = limits.frame_bytes_max.min(self.session.frame_bytes_max());
-        Room { open, bytes, frame_bytes_max }
+        FrameBudget { open, bytes, frame_bytes_max }
     }
 
-    /// Reports the memory of the calls and of the frame under way. Returns when that frame stops counting, if it does count.
-    pub(super) fn count_memory(&mut self) -> Option<Duration> {
+    /// Charges the frames of in-flight calls and the partial frame's buffer to the memory pool. Returns the time at which the partial frame
+    /// stops being charged, or `None` if it is not charged.
+    pub(super) fn charge_memory(&mut self) -> Option<Duration> {
         let reserved = self.framer.reserved();
         self.reserved_since = (reserved > SMALL_FRAME_BYTES).then(|| self.reserved_since.unwrap_or(self.now));
         let until =
-            self.reserved_since.map(|since| since + PARTIAL_FRAME_COUNTS).filter(|until| self.now < *until);
+            self.reserved_since.map(|since| since + PARTIAL_FRAME_CHARGE_DURATION).filter(|until| self.now < *until);
         self.held.set(self.calls.frame_bytes() + until.map_or(0, |_| reserved));
         until
     }
 
-    /// Arranges a wake-up if a large frame waits, for the time when other connections have freed memory.
+    /// If a large frame is blocked, registers the task to be woken when other connections release memory.
     pub(super) fn wait_for_memory(&self, cx: &Context<'_>) {
-        if !self.framer.has_waiting() {
+        if !self.framer.has_buffered() {
             return;
         }
-        let room = self.room();
-        if room.open && self.framer.waits_for_room(Room { bytes: SMALL_FRAME_BYTES, ..room }) {
+        let budget = self.frame_budget();
+        if budget.open && self.framer.exceeds_budget(FrameBudget { bytes: SMALL_FRAME_BYTES, ..budget }) {
             self.shared().memory.register(self.admitted.id, cx.waker());
-            if !self.framer.waits_for_room(self.room()) {
+            if !self.framer.exceeds_budget(self.frame_budget()) {
                 cx.waker().wake_by_ref();
             }
         }
     }
 
-    /// Starts the frames that waited, then reads once. Whether anything happened.
+    /// Starts calls for buffered frames, or else reads from the socket once. Returns whether it made progress.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> bool {
         if self.close_reason.is_some() {
             return false;
         }
-        if self.framer.has_waiting() && self.room().open && self.feed(&[]) {
+        if self.framer.has_buffered() && self.frame_budget().open && self.feed(&[]) {
             return true;
         }
         if self.ended {
             return false;
         }
-        match self.read_frame(cx) {
+        match self.read_direct(cx) {
             Some(Poll::Pending) => false,
             Some(Poll::Ready(read)) => {
-                if self.took(read) {
-                    self.filled();
+                if self.record_read(read) {
+                    self.after_direct_read();
                 }
                 true
             }
@@ -89,14 +90,14 @@ impl<S: Session> Driver<S> {
         }
     }
 
-    /// Reads into the buffer of the frame under way, if it has one.
-    fn read_frame(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Result<usize>>> {
-        let mut buffer = self.framer.direct()?;
+    /// Reads directly into the partial frame's own buffer. Returns `None` if the framer offers no such buffer.
+    fn read_direct(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Result<usize>>> {
+        let mut buffer = self.framer.direct_buffer()?;
         let read = pin!(self.stream.read_buf(&mut buffer)).poll(cx);
         Some(read)
     }
 
-    /// Reads a piece: small frames, or the beginning of a large one.
+    /// Reads up to `PIECE_BYTES` into a stack buffer: small frames, or the start of a large one. Returns whether the read completed.
     fn read_piece(&mut self, cx: &mut Context<'_>) -> bool {
         let bytes_max = self.framer.piece_bytes_max();
         if bytes_max == 0 {
@@ -105,14 +106,14 @@ impl<S: Session> Driver<S> {
         let mut piece = [const { MaybeUninit::uninit() }; PIECE_BYTES];
         let mut buffer = ReadBuf::uninit(&mut piece[..bytes_max]);
         let Poll::Ready(read) = Pin::new(&mut self.stream).poll_read(cx, &mut buffer) else { return false };
-        if self.took(read.map(|()| buffer.filled().len())) {
+        if self.record_read(read.map(|()| buffer.filled().len())) {
             self.feed(buffer.filled());
         }
         true
     }
 
-    /// Notes what a read gave. Whether it gave bytes.
-    fn took(&mut self, read: io::Result<usize>) -> bool {
+    /// Records the result of a read: the byte count, end of stream or an error. Returns whether any bytes arrived.
+    fn record_read(&mut self, read: io::Result<usize>) -> bool {
         match read {
             Ok(0) => self.peer_ended(None),
             Err(error) => self.peer_ended(Some(error)),
@@ -125,27 +126,27 @@ impl<S: Session> Driver<S> {
         false
     }
 
-    /// Calls the frames in what waited and `piece`. Whether there was one.
+    /// Starts a call for each complete frame in the buffered bytes followed by `piece`. Returns whether it made progress.
     fn feed(&mut self, piece: &[u8]) -> bool {
-        if self.framer.has_waiting() {
-            let joined = self.framer.join(piece);
-            let mut rest = &joined[..];
-            let any = self.cut(&mut rest);
-            self.framer.wait(joined.slice_ref(rest));
-            any
+        if self.framer.has_buffered() {
+            let joined = self.framer.take_buffered_with(piece);
+            let mut remaining = &joined[..];
+            let progress = self.dispatch_frames(&mut remaining);
+            self.framer.buffer_remainder(joined.slice_ref(remaining));
+            progress
         } else {
-            let mut rest = piece;
-            let any = self.cut(&mut rest);
-            self.framer.wait(Bytes::copy_from_slice(rest));
-            any
+            let mut remaining = piece;
+            let progress = self.dispatch_frames(&mut remaining);
+            self.framer.buffer_remainder(Bytes::copy_from_slice(remaining));
+            progress
         }
     }
 
-    fn cut(&mut self, piece: &mut &[u8]) -> bool {
+    fn dispatch_frames(&mut self, piece: &mut &[u8]) -> bool {
         let before = piece.len();
         loop {
-            match self.framer.cut(piece, self.room()) {
-                Ok(Some(frame)) => self.call(frame),
+            match self.framer.next_frame(piece, self.frame_budget()) {
+                Ok(Some(frame)) => self.start_call(frame),
                 Ok(None) => return piece.len() < before,
                 Err(bad) => {
                     self.end(CloseReason::BadLength(bad), Some(DRAIN_MAX));
@@ -156,17 +157,17 @@ impl<S: Session> Driver<S> {
         }
     }
 
-    /// After a read into the frame's own buffer.
-    fn filled(&mut self) {
-        if let Some(frame) = self.framer.filled() {
-            self.call(frame);
-            if let Err(bad) = self.framer.start(self.room()) {
+    /// Completes a direct read: if the frame is now complete, starts its call and parses the next frame's length prefix.
+    fn after_direct_read(&mut self) {
+        if let Some(frame) = self.framer.finish_direct_read() {
+            self.start_call(frame);
+            if let Err(bad) = self.framer.start_next_frame(self.frame_budget()) {
                 self.end(CloseReason::BadLength(bad), Some(DRAIN_MAX));
             }
         }
     }
 
-    fn call(&mut self, frame: Bytes) {
+    fn start_call(&mut self, frame: Bytes) {
         if !self.had_frame
             && let Some(subject) = self.stream.peer_name()
         {

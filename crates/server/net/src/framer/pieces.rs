@@ -1,62 +1,62 @@
-//! Reads a stream as a connection does, in pieces of any size: for tests and fuzzers.
+//! Drives the framer as a connection does, with reads of arbitrary size. For tests and fuzzers.
 
 use bytes::{BufMut as _, Bytes};
 
-use super::{BadLength, Framer, Room, STEP_BYTES};
+use super::{BadLength, Framer, FrameBudget, LARGE_BUFFER_BYTES};
 
 pub(super) struct Reader<'a> {
     pub(super) framer: Framer,
-    /// What the socket has not given yet.
+    /// The part of the stream that has not been read yet.
     pub(super) stream: &'a [u8],
     pub(super) frames: Vec<Bytes>,
-    /// The most that ever waited.
-    pub(super) pinned_max: usize,
+    /// The largest number of unparsed bytes that were ever buffered.
+    pub(super) buffered_bytes_max: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(stream: &'a [u8]) -> Self {
-        Self { framer: Framer::default(), stream, frames: Vec::new(), pinned_max: 0 }
+        Self { framer: Framer::default(), stream, frames: Vec::new(), buffered_bytes_max: 0 }
     }
 
-    /// Reads once; the socket gives up to `size` bytes.
-    pub(super) fn read(&mut self, size: usize, room: Room) -> Result<(), BadLength> {
-        if self.framer.has_waiting() && room.open {
-            self.feed(&[], room)?;
+    /// Simulates one read, in which the socket returns up to `size` bytes.
+    pub(super) fn read(&mut self, size: usize, budget: FrameBudget) -> Result<(), BadLength> {
+        if self.framer.has_buffered() && budget.open {
+            self.feed(&[], budget)?;
         }
-        let mut given = self.stream;
-        if let Some(mut buffer) = self.framer.direct() {
-            given = &given[..given.len().min(size).min(buffer.remaining_mut())];
-            buffer.put_slice(given);
-            self.stream = &self.stream[given.len()..];
-            if let Some(frame) = self.framer.filled() {
+        let mut chunk = self.stream;
+        if let Some(mut buffer) = self.framer.direct_buffer() {
+            chunk = &chunk[..chunk.len().min(size).min(buffer.remaining_mut())];
+            buffer.put_slice(chunk);
+            self.stream = &self.stream[chunk.len()..];
+            if let Some(frame) = self.framer.finish_direct_read() {
                 self.frames.push(frame);
-                self.framer.start(room)?;
+                self.framer.start_next_frame(budget)?;
             }
         } else {
-            given = &given[..given.len().min(size).min(self.framer.piece_bytes_max())];
-            self.stream = &self.stream[given.len()..];
-            self.feed(given, room)?;
+            chunk = &chunk[..chunk.len().min(size).min(self.framer.piece_bytes_max())];
+            self.stream = &self.stream[chunk.len()..];
+            self.feed(chunk, budget)?;
         }
         let held = self.framer.body.as_ref().map_or(0, |body| body.bytes.capacity());
-        let came = self.framer.received();
-        assert!(held <= 4 * came + STEP_BYTES, "{held} bytes held for {came}");
+        let received = self.framer.received_bytes();
+        assert!(held <= 4 * received + LARGE_BUFFER_BYTES, "{held} bytes held for {received}");
         Ok(())
     }
 
-    /// Reads to the stream's end, by turns as `reads` say: how much the socket gives, and whether calls may start.
+    /// Reads to the end of the stream, cycling through `reads`. Each element has the size of a read, and whether calls may start.
     pub(super) fn read_all(
         &mut self,
         reads: &[(usize, bool)],
-        room: Room,
-        take: &mut dyn FnMut(&[u8]),
+        budget: FrameBudget,
+        on_frame: &mut dyn FnMut(&[u8]),
     ) -> Result<(), BadLength> {
         for turn in 0.. {
             let (size, open) = reads[turn % reads.len()];
-            // Now and then it must open, or nothing would ever end.
+            // Allow calls on every seventh read regardless, or the loop might never finish.
             let open = open || turn % 7 == 0;
-            let last = self.stream.is_empty() && open && !self.framer.frame_waits();
-            let read = self.read(size, Room { open, ..room });
-            self.frames.drain(..).for_each(|frame| take(&frame));
+            let last = self.stream.is_empty() && open && !self.framer.has_buffered_frame();
+            let read = self.read(size, FrameBudget { open, ..budget });
+            self.frames.drain(..).for_each(|frame| on_frame(&frame));
             read?;
             if last {
                 break;
@@ -65,28 +65,28 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn feed(&mut self, piece: &[u8], room: Room) -> Result<(), BadLength> {
-        let all = self.framer.join(piece);
+    fn feed(&mut self, piece: &[u8], budget: FrameBudget) -> Result<(), BadLength> {
+        let all = self.framer.take_buffered_with(piece);
         let mut rest = &all[..];
-        while let Some(frame) = self.framer.cut(&mut rest, room)? {
+        while let Some(frame) = self.framer.next_frame(&mut rest, budget)? {
             self.frames.push(frame);
         }
-        self.framer.wait(all.slice_ref(rest));
-        self.pinned_max = self.pinned_max.max(self.framer.waiting.len());
+        self.framer.buffer_remainder(all.slice_ref(rest));
+        self.buffered_bytes_max = self.buffered_bytes_max.max(self.framer.buffered.len());
         Ok(())
     }
 }
 
-/// Passes the frames of a stream to `take`. The stream arrives in pieces: each element of `reads` says how
-/// many bytes (not 0) a read returns, and whether calls may start. The elements are used in turn. Returns
-/// whether the stream reached its end. It does not if a length is not within 1 and `frame_bytes_max`.
+/// Passes each frame of `stream` to `on_frame`. The stream arrives in pieces: each element of `reads` has the number of bytes (not 0) that
+/// a read returns, and whether calls may start. The elements are used in a cycle. Returns false if a frame length is not within 1 and
+/// `frame_bytes_max`, and true if the stream was read to its end.
 #[cfg(feature = "pieces")]
 pub fn frames(
     stream: &[u8],
     reads: &[(usize, bool)],
     frame_bytes_max: usize,
-    take: &mut dyn FnMut(&[u8]),
+    on_frame: &mut dyn FnMut(&[u8]),
 ) -> bool {
-    let room = Room { open: true, bytes: usize::MAX, frame_bytes_max };
-    Reader::new(stream).read_all(reads, room, take).is_ok()
+    let budget = FrameBudget { open: true, bytes: usize::MAX, frame_bytes_max };
+    Reader::new(stream).read_all(reads, budget, on_frame).is_ok()
 }

@@ -1,11 +1,11 @@
-//! Streams cut into pieces of any size leave as the same frames.
+//! Tests that the framer yields the same frames however the stream is divided into reads.
 
 use bytes::BufMut as _;
 use proptest::prelude::*;
 
 use super::{pieces::Reader, *};
 
-const OPEN: Room = Room { open: true, bytes: usize::MAX, frame_bytes_max: 1 << 24 };
+const OPEN: FrameBudget = FrameBudget { open: true, bytes: usize::MAX, frame_bytes_max: 1 << 24 };
 
 fn stream_of(frames: &[Vec<u8>]) -> Vec<u8> {
     let mut stream = Vec::new();
@@ -34,29 +34,29 @@ proptest! {
         reader.read_all(&reads, OPEN, &mut |frame| given.push(frame.to_vec())).unwrap();
         prop_assert_eq!(given, frames);
         prop_assert!(!reader.framer.is_partial());
-        prop_assert!(reader.pinned_max <= PIECE_BYTES);
+        prop_assert!(reader.buffered_bytes_max <= PIECE_BYTES);
     }
 }
 
 #[test]
 fn other_protocols_are_recognised() {
-    let said = |head: &[u8; 4]| {
+    let message = |head: &[u8; 4]| {
         let length = i32::from_be_bytes(*head);
         BadLength { length, frame_bytes_max: 1 << 20 }.to_string()
     };
-    assert!(said(b"GET ").ends_with("; the client seems to speak another protocol, such as HTTP"));
-    assert!(said(&[0x16, 3, 1, 2]).ends_with("; the client seems to speak TLS"));
-    assert_eq!(said(&[0xff; 4]), "frame length -1 is not within 1 and 1048576");
+    assert!(message(b"GET ").ends_with("; the client seems to speak another protocol, such as HTTP"));
+    assert!(message(&[0x16, 3, 1, 2]).ends_with("; the client seems to speak TLS"));
+    assert_eq!(message(&[0xff; 4]), "frame length -1 is not within 1 and 1048576");
 }
 
 #[test]
-fn a_claimed_frame_costs_nothing() {
+fn length_prefix_alone_allocates_nothing() {
     let mut framer = Framer::default();
     let mut piece = &[0x06, 0x40, 0, 0][..];
-    assert_eq!(framer.cut(&mut piece, Room { frame_bytes_max: 104_857_600, ..OPEN }), Ok(None));
+    assert_eq!(framer.next_frame(&mut piece, FrameBudget { frame_bytes_max: 104_857_600, ..OPEN }), Ok(None));
     let body = framer.body.as_ref().unwrap();
     assert_eq!((body.length, body.bytes.capacity()), (104_857_600, 0));
-    assert!(framer.direct().is_none());
+    assert!(framer.direct_buffer().is_none());
 }
 
 #[test]
@@ -73,11 +73,11 @@ fn large_frames_in_a_row_cost_one_read_each() {
 }
 
 #[test]
-fn bad_lengths() {
+fn rejects_lengths_out_of_range() {
     let check = |length: i32| {
         let mut framer = Framer::default();
-        let room = Room { frame_bytes_max: 100, ..OPEN };
-        let bad = framer.cut(&mut &length.to_be_bytes()[..], room).is_err();
+        let budget = FrameBudget { frame_bytes_max: 100, ..OPEN };
+        let bad = framer.next_frame(&mut &length.to_be_bytes()[..], budget).is_err();
         assert!(!bad || framer.body.is_none());
         bad
     };
@@ -88,14 +88,14 @@ fn bad_lengths() {
 }
 
 #[test]
-fn what_has_no_room_waits() {
+fn frame_over_budget_stays_buffered() {
     let stream = stream_of(&[vec![1; 10], vec![2; 10]]);
     let mut reader = Reader::new(&stream);
-    let tight = Room { bytes: 9, ..OPEN };
+    let tight = FrameBudget { bytes: 9, ..OPEN };
     reader.read(100, tight).unwrap();
-    assert!(reader.frames.is_empty() && reader.framer.frame_waits());
-    assert!(reader.framer.waits_for_room(tight) && !reader.framer.waits_for_room(OPEN));
-    reader.read(100, Room { open: false, ..OPEN }).unwrap();
+    assert!(reader.frames.is_empty() && reader.framer.has_buffered_frame());
+    assert!(reader.framer.exceeds_budget(tight) && !reader.framer.exceeds_budget(OPEN));
+    reader.read(100, FrameBudget { open: false, ..OPEN }).unwrap();
     assert!(reader.frames.is_empty());
     reader.read(100, OPEN).unwrap();
     assert_eq!(reader.frames.len(), 2);

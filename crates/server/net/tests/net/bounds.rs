@@ -8,24 +8,24 @@ use tokio::time::sleep;
 use crate::service::{Setup, frame};
 
 #[tokio::test]
-async fn bad_lengths_close() {
+async fn invalid_frame_length_closes_connection() {
     let setup = Setup::new(Limits::default()).await;
     for length in [-1, 0, i32::MIN, i32::MAX, 104_857_601] {
         let mut client = setup.client().await;
         client.send(&length.to_be_bytes()).await;
-        assert_eq!(client.answer().await, None, "{length}");
+        assert_eq!(client.response().await, None, "{length}");
     }
     assert_eq!(setup.server.counts().closed_bad_length, 5);
     assert!(setup.log.events().is_empty());
 }
 
 #[tokio::test]
-async fn calls_before_a_bad_length_are_answered() {
+async fn calls_before_an_invalid_length_get_responses() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     client.send(&[frame(b'o', 50, b"a"), vec![0xff; 4]].concat()).await;
     assert_eq!(client.text().await.unwrap(), "a");
-    assert_eq!(client.answer().await, None);
+    assert_eq!(client.response().await, None);
 }
 
 #[tokio::test]
@@ -33,9 +33,9 @@ async fn a_frame_above_the_limit_closes() {
     let setup = Setup::new(Limits { frame_bytes_max: 100, ..Limits::default() }).await;
     let mut client = setup.client().await;
     client.send(&frame(b'a', 0, &[b'x'; 97])).await;
-    assert!(client.answer().await.is_some());
+    assert!(client.response().await.is_some());
     client.send(&frame(b'a', 0, &[b'x'; 98])).await;
-    assert_eq!(client.answer().await, None);
+    assert_eq!(client.response().await, None);
     assert_eq!(setup.server.counts().closed_bad_length, 1);
 }
 
@@ -54,7 +54,7 @@ async fn a_dribbled_frame_is_read_if_it_is_in_time() {
 async fn silence_before_the_first_frame_closes() {
     let limits = Limits { first_request_max: Duration::from_millis(100), ..Limits::default() };
     let setup = Setup::new(limits).await;
-    assert_eq!(setup.client().await.answer().await, None);
+    assert_eq!(setup.client().await.response().await, None);
     assert_eq!(setup.server.counts().closed_slow, 1);
 }
 
@@ -70,21 +70,21 @@ async fn a_frame_that_is_dribbled_too_slowly_closes() {
     assert_eq!(client.text().await.unwrap(), "second", "between frames there is time");
     client.send(&100_000_u32.to_be_bytes()).await;
     client.send(&[0; 1000]).await;
-    assert_eq!(client.answer().await, None);
+    assert_eq!(client.response().await, None);
     assert_eq!(setup.server.counts().closed_slow, 1);
 }
 
 #[tokio::test]
-async fn a_slow_upload_that_makes_progress_goes_on() {
+async fn slow_upload_with_progress_succeeds() {
     let limits = Limits { first_request_max: Duration::from_millis(1500), ..Limits::default() };
     let setup = Setup::new(limits).await;
     let mut client = setup.client().await;
-    // Longer than the limit in all, and each piece brings a second more.
+    // The upload takes longer than the limit in total, but each piece extends the deadline by a second.
     for piece in frame(b'a', 0, &[b'x'; 60_000]).chunks(6_000) {
         client.send(piece).await;
         sleep(Duration::from_millis(200)).await;
     }
-    assert!(client.answer().await.is_some());
+    assert!(client.response().await.is_some());
 }
 
 #[tokio::test]
@@ -96,17 +96,17 @@ async fn idle_connections_are_closed_and_busy_ones_are_not() {
     waiting.send(&frame(b'a', 12_000, b"x")).await;
     for _ in 0..24 {
         busy.send(&frame(b'a', 0, b"x")).await;
-        assert!(busy.answer().await.is_some());
+        assert!(busy.response().await.is_some());
         sleep(Duration::from_millis(400)).await;
     }
-    assert!(idle.answer().await.is_some());
-    assert_eq!(idle.answer().await, None);
+    assert!(idle.response().await.is_some());
+    assert_eq!(idle.response().await, None);
     assert_eq!(setup.server.counts().closed_idle, 1);
-    assert!(waiting.answer().await.is_some(), "a call under way is not idleness");
+    assert!(waiting.response().await.is_some(), "a call under way is not idleness");
 }
 
 #[tokio::test]
-async fn a_peer_that_takes_no_answers_is_closed() {
+async fn peer_that_reads_no_responses_is_closed() {
     let setup = Setup::new(Limits { idle_max: Duration::from_millis(300), ..Limits::default() }).await;
     let mut client = setup.client().await;
     let big = frame(b'a', 0, &vec![b'x'; 8 << 20]);
@@ -123,7 +123,7 @@ async fn a_peer_that_takes_no_answers_is_closed() {
 }
 
 #[tokio::test]
-async fn answers_that_are_not_taken_stop_the_reading() {
+async fn unread_responses_pause_reading() {
     const CALLS: usize = 100;
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
@@ -134,15 +134,15 @@ async fn answers_that_are_not_taken_stop_the_reading() {
         before = called();
         sleep(Duration::from_millis(200)).await;
     }
-    // What the kernel takes is a few of them.
+    // The kernel's socket buffers absorb only a few responses.
     assert!(called() <= 24, "{} answers of a mebibyte wait", called());
     for _ in 0..CALLS {
-        assert_eq!(client.answer().await.unwrap().len(), 1 << 20);
+        assert_eq!(client.response().await.unwrap().len(), 1 << 20);
     }
 }
 
 #[tokio::test]
-async fn what_calls_keep_beside_their_frames_counts() {
+async fn extra_bytes_count_toward_in_flight_limit() {
     let setup = Setup::new(Limits { in_flight_bytes_max: 1 << 20, ..Limits::default() }).await;
     let mut client = setup.client().await;
     for (letter, second) in [(b'o', "beside"), (b'k', "behind")] {
@@ -158,16 +158,16 @@ async fn what_calls_keep_beside_their_frames_counts() {
 }
 
 #[tokio::test]
-async fn floods_are_refused() {
+async fn connections_over_the_limits_are_refused() {
     let limits = Limits { connections_max: 3, connections_per_address_max: 2, ..Limits::default() };
     let setup = Setup::new(limits).await;
     let (mut first, mut second) = (setup.client().await, setup.client().await);
     for client in [&mut first, &mut second] {
         client.send(&frame(b'a', 0, b"x")).await;
-        assert!(client.answer().await.is_some());
+        assert!(client.response().await.is_some());
     }
     for _ in 0..5 {
-        assert_eq!(setup.client().await.answer().await, None);
+        assert_eq!(setup.client().await.response().await, None);
     }
     assert_eq!(setup.server.counts().refused_address, 5);
     drop(first);
@@ -176,9 +176,9 @@ async fn floods_are_refused() {
     }
     let mut again = setup.client().await;
     again.send(&frame(b'a', 0, b"x")).await;
-    assert!(again.answer().await.is_some());
+    assert!(again.response().await.is_some());
 
     let setup = Setup::new(Limits { connections_max: 0, ..Limits::default() }).await;
-    assert_eq!(setup.client().await.answer().await, None);
+    assert_eq!(setup.client().await.response().await, None);
     assert_eq!(setup.server.counts().refused_total, 1);
 }

@@ -1,4 +1,4 @@
-//! How connections and servers end.
+//! Tests of connection close and server shutdown.
 
 use std::{
     io::ErrorKind,
@@ -26,7 +26,7 @@ async fn a_closed_peer_is_noticed_while_a_call_is_parked() {
 }
 
 #[tokio::test]
-async fn what_waits_behind_a_parked_call_is_bounded() {
+async fn read_ahead_behind_a_parked_call_is_bounded() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     client.send(&frame(b'f', 0, b"parked")).await;
@@ -41,14 +41,14 @@ async fn what_waits_behind_a_parked_call_is_bounded() {
 }
 
 #[tokio::test]
-async fn nothing_more_is_done_for_a_peer_that_broke_off() {
+async fn no_calls_start_after_connection_reset() {
     const CALLS: usize = 1000;
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     client.send(&frame(b'b', 1024, b"large").repeat(CALLS)).await;
     setup.log.wait("call large").await;
     sleep(Duration::from_millis(200)).await;
-    // It has unread answers, so the server sees a reset.
+    // The client has unread responses, so the server sees a reset.
     drop(client);
     while setup.server.counts().open > 0 {
         sleep(Duration::from_millis(5)).await;
@@ -58,7 +58,7 @@ async fn nothing_more_is_done_for_a_peer_that_broke_off() {
 }
 
 #[tokio::test]
-async fn what_was_sent_before_the_end_takes_effect() {
+async fn requests_sent_before_close_are_handled() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     let frames = [frame(b'o', 50, b"a"), frame(b'a', 50, b"b"), frame(b'n', 0, b"c")];
@@ -66,7 +66,7 @@ async fn what_was_sent_before_the_end_takes_effect() {
     client.0.shutdown().await.unwrap();
     assert_eq!(client.text().await.unwrap(), "a");
     assert_eq!(client.text().await.unwrap(), "b");
-    assert_eq!(client.answer().await, None);
+    assert_eq!(client.response().await, None);
     assert!(setup.log.has("start c"));
 
     let mut client = setup.client().await;
@@ -76,13 +76,13 @@ async fn what_was_sent_before_the_end_takes_effect() {
 }
 
 #[tokio::test]
-async fn the_service_may_close() {
+async fn service_can_close_the_connection() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     let frames = [frame(b'o', 30, b"a"), frame(b'c', 0, b"b"), frame(b'o', 0, b"c")];
     client.send(&frames.concat()).await;
     assert_eq!(client.text().await.unwrap(), "a");
-    assert_eq!(client.answer().await, None);
+    assert_eq!(client.response().await, None);
     assert!(!setup.log.has("call c"));
     assert_eq!(setup.server.counts().closed_by_service, 1);
 }
@@ -95,28 +95,28 @@ async fn a_panic_closes_only_its_connection() {
         let mut client = setup.client().await;
         client.send(&[frame(b'o', 30, b"a"), frame(letter, 0, b"b")].concat()).await;
         assert_eq!(client.text().await.unwrap(), "a");
-        assert_eq!(client.answer().await, None);
+        assert_eq!(client.response().await, None);
     }
     other.send(&frame(b'o', 0, b"x")).await;
-    assert!(other.answer().await.is_some());
+    assert!(other.response().await.is_some());
     assert_eq!(setup.server.counts().panics, 2);
 }
 
 #[tokio::test]
-async fn shutdown_answers_what_is_under_way() {
+async fn shutdown_completes_in_flight_calls() {
     let setup = Setup::new(Limits::default()).await;
     let (mut client, mut idle) = (setup.client().await, setup.client().await);
     idle.send(&frame(b'a', 0, b"x")).await;
-    assert!(idle.answer().await.is_some());
+    assert!(idle.response().await.is_some());
     client.send(&[frame(b'g', 0, b"a"), frame(b'a', 0, b"b"), frame(b'o', 0, b"c")].concat()).await;
     setup.log.wait("call b").await;
     let receiving = async {
-        // The idle connection ends at once, which shows that the shutdown has begun.
-        assert_eq!(idle.answer().await, None);
+        // The idle connection closes at once, which shows that the shutdown has started.
+        assert_eq!(idle.response().await, None);
         setup.log.add("go");
         assert_eq!(client.text().await.unwrap(), "a");
         assert_eq!(client.text().await.unwrap(), "b");
-        assert_eq!(client.answer().await, None);
+        assert_eq!(client.response().await, None);
     };
     tokio::join!(setup.server.shutdown(Duration::from_secs(30)), receiving);
     assert!(!setup.log.has("call c"));
@@ -138,23 +138,23 @@ async fn shutdown_waits_no_longer_than_its_grace() {
 }
 
 #[tokio::test]
-async fn a_dropped_server_is_gone() {
+async fn dropping_the_server_closes_connections_and_listener() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     client.send(&frame(b'f', 0, b"parked")).await;
     setup.log.wait("start parked").await;
     let address = setup.address().to_string();
     drop(setup.server);
-    assert_eq!(client.answer().await, None);
+    assert_eq!(client.response().await, None);
     setup.log.wait("drop parked").await;
     while setup.env.net.connect(&address).await.is_ok() {
         sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Clients try again after a reset. After the end of a stream without an answer, some take it that they may not be here.
+/// Clients retry after a reset. If the stream instead ends cleanly before any response, some assume that they failed to authenticate.
 #[tokio::test]
-async fn who_had_no_answer_yet_sees_a_reset_when_the_server_stops() {
+async fn shutdown_resets_connections_without_a_response() {
     let setup = Setup::new(Limits::default()).await;
     let (mut new, mut known) = (setup.client().await, setup.client().await);
     known.send(&frame(b'o', 0, b"a")).await;

@@ -1,4 +1,4 @@
-//! The server over real sockets, with a service that does what the frames say.
+//! Tests of the server over real sockets, with a service whose behavior each frame selects.
 
 mod bounds;
 mod end;

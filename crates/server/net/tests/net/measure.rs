@@ -7,8 +7,8 @@ use tokio::{io::AsyncWriteExt as _, time::sleep};
 
 use crate::service::{Setup, frame};
 
-/// Resident KiB, and CPU milliseconds, of this process.
-async fn used(setup: &Setup) -> (u64, u64) {
+/// Returns this process's resident memory in KiB and its CPU time in milliseconds.
+async fn resource_usage(setup: &Setup) -> (u64, u64) {
     let read = async |path: &str| {
         let bytes = setup.env.disk.read(Path::new(path)).await.unwrap();
         let text = String::from_utf8(bytes).unwrap();
@@ -24,37 +24,37 @@ async fn used(setup: &Setup) -> (u64, u64) {
 async fn idle_connections() {
     const COUNT: u64 = 5000;
     let setup = Setup::new(Limits::default()).await;
-    let (before, _) = used(&setup).await;
+    let (before, _) = resource_usage(&setup).await;
     let mut clients = Vec::new();
     for _ in 0..COUNT {
         let mut client = setup.client().await;
         client.send(&frame(b'o', 0, b"x")).await;
-        assert!(client.answer().await.is_some());
+        assert!(client.response().await.is_some());
         clients.push(client);
     }
-    let (after, cpu) = used(&setup).await;
+    let (after, cpu) = resource_usage(&setup).await;
     println!("{} bytes a connection, both ends", (after - before) * 1024 / COUNT);
     sleep(Duration::from_secs(15)).await;
-    println!("{} CPU ms in 15 s of idleness", used(&setup).await.1 - cpu);
+    println!("{} CPU ms in 15 s of idleness", resource_usage(&setup).await.1 - cpu);
 }
 
 #[tokio::test]
 #[ignore = "a measurement"]
-async fn receiving() {
+async fn receive_cpu_cost() {
     for bytes in [100, 1 << 10, 16 << 10, 64 << 10, 1 << 20] {
         let setup = Setup::new(Limits::default()).await;
         let frames = (1 << 20) / bytes;
         let piece: Vec<u8> = (0..frames).flat_map(|_| frame(b'n', 0, &vec![0; bytes])).collect();
         let address = setup.address().to_string();
         let net = setup.env.net.clone();
-        let (_, before) = used(&setup).await;
-        let mut to = net.connect(&address).await.unwrap();
+        let (_, before) = resource_usage(&setup).await;
+        let mut connection = net.connect(&address).await.unwrap();
         for _ in 0..1000 {
-            to.write_all(&piece).await.unwrap();
+            connection.write_all(&piece).await.unwrap();
         }
         while setup.server.counts().frames < 1000 * frames as u64 {
             sleep(Duration::from_millis(1)).await;
         }
-        println!("frames of {bytes}: {} CPU ms a GiB, both ends", used(&setup).await.1 - before);
+        println!("frames of {bytes}: {} CPU ms a GiB, both ends", resource_usage(&setup).await.1 - before);
     }
 }

@@ -1,4 +1,4 @@
-//! Calls start, and answers leave, in order.
+//! Tests that calls start, and responses are sent, in order.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::{io::AsyncWriteExt as _, time::sleep};
 use crate::service::{Setup, frame};
 
 #[tokio::test]
-async fn overlapping_calls_run_together_and_are_answered_in_order() {
+async fn overlapping_calls_run_concurrently_and_respond_in_order() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     let frames = [frame(b'w', 0, b"a"), frame(b'w', 0, b"b"), frame(b'o', 0, b"c")].concat();
@@ -40,7 +40,7 @@ async fn a_call_that_runs_alone_is_a_barrier() {
 }
 
 #[tokio::test]
-async fn no_answer_to_some() {
+async fn call_without_response_is_skipped() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     client.send(&[frame(b'n', 0, b"a"), frame(b'a', 0, b"b")].concat()).await;
@@ -48,7 +48,7 @@ async fn no_answer_to_some() {
 }
 
 #[tokio::test]
-async fn no_more_calls_than_allowed_are_under_way() {
+async fn in_flight_calls_are_limited() {
     let setup = Setup::new(Limits { in_flight_max: 3, ..Limits::default() }).await;
     let mut client = setup.client().await;
     let frames: Vec<u8> = (0..10).flat_map(|n| frame(b'o', 60, n.to_string().as_bytes())).collect();
@@ -56,26 +56,26 @@ async fn no_more_calls_than_allowed_are_under_way() {
     for n in 0..10 {
         assert_eq!(client.text().await.unwrap(), n.to_string());
     }
-    let (mut under_way, mut most) = (0, 0);
+    let (mut in_flight, mut peak) = (0, 0);
     for event in setup.log.events() {
         match event.split(' ').next().unwrap() {
-            "start" => under_way += 1,
-            "end" => under_way -= 1,
+            "start" => in_flight += 1,
+            "end" => in_flight -= 1,
             _ => {}
         }
-        most = most.max(under_way);
+        peak = peak.max(in_flight);
     }
-    assert_eq!(most, 3);
+    assert_eq!(peak, 3);
 }
 
 #[tokio::test]
-async fn no_more_bytes_than_allowed_are_under_way() {
+async fn in_flight_bytes_are_limited() {
     let setup = Setup::new(Limits { in_flight_bytes_max: 50_000, ..Limits::default() }).await;
     let mut client = setup.client().await;
     let frames: Vec<u8> = (0..6_u8).flat_map(|n| frame(b'o', 30, &vec![b'0' + n; 60_000])).collect();
     client.send(&frames).await;
     for n in 0..6 {
-        assert_eq!(client.answer().await.unwrap()[3..], vec![b'0' + n; 60_000]);
+        assert_eq!(client.response().await.unwrap()[3..], vec![b'0' + n; 60_000]);
     }
     let names: Vec<_> =
         setup.log.events().iter().map(|event| event.split(' ').next().unwrap().to_owned()).collect();
@@ -109,13 +109,13 @@ async fn frames_of_all_sizes_come_back_the_same() {
 }
 
 #[tokio::test]
-async fn many_segments_leave_in_order() {
+async fn many_segments_are_written_in_order() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
     for count in [1, 15, 16, 17, 1023, 1024, 5000_u16] {
         client.send(&frame(b's', count, b"")).await;
         let expected: Vec<u8> = (0..count).flat_map(|n| [n as u8; 2]).collect();
-        assert_eq!(client.answer().await.unwrap(), expected);
+        assert_eq!(client.response().await.unwrap(), expected);
     }
 }
 
@@ -179,11 +179,11 @@ async fn large_frames_wait_for_the_memory_of_other_connections_and_small_ones_pa
     assert_eq!(third.text().await.unwrap(), "c");
     assert_eq!(calls(), 2, "the second large frame has not started");
     setup.log.add("go");
-    assert_eq!(second.answer().await.unwrap()[3..], [b'b'; 60_000]);
+    assert_eq!(second.response().await.unwrap()[3..], [b'b'; 60_000]);
 }
 
 #[tokio::test]
-async fn a_partial_frame_counts_and_then_holds_nobody_up() {
+async fn stalled_partial_frame_is_charged_only_temporarily() {
     let setup = Setup::new(Limits { requests_bytes_max: 50_000, ..Limits::default() }).await;
     let (mut stalled, mut other) = (setup.client().await, setup.client().await);
     stalled.send(&frame(b'o', 0, &[b'a'; 60_000])[..30_000]).await;
@@ -191,5 +191,5 @@ async fn a_partial_frame_counts_and_then_holds_nobody_up() {
         sleep(Duration::from_millis(1)).await;
     }
     other.send(&frame(b'o', 0, &[b'b'; 60_000])).await;
-    assert_eq!(other.answer().await.unwrap()[3..], [b'b'; 60_000]);
+    assert_eq!(other.response().await.unwrap()[3..], [b'b'; 60_000]);
 }

@@ -1,8 +1,12 @@
-//! A service for tests, and a client. A frame is a letter, a number of milliseconds (two bytes), and a text.
-//! `o` overlaps, `a` runs alone: both answer with their frame after that time. `n` has no answer, `c` closes,
-//! `p` panics when polled, `P` when called, `f` never ends (alone). `s` answers with `ms` segments, `b` (alone) with
-//! as many KiB. `k` overlaps and keeps a mebibyte meanwhile. `w` and `g` overlap and wait: `w` until the call
-//! whose text is the next letter is dropped, `g` until the log has "go".
+//! A test service and its client. A frame is a letter, a number `ms` (two bytes) and a text. The letter selects the behavior:
+//!
+//! - `o` overlaps and `a` runs alone. Both echo their frame after `ms` milliseconds.
+//! - `n` has no response, and `c` closes the connection.
+//! - `p` panics when polled, and `P` when called.
+//! - `f` runs alone and never finishes.
+//! - `s` responds with `ms` segments, and `b` (alone) with `ms` KiB.
+//! - `k` overlaps, and reports 1 MiB of extra bytes while it runs.
+//! - `w` and `g` overlap and wait: `w` until the call whose text is the next letter is dropped, `g` until the log has "go".
 
 use std::{
     net::SocketAddr,
@@ -15,13 +19,13 @@ use std::{
 
 use bytes::{BufMut as _, Bytes};
 use klamm_env::{Connection, Env};
-use klamm_net::{Answer, Call, Ends, Limits, Server, Service, Session};
+use klamm_net::{Response, Call, ConnectionInfo, Limits, Server, Service, Session};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::{sleep, timeout},
 };
 
-/// What happened, in order.
+/// The events that the test service recorded, in order.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Log(Arc<Mutex<Vec<String>>>);
 
@@ -38,7 +42,7 @@ impl Log {
         self.events().iter().any(|had| had == event)
     }
 
-    /// Waits until the event happened.
+    /// Waits until `event` is in the log.
     pub(crate) async fn wait(&self, event: &str) {
         for _ in 0..3000 {
             if self.has(event) {
@@ -50,7 +54,7 @@ impl Log {
     }
 }
 
-pub(crate) struct Test(pub(crate) Log);
+pub(crate) struct TestService(pub(crate) Log);
 
 pub(crate) struct TestSession(Log, Arc<AtomicUsize>);
 
@@ -62,11 +66,11 @@ impl Drop for OnDrop {
     }
 }
 
-impl Service for Test {
+impl Service for TestService {
     type Session = TestSession;
 
-    fn open(&self, ends: Ends) -> TestSession {
-        assert!(ends.local.port() != 0 && ends.peer.port() != 0);
+    fn open(&self, info: ConnectionInfo) -> TestSession {
+        assert!(info.local.port() != 0 && info.peer.port() != 0);
         TestSession(self.0.clone(), Arc::default())
     }
 }
@@ -74,7 +78,7 @@ impl Service for Test {
 impl Session for TestSession {
     fn call(&mut self, frame: Bytes) -> Call {
         if frame[0] == b'n' && frame.len() > 20 {
-            return Call { overlaps: true, answer: Box::pin(std::future::ready(Answer::Nothing)) };
+            return Call { overlaps: true, response: Box::pin(std::future::ready(Response::Nothing)) };
         }
         let log = self.0.clone();
         let ms = u16::from_be_bytes([frame[1], frame[2]]);
@@ -84,14 +88,14 @@ impl Session for TestSession {
             panic!("as the frame {name} said");
         }
         let overlaps = matches!(frame[0], b'o' | b'n' | b's' | b'k' | b'w' | b'g');
-        let (kept, beside) = (if frame[0] == b'k' { 1 << 20 } else { 0 }, Arc::clone(&self.1));
+        let (extra_bytes, extra_bytes_total) = (if frame[0] == b'k' { 1 << 20 } else { 0 }, Arc::clone(&self.1));
         let answer = async move {
             log.add(format!("start {name}"));
-            beside.fetch_add(kept, Ordering::Relaxed);
+            extra_bytes_total.fetch_add(extra_bytes, Ordering::Relaxed);
             let guard = OnDrop(log.clone(), name.clone());
             match frame[0] {
-                b'n' => return Answer::Nothing,
-                b'c' => return Answer::close("as \x1b[31mthe frame\r\n said"),
+                b'n' => return Response::Nothing,
+                b'c' => return Response::close("as \x1b[31mthe frame\r\n said"),
                 b'p' => panic!("as the frame {name} said"),
                 b'f' => std::future::pending().await,
                 b'w' => log.wait(&format!("drop {}", char::from(frame[3] + 1))).await,
@@ -103,12 +107,12 @@ impl Session for TestSession {
             if ms > 0 {
                 sleep(Duration::from_millis(ms.into())).await;
             }
-            beside.fetch_sub(kept, Ordering::Relaxed);
+            extra_bytes_total.fetch_sub(extra_bytes, Ordering::Relaxed);
             log.add(format!("end {name}"));
             drop(guard);
-            Answer::Frame(vec![Bytes::copy_from_slice(&(frame.len() as u32).to_be_bytes()), frame])
+            Response::Frame(vec![Bytes::copy_from_slice(&(frame.len() as u32).to_be_bytes()), frame])
         };
-        Call { overlaps, answer: Box::pin(answer) }
+        Call { overlaps, response: Box::pin(answer) }
     }
 
     fn extra_bytes(&self) -> usize {
@@ -116,17 +120,17 @@ impl Session for TestSession {
     }
 }
 
-fn segments(count: u32) -> Answer {
+fn segments(count: u32) -> Response {
     let head = Bytes::copy_from_slice(&(2 * count).to_be_bytes());
-    Answer::Frame(std::iter::once(head).chain((0..count).map(|n| Bytes::from(vec![n as u8; 2]))).collect())
+    Response::Frame(std::iter::once(head).chain((0..count).map(|n| Bytes::from(vec![n as u8; 2]))).collect())
 }
 
-fn kibibytes(count: u32) -> Answer {
+fn kibibytes(count: u32) -> Response {
     let head = Bytes::copy_from_slice(&(count << 10).to_be_bytes());
-    Answer::Frame(vec![head, vec![b'x'; (count as usize) << 10].into()])
+    Response::Frame(vec![head, vec![b'x'; (count as usize) << 10].into()])
 }
 
-/// A running server.
+/// A running server with the test service.
 pub(crate) struct Setup {
     pub(crate) env: Env,
     pub(crate) server: Server,
@@ -138,7 +142,7 @@ impl Setup {
         let env = Env::os();
         let log = Log::default();
         let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-        let service = Arc::new(Test(log.clone()));
+        let service = Arc::new(TestService(log.clone()));
         let server = Server::start(vec![(listener, service)], limits, Arc::clone(&env.clock)).unwrap();
         Self { env, server, log }
     }
@@ -154,7 +158,7 @@ impl Setup {
 
 pub(crate) struct Client(pub(crate) Box<dyn Connection>);
 
-/// The bytes of a frame.
+/// Encodes a frame for the test service, including its length prefix.
 pub(crate) fn frame(letter: u8, ms: u16, text: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_u32(3 + text.len() as u32);
@@ -169,8 +173,8 @@ impl Client {
         self.0.write_all(bytes).await.unwrap();
     }
 
-    /// The next answer without its length; `None` at the end of the connection.
-    pub(crate) async fn answer(&mut self) -> Option<Vec<u8>> {
+    /// Reads the next response, without its length prefix. Returns `None` if the connection is closed.
+    pub(crate) async fn response(&mut self) -> Option<Vec<u8>> {
         let answer = async {
             let length = self.0.read_u32().await.ok()?;
             let mut bytes = vec![0; length as usize];
@@ -180,8 +184,8 @@ impl Client {
         timeout(Duration::from_secs(20), answer).await.expect("an answer, or the end, in time")
     }
 
-    /// The text of the next answer.
+    /// Reads the next response and returns its text.
     pub(crate) async fn text(&mut self) -> Option<String> {
-        self.answer().await.map(|bytes| String::from_utf8(bytes[3..].to_vec()).unwrap())
+        self.response().await.map(|bytes| String::from_utf8(bytes[3..].to_vec()).unwrap())
     }
 }

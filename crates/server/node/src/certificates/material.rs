@@ -1,4 +1,4 @@
-//! What a certificate is made of: where the configuration says it is, the bytes there, and the PEM that they become.
+//! The key material of a certificate: its configured sources, the bytes read from them, and their conversion to PEM.
 
 use std::{fmt, path::Path};
 
@@ -10,46 +10,46 @@ use klamm_tls::{
 use super::CertificateError;
 use crate::Config;
 
-const STORE: &str = "ssl.keystore.password";
+const KEY_STORE_PASSWORD_KEY: &str = "ssl.keystore.password";
 
-/// Where bytes are.
+/// The source of a certificate, key or trust store.
 #[derive(PartialEq, Eq)]
 enum Origin {
-    Nowhere,
+    Unset,
     File(String),
-    /// In the configuration itself.
+    /// Inline in the value of a configuration key.
     Value {
         key: &'static str,
         text: String,
     },
 }
 
-/// What the configuration says of a certificate. It has passwords, and so no `Debug`.
+/// The configured sources and passwords of a certificate. It has no `Debug`, because it contains passwords.
 #[derive(PartialEq, Eq)]
 pub(super) struct Material {
-    /// `Nowhere` if they are in the key's store.
+    /// The certificate chain. `Unset` if the chain is in the key store.
     certificates: Origin,
     key: Origin,
     roots: Origin,
-    /// Whether `roots` is no trust store. PEM is only parsed when it is needed.
+    /// Whether `roots` is plain PEM and not a trust store. PEM is parsed only when it is needed.
     roots_are_pem: bool,
     store_password: String,
     key_password: String,
     roots_password: String,
 }
 
-/// The bytes, as they are stored.
+/// The raw bytes that were read from the sources of a `Material`.
 #[derive(PartialEq, Eq)]
-pub(super) struct Stored {
+pub(super) struct RawMaterial {
     certificates: Vec<u8>,
     key: Vec<u8>,
     roots: Vec<u8>,
 }
 
-/// The same as PEM, without passwords.
+/// The key material, decrypted and converted to PEM.
 pub(super) struct Pem {
     pub(super) own: KeyPair,
-    /// Those that vouch for clients and other brokers.
+    /// The CA certificates that verify clients and other brokers.
     pub(super) roots: Vec<u8>,
 }
 
@@ -67,9 +67,9 @@ impl Material {
             .or_else(|| file(&config.ssl_truststore_location))
             .or_else(|| value("ssl.truststore.certificates", &config.ssl_truststore_certificates));
         Self {
-            certificates: certificates.unwrap_or(Origin::Nowhere),
-            key: key.unwrap_or(Origin::Nowhere),
-            roots: roots.unwrap_or(Origin::Nowhere),
+            certificates: certificates.unwrap_or(Origin::Unset),
+            key: key.unwrap_or(Origin::Unset),
+            roots: roots.unwrap_or(Origin::Unset),
             roots_are_pem: config.ssl_truststore_location.is_empty(),
             store_password: config.ssl_keystore_password.clone(),
             key_password: config.ssl_key_password.clone(),
@@ -77,43 +77,43 @@ impl Material {
         }
     }
 
-    pub(super) async fn read(&self, env: &Env) -> Result<Stored, CertificateError> {
-        Ok(Stored {
+    pub(super) async fn read(&self, env: &Env) -> Result<RawMaterial, CertificateError> {
+        Ok(RawMaterial {
             certificates: self.certificates.read(env).await?,
             key: self.key.read(env).await?,
             roots: self.roots.read(env).await?,
         })
     }
 
-    pub(super) fn open(&self, stored: &Stored) -> Result<Pem, CertificateError> {
+    pub(super) fn open(&self, stored: &RawMaterial) -> Result<Pem, CertificateError> {
         let own = match self.certificates {
-            Origin::Nowhere => self.open_key_store(&stored.key)?,
+            Origin::Unset => self.open_key_store(&stored.key)?,
             _ => KeyPair {
                 certificates: stored.certificates.clone(),
                 key: decrypt_key(&stored.key, &self.key_password)
-                    .map_err(|error| self.key.refuse(&error, STORE))?,
-                chosen: None,
+                    .map_err(|error| self.key.refuse(&error, KEY_STORE_PASSWORD_KEY))?,
+                selected_alias: None,
             },
         };
         Ok(Pem { own, roots: self.open_roots(&stored.roots)? })
     }
 
-    /// The broker's own certificates alone.
+    /// Reads only the broker's own certificate chain.
     pub(super) async fn certificates(&self, env: &Env) -> Result<Vec<u8>, CertificateError> {
         match self.certificates {
-            Origin::Nowhere => Ok(self.open_key_store(&self.key.read(env).await?)?.certificates),
+            Origin::Unset => Ok(self.open_key_store(&self.key.read(env).await?)?.certificates),
             _ => self.certificates.read(env).await,
         }
     }
 
-    /// The trusted certificates alone.
+    /// Reads only the trusted CA certificates.
     pub(super) async fn roots(&self, env: &Env) -> Result<Vec<u8>, CertificateError> {
         self.open_roots(&self.roots.read(env).await?)
     }
 
     fn open_key_store(&self, bytes: &[u8]) -> Result<KeyPair, CertificateError> {
         let passwords = Passwords { store: &self.store_password, key: &self.key_password };
-        open_key_store(bytes, passwords, Role::Server).map_err(|error| self.key.refuse(&error, STORE))
+        open_key_store(bytes, passwords, Role::Server).map_err(|error| self.key.refuse(&error, KEY_STORE_PASSWORD_KEY))
     }
 
     fn open_roots(&self, bytes: &[u8]) -> Result<Vec<u8>, CertificateError> {
@@ -124,14 +124,15 @@ impl Material {
         }
     }
 
-    /// What the broker's own certificate, and what the trusted ones are called; empty if there are none.
+    /// Returns the file name or configuration key of the broker's own certificate, and that of the trusted certificates. A name is empty if
+    /// the source is not set.
     pub(super) fn names(&self) -> [&str; 2] {
-        let own = if self.certificates == Origin::Nowhere { &self.key } else { &self.certificates };
+        let own = if self.certificates == Origin::Unset { &self.key } else { &self.certificates };
         [own.name(), self.roots.name()]
     }
 }
 
-/// The names of all its parts.
+/// Lists the names of all configured sources.
 impl fmt::Display for Material {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = [&self.certificates, &self.key, &self.roots].map(Origin::name);
@@ -142,7 +143,7 @@ impl fmt::Display for Material {
 impl Origin {
     fn name(&self) -> &str {
         match self {
-            Self::Nowhere => "",
+            Self::Unset => "",
             Self::File(path) => path,
             Self::Value { key, .. } => key,
         }
@@ -150,7 +151,7 @@ impl Origin {
 
     async fn read(&self, env: &Env) -> Result<Vec<u8>, CertificateError> {
         match self {
-            Self::Nowhere => Ok(Vec::new()),
+            Self::Unset => Ok(Vec::new()),
             Self::File(file) => {
                 let bytes = env.disk.read_input(Path::new(file)).await;
                 bytes.map_err(|error| CertificateError(format!("can't read {file}: {error}")))

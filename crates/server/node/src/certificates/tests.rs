@@ -1,4 +1,5 @@
-//! Stores and keys under Kafka's keys, with real handshakes. `crates/foundation/tls/fixtures/make` wrote the files.
+//! Tests of key stores and PEM keys configured with Kafka's `ssl.*` keys, using real handshakes. `crates/foundation/tls/fixtures/make`
+//! generated the files.
 #![allow(clippy::disallowed_methods, reason = "tests read their fixtures")]
 
 use std::fs;
@@ -10,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::*;
 use crate::config::Inputs;
 
-/// From the package's folder, in which tests run.
+/// Relative to the package's directory, in which tests run.
 const FIXTURES: &str = "../../foundation/tls/fixtures";
 const STORE: &str = "ssl.keystore.location=@/keytool.p12\nssl.keystore.password=store-secret";
 
@@ -18,7 +19,7 @@ fn fixture(name: &str) -> Vec<u8> {
     fs::read(format!("{FIXTURES}/{name}")).unwrap()
 }
 
-/// With the listener `SSL`; `@` is the folder of the fixtures.
+/// Loads the certificates for a listener `SSL`. In `properties`, `@` stands for the fixtures directory.
 async fn load(properties: &str) -> Result<Certificates, String> {
     let text = format!("listeners=SSL://127.0.0.1:0\n{}", properties.replace('@', FIXTURES));
     let inputs = Inputs { file: Some(("server.properties".into(), text)), ..Inputs::default() };
@@ -28,13 +29,13 @@ async fn load(properties: &str) -> Result<Certificates, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Whether a client that trusts `root` gets a byte through, with or without a certificate that `root` vouches for.
+/// Whether a client that trusts `root.pem` can send a byte, with or without a client certificate signed by that root.
 async fn connects(certificates: &Certificates, shows_certificate: bool) -> bool {
     let (env, chain, key) = (Env::os(), fixture("chain.pem"), fixture("broker.key"));
     let identity = shows_certificate.then_some(Identity { certificates: &chain, key: &key });
     let connector = Connector::new(Trust::Only(&fixture("root.pem")), identity).unwrap();
     let listener =
-        certificates.of_listener("SSL").unwrap().secure(env.net.listen("127.0.0.1:0").await.unwrap());
+        certificates.listener_acceptor("SSL").unwrap().secure(env.net.listen("127.0.0.1:0").await.unwrap());
     let address = listener.local_address().unwrap().to_string();
     let client = async {
         let mut stream = connector.secure(env.net.connect(&address).await?, "localhost").await?;
@@ -59,7 +60,7 @@ async fn each_source_serves_and_verifies_clients() {
             "ssl.keystore.type=PEM\nssl.keystore.certificate.chain={chain}\nssl.keystore.key={key}\nssl.key.password=key-secret\n\
              ssl.truststore.type=PEM\nssl.truststore.certificates={root}"
         ),
-        // A listener's source replaces the broker's, of whatever kind.
+        // A listener's source replaces the broker-wide one, even if it is of another kind.
         "ssl.certificate.location=/no\nssl.key.location=/no\nssl.truststore.location=/no\nssl.keystore.password=store-secret\n\
          listener.name.ssl.ssl.keystore.location=@/openssl.p12\nlistener.name.ssl.ssl.ca.location=@/root.pem",
     ] {
@@ -70,8 +71,8 @@ async fn each_source_serves_and_verifies_clients() {
 }
 
 #[tokio::test]
-async fn refusals_name_the_key_to_correct() {
-    for (more, told) in [
+async fn errors_name_the_key_to_correct() {
+    for (more, expected) in [
         (
             "ssl.keystore.password=hunter2",
             "password is wrong, or the file was changed; check ssl.keystore.password",
@@ -96,7 +97,7 @@ async fn refusals_name_the_key_to_correct() {
         ),
     ] {
         let error = load(&format!("{STORE}\n{more}")).await.err().expect(more);
-        assert!(error.contains(told) && !error.contains("hunter2") && !error.contains("-secret"), "{error}");
+        assert!(error.contains(expected) && !error.contains("hunter2") && !error.contains("-secret"), "{error}");
     }
 }
 
@@ -114,11 +115,11 @@ async fn stores_are_reloaded_unless_they_are_bad() {
     put(&trusted, "trust.jks");
     certificates.reload().await;
     assert!(connects(&certificates, true).await);
-    // It has another password.
+    // This store has a different password, so the reload fails.
     put(&own, "keytool-unicode.jks");
     for _ in 0..2 {
         certificates.reload().await;
-        assert_eq!(certificates.refused().load(Relaxed), 1);
+        assert_eq!(certificates.failed_reloads().load(Relaxed), 1);
     }
     assert!(connects(&certificates, true).await);
 }

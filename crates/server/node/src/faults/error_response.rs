@@ -2,7 +2,7 @@
 //! of the request, or else at the top.
 
 use bytes::Bytes;
-use klamm_net::Answer;
+use klamm_net::Response;
 use klamm_protocol::{self as protocol, ApiKey, Decode, Decoder, ErrorCode, Message, RequestHeader};
 
 /// The APIs that [`of`] knows.
@@ -145,8 +145,8 @@ pub(super) fn of(
 }
 
 /// Gives each topic of a Metadata response the error.
-pub(super) fn fail_topics(answer: Answer, version: i16, code: ErrorCode) -> Answer {
-    let Answer::Frame(frame) = &answer else { return answer };
+pub(super) fn fail_topics(answer: Response, version: i16, code: ErrorCode) -> Response {
+    let Response::Frame(frame) = &answer else { return answer };
     let frame = frame.concat();
     let failed = || {
         let mut decoder = Decoder::trusting(frame.get(4..)?);
@@ -158,7 +158,7 @@ pub(super) fn fail_topics(answer: Answer, version: i16, code: ErrorCode) -> Answ
         }
         protocol::encode_response_frame(version, header.correlation_id, &response).ok()
     };
-    failed().map_or(answer, |(frame, _)| Answer::Frame(frame))
+    failed().map_or(answer, |(frame, _)| Response::Frame(frame))
 }
 
 fn produce(request: protocol::ProduceRequest<'_>, error_code: ErrorCode) -> protocol::ProduceResponse<'_> {

@@ -86,7 +86,7 @@ impl Klamm {
         let (registry, _) = listen_for_http(&config.registry, true, &env, &certificates).await?;
         let is_chosen = config.sources.of("http").is_set();
         let (http, http_taken) = listen_for_http(&config.http, is_chosen, &env, &certificates).await?;
-        let between = certificates.between_brokers();
+        let between = certificates.peer_env();
         let stores = Stores::open(&between, plan, &config, Patience::Wait, connect).await?;
         let failure = stores.failure();
         let endpoints = Endpoints { listeners, http, registry, faults };
@@ -183,7 +183,7 @@ impl Klamm {
 
         let mirroring = Mirroring::start(Arc::clone(&broker), env.clone());
         let served = listeners.into_iter().map(|(door, listener)| {
-            let listener = match certificates.of_listener(&door.name) {
+            let listener = match certificates.listener_acceptor(&door.name) {
                 Some(tls) => tls.secure(listener),
                 None => listener,
             };
@@ -218,7 +218,7 @@ impl Klamm {
         let below = Arc::new(OfBroker {
             stores: Arc::clone(&stores),
             seen: Arc::clone(&seen),
-            refused_certificates: certificates.refused(),
+            refused_certificates: certificates.failed_reloads(),
         });
         #[cfg(feature = "sql")]
         let sql = Served::start(config, &stores.plan, &env, &broker, &certificates).await?;
@@ -300,7 +300,7 @@ async fn listen_for_http(
         Err(error) if !is_chosen => return Ok((None, Some(error))),
         listener => listener.map_err(refused)?,
     };
-    let listener = match certificates.of_http() {
+    let listener = match certificates.http_acceptor() {
         Some(tls) => tls.secure(listener),
         None => listener,
     };
@@ -322,7 +322,7 @@ impl Starting<'_> {
         }
         let refused = |error| StartError::Listen { address: address.clone(), error };
         let listener = env.net.listen(address).await.map_err(refused)?;
-        let listener = match certificates.of_http() {
+        let listener = match certificates.http_acceptor() {
             Some(tls) => tls.secure_http2(listener),
             None => listener,
         };

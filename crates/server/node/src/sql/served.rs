@@ -60,7 +60,7 @@ impl Served {
         if let Some(address) = given(&config.postgres) {
             let refused = |error| StartError::Listen { address: address.clone(), error };
             let listener = env.net.listen(&address).await.map_err(refused)?;
-            let tls = certificates.of_http();
+            let tls = certificates.http_acceptor();
             postgres = Some(
                 Postgres::start(listener, Arc::clone(broker), Arc::clone(&database), tls, env.clone())
                     .map_err(refused)?,
