@@ -1,22 +1,22 @@
-//! Range assignor, as Java's: for each topic the members in order take consecutive partitions, the first ones one
-//! more where it does not come out even. Pure.
+//! The range assignor, compatible with Java's. For each topic, the sorted members get consecutive partitions. If the partitions do not
+//! divide evenly, the first members get one extra each. It has no I/O.
 
 use std::collections::BTreeMap;
 
 use crate::TopicPartition;
 
-/// A member of the group, as the assignor sees it.
+/// A group member and the topics that it subscribes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
-    /// Its member id.
+    /// The member's id.
     pub member: String,
-    /// Its instance id: static members come first, in order of these.
+    /// The instance id of a static member. Static members are sorted first, by this id.
     pub instance: Option<String>,
-    /// The topics it wants.
+    /// The topics that the member subscribes to.
     pub topics: Vec<String>,
 }
 
-/// The partitions of each member; `counts` has the number of partitions of each topic.
+/// Returns the partitions assigned to each member, by member id. `counts` has the number of partitions of each topic.
 pub fn range(
     subscriptions: &[Subscription],
     counts: &BTreeMap<String, i32>,
@@ -26,18 +26,18 @@ pub fn range(
     let mut assigned: BTreeMap<_, Vec<_>> =
         members.iter().map(|member| (member.member.clone(), Vec::new())).collect();
     for (topic, &count) in counts {
-        let wanting: Vec<_> = members.iter().filter(|member| member.topics.contains(topic)).collect();
-        let Ok(share) = i32::try_from(wanting.len()) else { continue };
-        if share == 0 {
+        let subscribers: Vec<_> = members.iter().filter(|member| member.topics.contains(topic)).collect();
+        let Ok(subscriber_count) = i32::try_from(subscribers.len()) else { continue };
+        if subscriber_count == 0 {
             continue;
         }
-        let (each, more) = (count / share, count % share);
+        let (per_member, extra) = (count / subscriber_count, count % subscriber_count);
         let mut next = 0;
-        for (place, member) in (0..).zip(wanting) {
-            let take = each + i32::from(place < more);
-            let theirs = (next..next + take).map(|partition| TopicPartition::new(topic.clone(), partition));
-            assigned.entry(member.member.clone()).or_default().extend(theirs);
-            next += take;
+        for (index, member) in (0..).zip(subscribers) {
+            let partition_count = per_member + i32::from(index < extra);
+            let partitions = (next..next + partition_count).map(|partition| TopicPartition::new(topic.clone(), partition));
+            assigned.entry(member.member.clone()).or_default().extend(partitions);
+            next += partition_count;
         }
     }
     assigned
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn as_javas() {
+    fn matches_java_range_assignor() {
         check(&[("x", "a b"), ("y", "a b")], &[("a", 3), ("b", 3)], "x=a0,a1,b0,b1 y=a2,b2");
         check(&[("y", "a"), ("x", "a"), ("z", "a")], &[("a", 2)], "x=a0 y=a1 z=");
         check(&[("x", "a"), ("y", "a b")], &[("a", 1), ("b", 2)], "x=a0 y=b0,b1");
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn static_members_first() {
+    fn assigns_to_static_members_first() {
         let member = |member: &str, instance: Option<&str>| Subscription {
             member: member.to_owned(),
             instance: instance.map(str::to_owned),

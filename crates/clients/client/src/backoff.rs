@@ -1,4 +1,4 @@
-//! The brokers' backoff policy with a deadline. Pure: time comes in as an argument.
+//! Retry delays with a deadline, based on the backoff policy that brokers use. It has no I/O: the time is passed as an argument.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl Backoff {
         (now + wait < self.deadline).then_some(wait)
     }
 
-    /// What is left until the deadline.
+    /// Returns the time that remains until the deadline.
     pub fn left(&self, now: Duration) -> Duration {
         self.deadline.saturating_sub(now)
     }

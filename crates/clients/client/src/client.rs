@@ -1,4 +1,4 @@
-//! The client: connections to brokers, what is known of the cluster, and calls that find their way.
+//! The `Client`: it caches broker connections and cluster metadata, and routes requests to the right broker.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,22 +17,22 @@ use crate::{
     connection::{Answer, Connection},
 };
 
-/// The longest wait for the leaders of a topic's partitions.
-const LED_MAX: Duration = Duration::from_secs(3);
+/// The maximum time to wait until all partitions of a topic have a leader.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// How a client behaves.
+/// The configuration of a client.
 #[derive(Clone)]
 pub struct Options {
-    /// Where to begin, `host:port` each.
+    /// The bootstrap addresses, each as `host:port`.
     pub bootstrap: Vec<String>,
-    /// Its name in the brokers' logs.
+    /// The `client.id`, which appears in the brokers' logs.
     pub client_id: String,
-    /// After this time a call gives up.
+    /// The time after which a call fails.
     pub timeout: Duration,
-    /// How brokers are reached by TLS; None without.
+    /// The TLS connector for broker connections; None for plaintext.
     #[cfg(feature = "tls")]
     pub tls: Option<klamm_tls::Connector>,
-    /// Who the client is; None where nobody asks, and for [`Client::with_token`].
+    /// The SASL credentials; None if the brokers require no login, and with [`Client::with_token`].
     pub login: Option<Login>,
 }
 
@@ -49,14 +49,14 @@ impl Default for Options {
     }
 }
 
-/// A client. Cheap to clone; clones share their connections.
+/// A Kafka client. It is cheap to clone, and clones share their connections.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
-    /// What it calls itself.
+    /// The `client.id` that is sent in request headers.
     id: Arc<str>,
     token: Option<TokenSource>,
-    connections: Arc<Mutex<BTreeMap<String, Arc<Place>>>>,
+    connections: Arc<Mutex<BTreeMap<String, Arc<CachedConnection>>>>,
 }
 
 struct Inner {
@@ -65,77 +65,79 @@ struct Inner {
     metadata: Mutex<Arc<Metadata>>,
 }
 
-/// The connection to an address, if there is one. The lock is held while it is made: nobody else waits for that.
-type Place = tokio::sync::Mutex<Option<Arc<Connection>>>;
+/// The cached connection to one address, if any. The lock is held while connecting, so callers for other addresses are not blocked.
+type CachedConnection = tokio::sync::Mutex<Option<Arc<Connection>>>;
 
 impl Client {
-    /// A client; nothing is connected yet.
+    /// Creates a client. It does not connect until the first call.
     pub fn new(env: Env, options: Options) -> Self {
         let id = options.client_id.as_str().into();
         let inner = Inner { env, options, metadata: Mutex::default() };
         Self { inner: Arc::new(inner), id, token: None, connections: Arc::default() }
     }
 
-    /// The same client, which logs in with tokens (OAUTHBEARER) in place of [`Options::login`]. It has connections of its own.
+    /// Makes the client log in with tokens (OAUTHBEARER) in place of [`Options::login`]. The returned client has its own connections.
     pub fn with_token(self, source: TokenSource) -> Self {
         Self { token: Some(source), connections: Arc::default(), ..self }
     }
 
-    /// The same client with connections of its own. Brokers answer a connection's calls in order: behind one that waits for records or for
-    /// other members of a group, the others would wait, too.
+    /// Returns a clone with its own connections. Brokers respond to a connection's requests in order, so a long fetch or a group join would
+    /// delay all other requests on a shared connection.
     pub fn apart(&self) -> Self {
         Self { connections: Arc::default(), ..self.clone() }
     }
 
-    /// The same client under another `client.id`, with connections of its own.
+    /// Returns a clone with another `client.id` and its own connections.
     pub fn with_id(&self, id: &str) -> Self {
         Self { id: id.into(), ..self.apart() }
     }
 
-    /// The same, apart, for records that a condition holds for: a Klamm broker sends only these to a client that says so in its id.
-    pub(crate) fn wanting(&self, filter: &Filter) -> Self {
+    /// Returns a clone with its own connections and with `filter` in its `client.id`. A Klamm broker sends such a client only matching
+    /// records.
+    pub(crate) fn with_filter(&self, filter: &Filter) -> Self {
         let id = format!("{}?where={filter}", self.inner.options.client_id).into();
         Self { id, ..self.apart() }
     }
 
-    /// The outside.
+    /// Returns the environment that provides the client's clock, network and randomness.
     pub fn env(&self) -> &Env {
         &self.inner.env
     }
 
-    /// After this time a call gives up.
+    /// Returns the time after which a call fails.
     pub fn timeout(&self) -> Duration {
         self.inner.options.timeout
     }
 
-    /// Where the client begins, for messages.
+    /// Returns the bootstrap addresses, separated by commas, for use in messages.
     pub fn bootstrap(&self) -> String {
         self.inner.options.bootstrap.join(",")
     }
 
-    /// What is known of the cluster.
+    /// Returns the cached cluster metadata, without sending a request.
     pub fn known(&self) -> Arc<Metadata> {
         Arc::clone(&self.inner.metadata.lock())
     }
 
-    /// The connection to an address, made if need be.
+    /// Returns the cached connection to an address, or opens one if it is missing or broken.
     #[klamm_env::boxed]
     pub(crate) async fn connection(&self, address: &str) -> Result<Arc<Connection>> {
-        let place = Arc::clone(self.connections.lock().entry(address.to_owned()).or_default());
-        let mut place = place.lock().await;
-        if let Some(connection) = place.as_ref().filter(|connection| !connection.is_broken()) {
+        let cached = Arc::clone(self.connections.lock().entry(address.to_owned()).or_default());
+        let mut cached = cached.lock().await;
+        if let Some(connection) = cached.as_ref().filter(|connection| !connection.is_broken()) {
             return Ok(Arc::clone(connection));
         }
-        *place = None;
+        *cached = None;
         let Inner { env, options, .. } = &*self.inner;
         let opened = Connection::open(env, address, &self.id, options, self.token.as_ref()).await;
-        let connection = Arc::new(opened.map_err(|error| self.with_source(error))?);
-        *place = Some(Arc::clone(&connection));
+        let connection = Arc::new(opened.map_err(|error| self.with_advertiser(error))?);
+        *cached = Some(Arc::clone(&connection));
         Ok(connection)
     }
 
-    /// Adds who named the address that can't be reached: users know only what they wrote themselves.
-    fn with_source(&self, error: Error) -> Error {
+    /// If a connection to an advertised address failed, adds the bootstrap addresses to the error. Users only recognize the addresses that
+    /// they configured.
+    fn with_advertiser(&self, error: Error) -> Error {
         match error {
             Error::Connect { address, why, .. } => {
                 let told_by = (!self.inner.options.bootstrap.contains(&address)).then(|| self.bootstrap());
@@ -145,24 +147,24 @@ impl Client {
         }
     }
 
-    /// A connection to any broker: the first bootstrap address that answers, else one that is known.
+    /// Returns a connection to the first reachable bootstrap address, or else to a broker from the cached metadata.
     #[klamm_env::boxed]
-    pub(crate) async fn any(&self) -> Result<Arc<Connection>> {
-        let mut first = None;
+    pub(crate) async fn any_connection(&self) -> Result<Arc<Connection>> {
+        let mut first_error = None;
         let known = self.known();
         let known = known.brokers.values().map(|broker| &broker.address);
         for address in self.inner.options.bootstrap.iter().chain(known) {
             match self.connection(address).await {
                 Ok(connection) => return Ok(connection),
-                Err(error) => first = first.or(Some(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(first.unwrap_or_else(|| Error::Other("no bootstrap address was given".to_owned())))
+        Err(first_error.unwrap_or_else(|| Error::Other("no bootstrap address was given".to_owned())))
     }
 
-    /// A connection to a broker by its id.
+    /// Returns a connection to the broker with this id. Refreshes the metadata if the id is unknown.
     #[klamm_env::boxed]
-    pub(crate) async fn node(&self, id: i32) -> Result<Arc<Connection>> {
+    pub(crate) async fn broker_connection(&self, id: i32) -> Result<Arc<Connection>> {
         let address_in = |known: &Metadata| known.brokers.get(&id).map(|broker| broker.address.clone());
         let address = match address_in(&self.known()) {
             None => address_in(&*self.refresh(Some(&[]), false).await?),
@@ -178,35 +180,35 @@ impl Client {
         }
     }
 
-    /// A connection to the broker that changes the cluster.
+    /// Returns a connection to the controller, or to any broker if the controller is unknown.
     #[klamm_env::boxed]
-    pub(crate) async fn controller(&self) -> Result<Arc<Connection>> {
-        let known = self.refresh(Some(&[]), false).await?;
-        if known.brokers.contains_key(&known.controller) {
-            self.node(known.controller).await
+    pub(crate) async fn controller_connection(&self) -> Result<Arc<Connection>> {
+        let metadata = self.refresh(Some(&[]), false).await?;
+        if metadata.brokers.contains_key(&metadata.controller) {
+            self.broker_connection(metadata.controller).await
         } else {
-            self.any().await
+            self.any_connection().await
         }
     }
 
-    /// Whether the first broker that answers has the API.
+    /// Whether the first reachable broker supports the API.
     pub async fn serves(&self, api: ApiKey) -> Result<bool> {
-        Ok(self.any().await?.serves(api))
+        Ok(self.any_connection().await?.serves(api))
     }
 
-    /// Asks any broker.
-    pub(crate) async fn ask_any<R: Request>(&self, request: &R) -> Result<Answer<R>> {
-        self.any().await?.ask(request, i16::MAX, self.timeout()).await
+    /// Sends a request once to any reachable broker.
+    pub(crate) async fn send_to_any<R: Request>(&self, request: &R) -> Result<Answer<R>> {
+        self.any_connection().await?.request(request, i16::MAX, self.timeout()).await
     }
 
-    /// When to give up what begins now.
+    /// Returns the backoff for an operation that starts now. Its deadline is the client's timeout.
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff::until(self.inner.env.clock.monotonic() + self.timeout())
     }
 
-    /// Waits before another try of `what`, or gives the error back: it can't pass, or the deadline would.
+    /// Sleeps before the next retry of the operation `what`. Fails if `error` is not retriable, or if the delay would exceed the deadline.
     #[klamm_env::boxed]
-    pub(crate) async fn pause(&self, backoff: &mut Backoff, what: &str, error: Error) -> Result<()> {
+    pub(crate) async fn back_off(&self, backoff: &mut Backoff, what: &str, error: Error) -> Result<()> {
         if !error.is_retriable() {
             return Err(error);
         }
@@ -223,7 +225,7 @@ impl Client {
         }
     }
 
-    /// Asks for metadata: of these topics, or of all. Topics may be made on the way. No retry.
+    /// Fetches the metadata of these topics, or of all topics, and updates the cache. `create` allows auto-creation. Does not retry.
     pub async fn refresh(&self, topics: Option<&[String]>, create: bool) -> Result<Arc<Metadata>> {
         self.fetch_metadata(topics, create).await
     }
@@ -237,25 +239,25 @@ impl Client {
             allow_auto_topic_creation: create,
             ..Default::default()
         };
-        let answer = self.ask_any(&request).await?;
-        let answer = answer.get()?;
-        Error::check(answer.error_code, None, || "asking for metadata".to_owned())?;
-        let newer = Metadata::of(&answer);
-        let mut known = self.inner.metadata.lock();
-        // An answer about all topics also says which are gone.
-        let mut all = if topics.is_some() { Metadata::clone(&known) } else { Metadata::default() };
-        all.update(newer);
-        *known = Arc::new(all);
-        Ok(Arc::clone(&known))
+        let raw_response = self.send_to_any(&request).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, None, || "fetching metadata".to_owned())?;
+        let newer = Metadata::of(&response);
+        let mut cached = self.inner.metadata.lock();
+        // A response for all topics replaces the cached ones, which drops deleted topics.
+        let mut merged = if topics.is_some() { Metadata::clone(&cached) } else { Metadata::default() };
+        merged.update(newer);
+        *cached = Arc::new(merged);
+        Ok(Arc::clone(&cached))
     }
 
-    /// All topics, with Kafka's own.
+    /// Returns all topics, including Kafka's internal topics.
     pub async fn topics(&self) -> Result<Vec<Topic>> {
         Ok(self.refresh(None, false).await?.topics.values().cloned().collect())
     }
 
-    /// A topic that exists, or is made on the way. Waits for a moment until every partition is led; the others must not wait for one whose
-    /// brokers are gone. Retries until the deadline.
+    /// Returns a topic's metadata; `create` allows auto-creation. Waits only briefly for every partition to have a leader, so that one
+    /// offline partition does not block the use of the others. Retries until the deadline.
     pub async fn topic(&self, name: &str, create: bool) -> Result<Topic> {
         self.wait_for_topic(name, create).await
     }
@@ -263,12 +265,12 @@ impl Client {
     #[klamm_env::boxed]
     async fn wait_for_topic(&self, name: &str, create: bool) -> Result<Topic> {
         let (mut backoff, clock) = (self.backoff(), &self.inner.env.clock);
-        let until = clock.monotonic() + LED_MAX;
-        let what = format!("looking for topic {name}");
+        let leader_deadline = clock.monotonic() + LEADER_WAIT_MAX;
+        let what = format!("looking up topic {name}");
         loop {
             let error = match self.refresh(Some(&[name.to_owned()]), create).await {
-                Ok(known) => match known.topics.get(name) {
-                    Some(topic) if topic.error.is_ok() && (topic.is_led() || clock.monotonic() > until) => {
+                Ok(metadata) => match metadata.topics.get(name) {
+                    Some(topic) if topic.error.is_ok() && (topic.is_led() || clock.monotonic() > leader_deadline) => {
                         return Ok(topic.clone());
                     }
                     Some(topic) if topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && !create => {
@@ -283,24 +285,24 @@ impl Client {
                         message: None,
                     },
                 },
-                // The first connection tells at once that there is nobody.
+                // If no broker is reachable, fail at once instead of retrying.
                 Err(error @ Error::Connect { .. }) => return Err(error),
                 Err(error) => error,
             };
-            self.pause(&mut backoff, &what, error).await?;
+            self.back_off(&mut backoff, &what, error).await?;
         }
     }
 
-    /// Groups partitions by the broker that leads them; those without a known leader come under `None`.
+    /// Groups partitions by the id of their leader. Partitions without a known leader are under `None`.
     pub(crate) fn by_leader<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> BTreeMap<Option<i32>, BTreeSet<&'a TopicPartition>> {
-        let known = self.known();
-        let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        let metadata = self.known();
+        let mut grouped: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for partition in partitions {
-            all.entry(known.leader(partition).map(|broker| broker.id)).or_default().insert(partition);
+            grouped.entry(metadata.leader(partition).map(|broker| broker.id)).or_default().insert(partition);
         }
-        all
+        grouped
     }
 }

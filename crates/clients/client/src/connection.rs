@@ -1,8 +1,8 @@
-//! One connection to one broker. Several calls can be in progress. Their answers arrive in the order of the
-//! calls, as Kafka guarantees.
+//! One connection to one broker. Several requests can be in flight. Their responses arrive in the order of the requests, as Kafka
+//! guarantees.
 //!
-//! Invariant: a frame is written completely, or the connection is closed. A separate task writes the frames,
-//! so a caller that stops waiting does not cut a frame.
+//! Invariant: a frame is written completely, or the connection is closed. A separate task writes the frames, so a canceled caller never
+//! leaves a partial frame.
 
 mod sasl;
 
@@ -29,57 +29,57 @@ use tokio::{
     time::timeout,
 };
 
-use self::sasl::{Credentials, Session, Turn};
+use self::sasl::{Credentials, Session, SendPermit};
 use crate::{
     Error, Options, Result, TokenSource,
     versions::{API_VERSIONS, Missing, Versions},
 };
 
-/// The longest that connecting takes.
-const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Calls under way on a connection.
+/// The timeout for each step of opening a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The capacity of a connection's queue of unsent requests, and of its queue of requests in flight.
 const CALLS_MAX: usize = 64;
-/// The longest answer that is believed.
+/// The maximum size of a response. A larger length prefix is treated as invalid.
 const FRAME_BYTES_MAX: usize = 1 << 30;
-/// The most memory that is reserved for a response before its bytes have come.
+/// The maximum memory that is allocated for a response before its bytes have arrived.
 const RESERVED_BYTES_MAX: usize = 16 << 20;
 
-/// Why a connection broke that ended without an error.
-const CLOSED: &str = "closed by the peer";
+/// The reason that is reported when a connection closed without an I/O error.
+const CLOSED_BY_PEER: &str = "closed by the peer";
 
-/// A connection whose versions are negotiated.
+/// A connection to a broker, with negotiated API versions.
 pub(crate) struct Connection {
     pub(crate) address: String,
     versions: Versions,
     client_id: String,
     correlation: AtomicI32,
-    calls: mpsc::Sender<Call>,
-    broken: Arc<OnceLock<String>>,
-    /// Whether an answer did not come in time, so that the other side may be gone without a word; or a login was not completed.
+    calls: mpsc::Sender<QueuedRequest>,
+    close_reason: Arc<OnceLock<String>>,
+    /// True if a response timed out, so the broker may have silently gone away, or if a re-authentication did not complete.
     is_abandoned: AtomicBool,
-    /// The login, if it expires.
+    /// The SASL session, if it expires and must be renewed.
     session: Option<Session>,
 }
 
-struct Call {
+struct QueuedRequest {
     correlation: i32,
     frame: Vec<Bytes>,
-    /// Whether the broker answers; if not, the reply is empty and comes when the frame is written.
-    answered: bool,
+    /// Whether the broker sends a response. If not, `reply` receives empty bytes once the frame is written.
+    expects_response: bool,
     reply: oneshot::Sender<Bytes>,
 }
 
-/// An answer that owns its frame.
+/// An undecoded response to a request of type `R`. It owns the frame that the decoded response borrows from.
 #[doc(hidden)]
 pub struct Answer<R> {
     address: String,
     frame: Bytes,
     version: i16,
-    of: PhantomData<fn() -> R>,
+    request_type: PhantomData<fn() -> R>,
 }
 
 impl<R: Request> Answer<R> {
-    /// Reads it.
+    /// Decodes the response.
     pub fn get(&self) -> Result<R::Response<'_>> {
         let mut decoder = Decoder::trusting(&self.frame);
         decode_response_header(&mut decoder, R::API, self.version)
@@ -91,19 +91,19 @@ impl<R: Request> Answer<R> {
             })
     }
 
-    /// The version that was spoken.
+    /// Returns the API version of the request and the response.
     pub(crate) fn version(&self) -> i16 {
         self.version
     }
 
-    /// The frame it borrows from.
+    /// Returns the frame that the decoded response borrows from.
     pub fn frame(&self) -> &Bytes {
         &self.frame
     }
 }
 
 impl Connection {
-    /// Connects, asks what is served, and logs in: with the token if there is one.
+    /// Connects, negotiates API versions, and authenticates. `token` takes precedence over the login in `options`.
     #[klamm_env::boxed]
     pub(crate) async fn open(
         env: &Env,
@@ -112,22 +112,22 @@ impl Connection {
         options: &Options,
         token: Option<&TokenSource>,
     ) -> Result<Self> {
-        let wait_max = CONNECT_WAIT_MAX.min(options.timeout);
-        let no = |why| Error::Connect { address: address.to_owned(), why, told_by: None };
+        let wait_max = CONNECT_TIMEOUT.min(options.timeout);
+        let connect_error = |why| Error::Connect { address: address.to_owned(), why, told_by: None };
         let stream = match timeout(wait_max, connect(env, address, options)).await {
-            Ok(stream) => stream.map_err(|error| no(error.to_string()))?,
-            Err(_) => return Err(no(io::Error::from(io::ErrorKind::TimedOut).to_string())),
+            Ok(stream) => stream.map_err(|error| connect_error(error.to_string()))?,
+            Err(_) => return Err(connect_error(io::Error::from(io::ErrorKind::TimedOut).to_string())),
         };
         let (calls, queue) = mpsc::channel(CALLS_MAX);
-        let broken = Arc::new(OnceLock::new());
-        tokio::spawn(run(stream, queue, Arc::clone(&broken)));
+        let close_reason = Arc::new(OnceLock::new());
+        tokio::spawn(run(stream, queue, Arc::clone(&close_reason)));
         let mut connection = Self {
             address: address.to_owned(),
             versions: Versions::default(),
             client_id: client_id.to_owned(),
             correlation: AtomicI32::new(0),
             calls,
-            broken,
+            close_reason,
             is_abandoned: AtomicBool::new(false),
             session: None,
         };
@@ -136,7 +136,7 @@ impl Connection {
         #[cfg(feature = "tls")]
         let advice =
             if options.tls.is_some() { "it may require a client certificate that it trusts" } else { advice };
-        let stranger = |why| no(format!("the server does not respond as a Kafka broker ({why}); {advice}"));
+        let not_kafka_error = |why| connect_error(format!("the server does not respond as a Kafka broker ({why}); {advice}"));
         match connection.negotiate(wait_max).await {
             Ok(()) => {
                 let credentials = match (token, &options.login) {
@@ -148,16 +148,17 @@ impl Connection {
                 connection.session = session;
                 Ok(connection)
             }
-            Err(Error::Closed { why, .. }) => Err(stranger(why)),
-            Err(Error::Malformed { problem, .. }) => Err(stranger(problem)),
+            Err(Error::Closed { why, .. }) => Err(not_kafka_error(why)),
+            Err(Error::Malformed { problem, .. }) => Err(not_kafka_error(problem)),
             Err(Error::TimedOut { after, .. }) => {
-                Err(stranger(format!("no response within {} s", after.as_secs())))
+                Err(not_kafka_error(format!("no response within {} s", after.as_secs())))
             }
             Err(error) => Err(error),
         }
     }
 
-    /// An old broker answers a new version in version 0, with an error and what it has.
+    /// Negotiates API versions. An old broker responds to a too new ApiVersions request in version 0, with an error and its supported
+    /// versions, and the request is then repeated in a lower version.
     async fn negotiate(&mut self, wait_max: Duration) -> Result<()> {
         let mut version = API_VERSIONS;
         loop {
@@ -166,38 +167,38 @@ impl Connection {
                 client_software_version: env!("CARGO_PKG_VERSION").into(),
                 ..Default::default()
             };
-            let mut answer = self.call(&request, version, wait_max).await?;
-            let code = answer.frame.get(4..6).map_or(0, |code| i16::from_be_bytes([code[0], code[1]]));
-            let old = ErrorCode(code) == ErrorCode::UNSUPPORTED_VERSION && version > 0;
-            if old {
-                answer.version = 0;
+            let mut raw_response = self.call(&request, version, wait_max).await?;
+            let code = raw_response.frame.get(4..6).map_or(0, |code| i16::from_be_bytes([code[0], code[1]]));
+            let is_old_broker = ErrorCode(code) == ErrorCode::UNSUPPORTED_VERSION && version > 0;
+            if is_old_broker {
+                raw_response.version = 0;
             }
-            let told = answer.get()?;
+            let response = raw_response.get()?;
             let served = Versions::new(
-                told.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)),
+                response.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)),
             );
-            if old {
+            if is_old_broker {
                 version = served.pick(ApiKey::ApiVersions, version - 1).unwrap_or(0);
                 continue;
             }
             let what = || format!("negotiating versions with {}", self.address);
-            Error::check(told.error_code, None, what)?;
+            Error::check(response.error_code, None, what)?;
             self.versions = served;
             return Ok(());
         }
     }
 
-    /// Whether calls can't succeed any more.
+    /// Whether the connection is closed or abandoned, and must not be reused.
     pub(crate) fn is_broken(&self) -> bool {
         self.calls.is_closed() || self.is_abandoned.load(Ordering::Relaxed)
     }
 
-    /// Whether the broker has the API.
+    /// Whether the broker supports the API.
     pub(crate) fn serves(&self, api: ApiKey) -> bool {
         self.versions.serves(api)
     }
 
-    /// The version to speak, up to `cap`.
+    /// Returns the highest version of `api` that both sides support, up to `cap`.
     pub(crate) fn version(&self, api: ApiKey, cap: i16) -> Result<i16> {
         let address = self.address.clone();
         self.versions.pick(api, cap).map_err(|missing| match missing {
@@ -209,8 +210,8 @@ impl Connection {
         })
     }
 
-    /// Asks in the highest common version up to `cap`.
-    pub(crate) async fn ask<R: Request>(
+    /// Sends a request in the highest common version up to `cap`, and waits for the response.
+    pub(crate) async fn request<R: Request>(
         &self,
         request: &R,
         cap: i16,
@@ -220,37 +221,37 @@ impl Connection {
         self.call(request, version, wait_max).await
     }
 
-    /// Sends what is not answered (Produce with acks=0).
-    pub(crate) async fn tell<R: Request>(&self, request: &R, wait_max: Duration) -> Result<()> {
+    /// Sends a request that has no response (Produce with acks=0).
+    pub(crate) async fn send_without_response<R: Request>(&self, request: &R, wait_max: Duration) -> Result<()> {
         let version = self.version(R::API, i16::MAX)?;
         self.send(request, version, false, wait_max).await.map(|_| ())
     }
 
     async fn call<R: Request>(&self, request: &R, version: i16, wait_max: Duration) -> Result<Answer<R>> {
         let frame = self.send(request, version, true, wait_max).await?;
-        Ok(Answer { address: self.address.clone(), frame, version, of: PhantomData })
+        Ok(Answer { address: self.address.clone(), frame, version, request_type: PhantomData })
     }
 
     async fn send<R: Request>(
         &self,
         request: &R,
         version: i16,
-        answered: bool,
+        expects_response: bool,
         wait_max: Duration,
     ) -> Result<Bytes> {
         let (correlation, frame) = self.encode(request, version)?;
-        self.exchange(R::API.name(), correlation, frame, answered, wait_max).await
+        self.exchange(R::API.name(), correlation, frame, expects_response, wait_max).await
     }
 
-    /// Asks without waiting for a turn, which the login has.
-    async fn ask_for_login<R: Request>(&self, request: &R, wait_max: Duration) -> Result<Answer<R>> {
+    /// Sends a SASL request. It does not acquire a `SendPermit`, because the login in progress already has exclusive use of the connection.
+    async fn request_during_login<R: Request>(&self, request: &R, wait_max: Duration) -> Result<Answer<R>> {
         let version = self.version(R::API, i16::MAX)?;
         let (correlation, frame) = self.encode(request, version)?;
         let frame = self.transmit(None, R::API.name(), correlation, frame, true, wait_max).await?;
-        Ok(Answer { address: self.address.clone(), frame, version, of: PhantomData })
+        Ok(Answer { address: self.address.clone(), frame, version, request_type: PhantomData })
     }
 
-    /// The next correlation id, and the request's frame with it.
+    /// Allocates the next correlation id, and returns it with the encoded request frame.
     fn encode<R: Request>(&self, request: &R, version: i16) -> Result<(i32, Vec<Bytes>)> {
         let correlation = self.correlation.fetch_add(1, Ordering::Relaxed);
         let frame = encode_request_frame(version, correlation, Some(&self.client_id), request)
@@ -287,44 +288,44 @@ impl Connection {
         Ok(Some(response.slice(4..)))
     }
 
-    /// Renews the login if that is due, sends a frame, and waits for its response. `name` is for errors.
+    /// Re-authenticates if that is due, sends a frame, and waits for its response. `name` identifies the request in errors.
     #[klamm_env::boxed]
     async fn exchange(
         &self,
         name: &str,
         correlation: i32,
         frame: Vec<Bytes>,
-        answered: bool,
+        expects_response: bool,
         wait_max: Duration,
     ) -> Result<Bytes> {
-        let turn = match &self.session {
-            Some(session) => Some(session.turn(self, wait_max).boxed().await?),
+        let permit = match &self.session {
+            Some(session) => Some(session.acquire_permit(self, wait_max).boxed().await?),
             None => None,
         };
-        self.transmit(turn, name, correlation, frame, answered, wait_max).await
+        self.transmit(permit, name, correlation, frame, expects_response, wait_max).await
     }
 
-    /// Sends a frame, and waits for its response. The turn ends when the frame is queued.
+    /// Sends a frame, and waits for its response. `permit` is released as soon as the frame is queued.
     async fn transmit(
         &self,
-        turn: Option<Turn<'_>>,
+        permit: Option<SendPermit<'_>>,
         name: &str,
         correlation: i32,
         frame: Vec<Bytes>,
-        answered: bool,
+        expects_response: bool,
         wait_max: Duration,
     ) -> Result<Bytes> {
-        let (reply, answer) = oneshot::channel();
-        let call = Call { correlation, frame, answered, reply };
+        let (reply, response) = oneshot::channel();
+        let call = QueuedRequest { correlation, frame, expects_response, reply };
         let done = async {
             self.calls.send(call).await.ok()?;
-            drop(turn);
-            answer.await.ok()
+            drop(permit);
+            response.await.ok()
         };
         match timeout(wait_max, done).await {
             Ok(Some(frame)) => Ok(frame),
             Ok(None) => {
-                let why = self.broken.get().cloned().unwrap_or_else(|| CLOSED.to_owned());
+                let why = self.close_reason.get().cloned().unwrap_or_else(|| CLOSED_BY_PEER.to_owned());
                 Err(Error::Closed { address: self.address.clone(), why })
             }
             Err(_) => {
@@ -349,27 +350,27 @@ async fn connect(env: &Env, address: &str, options: &Options) -> io::Result<Stre
     Ok(stream)
 }
 
-async fn run(stream: Stream, mut queue: mpsc::Receiver<Call>, broken: Arc<OnceLock<String>>) {
+async fn run(stream: Stream, mut queue: mpsc::Receiver<QueuedRequest>, broken: Arc<OnceLock<String>>) {
     let (reader, mut writer) = tokio::io::split(stream);
     let mut reader = BufReader::new(reader);
-    let (sent, mut waiting) = mpsc::channel::<(i32, oneshot::Sender<Bytes>)>(CALLS_MAX);
-    // Set before a reply is dropped, which is when a caller asks why.
-    let note = |error: &io::Error| {
+    let (in_flight_sender, mut in_flight) = mpsc::channel::<(i32, oneshot::Sender<Bytes>)>(CALLS_MAX);
+    // The reason must be stored before a reply channel is dropped, because the drop wakes the caller that reads the reason.
+    let record_error = |error: &io::Error| {
         let _ = broken.set(match error.kind() {
-            io::ErrorKind::UnexpectedEof => CLOSED.to_owned(),
+            io::ErrorKind::UnexpectedEof => CLOSED_BY_PEER.to_owned(),
             _ => error.to_string(),
         });
     };
     let writing = async {
         while let Some(call) = queue.recv().await {
             let mut reply = Some(call.reply);
-            if call.answered {
-                let _ = sent.send((call.correlation, reply.take().expect("it was there"))).await;
+            if call.expects_response {
+                let _ = in_flight_sender.send((call.correlation, reply.take().expect("it was there"))).await;
             }
             for piece in &call.frame {
-                writer.write_all(piece).await.inspect_err(note)?;
+                writer.write_all(piece).await.inspect_err(record_error)?;
             }
-            writer.flush().await.inspect_err(note)?;
+            writer.flush().await.inspect_err(record_error)?;
             if let Some(reply) = reply {
                 let _ = reply.send(Bytes::new());
             }
@@ -379,30 +380,30 @@ async fn run(stream: Stream, mut queue: mpsc::Receiver<Call>, broken: Arc<OnceLo
     let reading = async {
         loop {
             let next = tokio::select! { biased;
-                next = waiting.recv() => next,
-                // Nothing was asked: the other side ends the connection.
-                got = reader.fill_buf() => match got.inspect_err(note)? {
-                    [] => return Err(io::Error::from(io::ErrorKind::UnexpectedEof)).inspect_err(note),
-                    _ => waiting.recv().await,
+                next = in_flight.recv() => next,
+                // The socket is readable although no request is pending: usually the broker has closed the connection.
+                got = reader.fill_buf() => match got.inspect_err(record_error)? {
+                    [] => return Err(io::Error::from(io::ErrorKind::UnexpectedEof)).inspect_err(record_error),
+                    _ => in_flight.recv().await,
                 },
             };
             let Some((correlation, reply)) = next else { return Ok(()) };
-            let _ = reply.send(read_frame(&mut reader, correlation).await.inspect_err(note)?);
+            let _ = reply.send(read_frame(&mut reader, correlation).await.inspect_err(record_error)?);
         }
     };
     let _: io::Result<()> = tokio::select! { biased;
         ended = reading => ended,
         ended = writing => ended,
     };
-    // Dropping the queue tells all who wait.
+    // Dropping the queue fails all callers that are still waiting.
 }
 
-/// Reads the answer to the call of that number.
+/// Reads the next response frame, and checks that it has the expected correlation id.
 async fn read_frame(reader: &mut (impl tokio::io::AsyncRead + Unpin), correlation: i32) -> io::Result<Bytes> {
     let length = reader.read_i32().await?;
     let length = usize::try_from(length).ok().filter(|length| (4..=FRAME_BYTES_MAX).contains(length));
     let length = length.ok_or_else(|| io::Error::other("invalid response length"))?;
-    // Beyond a limit it grows with what comes, not with what is announced.
+    // Beyond the limit, the buffer grows with the bytes that actually arrive, not with the announced length.
     let mut frame = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
     let read = reader.take(length as u64).read_to_end(&mut frame).await?;
     if read < length {

@@ -1,4 +1,4 @@
-//! Finds the broker that coordinates a group or a transactional id, and asks it.
+//! Finds the coordinator of a group or a transactional id, and sends requests to it.
 
 use std::fmt;
 
@@ -6,26 +6,26 @@ use klamm_protocol::{ErrorCode, FindCoordinatorRequest, Request};
 
 use crate::{Client, Error, Result, connection::Answer, metadata::address};
 
-/// What has a coordinator.
+/// The key by which a coordinator is looked up: a group id or a transactional id.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Coordinated<'a> {
+pub(crate) enum CoordinatorKey<'a> {
     Group(&'a str),
     Transaction(&'a str),
 }
 
-impl<'a> From<&'a str> for Coordinated<'a> {
+impl<'a> From<&'a str> for CoordinatorKey<'a> {
     fn from(group: &'a str) -> Self {
         Self::Group(group)
     }
 }
 
-impl<'a> From<&'a String> for Coordinated<'a> {
+impl<'a> From<&'a String> for CoordinatorKey<'a> {
     fn from(group: &'a String) -> Self {
         Self::Group(group)
     }
 }
 
-impl fmt::Display for Coordinated<'_> {
+impl fmt::Display for CoordinatorKey<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Group(group) => write!(f, "group {group}"),
@@ -35,66 +35,67 @@ impl fmt::Display for Coordinated<'_> {
 }
 
 impl Client {
-    /// Where the coordinator is. No retry.
+    /// Looks up the coordinator's address. Does not retry.
     #[klamm_env::boxed]
-    async fn coordinator(&self, of: &Coordinated<'_>) -> Result<String> {
-        let (key, key_type) = match *of {
-            Coordinated::Group(group) => (group, 0),
-            Coordinated::Transaction(id) => (id, 1),
+    async fn find_coordinator(&self, target: &CoordinatorKey<'_>) -> Result<String> {
+        let (key, key_type) = match *target {
+            CoordinatorKey::Group(group) => (group, 0),
+            CoordinatorKey::Transaction(id) => (id, 1),
         };
         let request =
             FindCoordinatorRequest { key: key.into(), key_type, coordinator_keys: vec![key.into()] };
-        let connection = self.any().await?;
-        // Each version has one of the two fields and refuses the other.
-        let answer = if connection.version(klamm_protocol::ApiKey::FindCoordinator, i16::MAX)? >= 4 {
+        let connection = self.any_connection().await?;
+        // Each version has only one of `key` and `coordinator_keys`, and the other field must be empty.
+        let raw_response = if connection.version(klamm_protocol::ApiKey::FindCoordinator, i16::MAX)? >= 4 {
             let request = FindCoordinatorRequest { key: "".into(), ..request };
-            connection.ask(&request, i16::MAX, self.timeout()).await?
+            connection.request(&request, i16::MAX, self.timeout()).await?
         } else {
             let request = FindCoordinatorRequest { coordinator_keys: vec![], ..request };
-            connection.ask(&request, i16::MAX, self.timeout()).await?
+            connection.request(&request, i16::MAX, self.timeout()).await?
         };
-        let answer = answer.get()?;
-        let what = || format!("looking for the coordinator of {of}");
-        match answer.coordinators.first() {
+        let response = raw_response.get()?;
+        let what = || format!("finding the coordinator of {target}");
+        match response.coordinators.first() {
             Some(found) => {
                 Error::check(found.error_code, found.error_message.as_deref(), what)?;
                 Ok(address(&found.host, found.port))
             }
             None => {
-                Error::check(answer.error_code, answer.error_message.as_deref(), what)?;
-                Ok(address(&answer.host, answer.port))
+                Error::check(response.error_code, response.error_message.as_deref(), what)?;
+                Ok(address(&response.host, response.port))
             }
         }
     }
 
-    /// Asks the coordinator. `code` finds the error in the answer; what may pass is tried again until the deadline.
-    pub(crate) async fn ask_coordinator<'a, R: Request>(
+    /// Sends a request to the coordinator. `code` extracts the error code from the response. Retriable errors are retried until the
+    /// deadline.
+    pub(crate) async fn send_to_coordinator<'a, R: Request>(
         &self,
-        of: impl Into<Coordinated<'a>>,
+        target: impl Into<CoordinatorKey<'a>>,
         request: &R,
         cap: i16,
         code: impl Fn(&R::Response<'_>) -> ErrorCode,
     ) -> Result<Answer<R>> {
         let mut backoff = self.backoff();
-        let of = of.into();
-        let what = format!("{} for {of}", R::API);
+        let target = target.into();
+        let what = format!("{} for {target}", R::API);
         loop {
-            let left = backoff.left(self.env().clock.monotonic());
-            let tried = async {
-                let address = self.coordinator(&of).await?;
+            let time_left = backoff.left(self.env().clock.monotonic());
+            let attempt = async {
+                let address = self.find_coordinator(&target).await?;
                 let connection = self.connection(&address).await?;
-                let answer = connection.ask(request, cap, left).await?;
-                let code = code(&answer.get()?);
+                let raw_response = connection.request(request, cap, time_left).await?;
+                let code = code(&raw_response.get()?);
                 if code.is_retriable() {
                     Err(Error::Refused { what: what.clone(), code, message: None })
                 } else {
-                    Ok(answer)
+                    Ok(raw_response)
                 }
             };
-            match tried.await {
-                Ok(answer) => return Ok(answer),
+            match attempt.await {
+                Ok(raw_response) => return Ok(raw_response),
                 Err(error @ Error::Connect { .. }) if self.known().brokers.is_empty() => return Err(error),
-                Err(error) => self.pause(&mut backoff, &what, error).await?,
+                Err(error) => self.back_off(&mut backoff, &what, error).await?,
             }
         }
     }

@@ -13,19 +13,19 @@ use klamm_records::{
 
 use crate::{Filter, Record};
 
-/// Records, and where to go on.
+/// The decoded records of a partition, and the offset at which to continue.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Decoded {
     pub(crate) records: Vec<Record>,
-    /// The offset after the last batch; the position if there was none.
+    /// The offset after the last decoded batch, or the original position if there was no batch.
     pub(crate) next: i64,
 }
 
-/// The most that a batch may have, uncompressed: what a broker takes.
+/// The maximum uncompressed size of a batch. It equals the largest batch that a broker accepts.
 pub(crate) const BATCH_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Reads the records at and after `position` that are wanted. Ends behind the batch with which there are `bytes_max`, uncompressed. A compressed batch
-/// that alone has more than that eight times is an error.
+/// Decodes the records at or after `position` that match `filter`. Stops after the batch that brings the uncompressed total to `bytes_max`.
+/// A single batch that decompresses to more than eight times `bytes_max` is an error.
 pub(crate) fn records(
     bytes: &Bytes,
     position: i64,
@@ -33,21 +33,21 @@ pub(crate) fn records(
     filter: Option<&Filter>,
     bytes_max: usize,
 ) -> Result<Decoded, BatchError> {
-    let mut inflated = 0;
+    let mut uncompressed_bytes = 0;
     let mut decoded = Decoded { records: Vec::new(), next: position };
     let mut aborted: Vec<_> =
         aborted.unwrap_or_default().iter().map(|one| (one.first_offset, one.producer_id)).collect();
     aborted.sort_unstable_by(|a, b| b.cmp(a));
-    let mut aborting = BTreeSet::new();
+    let mut aborted_producers = BTreeSet::new();
     for raw in batches_lenient(bytes) {
-        if inflated >= bytes_max {
+        if uncompressed_bytes >= bytes_max {
             break;
         }
         let batch = validate(raw?, &Limits::broker())?;
         let header = *batch.header();
         let last = header.base_offset + i64::from(header.last_offset_delta);
         while aborted.last().is_some_and(|(first, _)| *first <= last) {
-            aborting.extend(aborted.pop().map(|(_, producer)| producer));
+            aborted_producers.extend(aborted.pop().map(|(_, producer)| producer));
         }
         let attributes = header.attributes;
         let payload = if attributes.is_control() {
@@ -56,10 +56,10 @@ pub(crate) fn records(
             if let Some(Ok(record)) = first
                 && record.key.is_some_and(is_abort)
             {
-                aborting.remove(&header.producer_id);
+                aborted_producers.remove(&header.producer_id);
             }
             None
-        } else if attributes.is_transactional() && aborting.contains(&header.producer_id) {
+        } else if attributes.is_transactional() && aborted_producers.contains(&header.producer_id) {
             None
         } else {
             Some(decompress(
@@ -71,7 +71,7 @@ pub(crate) fn records(
                 },
             )?)
         };
-        inflated += payload.as_ref().map_or(0, Bytes::len);
+        uncompressed_bytes += payload.as_ref().map_or(0, Bytes::len);
         for record in payload.iter().flat_map(|payload| RecordIter::new(payload, header.record_count)) {
             let record = record?;
             if record.offset(&header) < position || filter.is_some_and(|filter| !filter.wants(&record)) {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_ends_behind_a_batch() {
+    fn stops_after_the_batch_that_reaches_the_byte_limit() {
         let all: Bytes = [batch(0, None, &["a", "b"]), batch(2, None, &["c"])].concat().into();
         let read = |position, bytes_max| records(&all, position, None, None, bytes_max).unwrap();
         assert_eq!((read(0, 5).records.len(), read(0, 5).next), (2, 2));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_and_aborted_transactions() {
+    fn skips_earlier_offsets_and_aborted_transactions() {
         let plain = batch(10, None, &["a", "b", "c"]);
         check(&plain, 11, &[], "11=b 12=c", 13);
         check(&plain[..plain.len() - 1], 10, &[], "", 10);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told() {
+    fn reports_checksum_mismatch() {
         let mut bytes = batch(0, None, &["a"]).to_vec();
         *bytes.last_mut().unwrap() ^= 1;
         assert!(matches!(

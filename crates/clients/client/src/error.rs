@@ -1,4 +1,4 @@
-//! What can go wrong, as facts. `Display` says what, where, and what to do.
+//! The client's errors. Their `Display` messages state what failed, where, and what the user can do.
 
 use std::{fmt, time::Duration};
 
@@ -6,102 +6,102 @@ use klamm_protocol::{ApiKey, ErrorCode};
 
 use crate::TopicPartition;
 
-/// The result of a call.
+/// The result of a client call.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why a call failed.
+/// The error of a client call.
 #[derive(Debug, Clone)]
 pub enum Error {
-    /// No broker answers there.
+    /// A connection to a broker could not be established.
     Connect {
-        /// The address.
+        /// The address that could not be reached.
         address: String,
-        /// Why not.
+        /// The reason for the failure.
         why: String,
-        /// The broker that named the address, if the user did not.
+        /// The bootstrap addresses of the cluster that advertised `address`; None if `address` is itself a bootstrap address.
         told_by: Option<String>,
     },
-    /// The connection broke before the answer.
+    /// The connection closed before the response arrived.
     Closed {
-        /// The broker.
+        /// The broker's address.
         address: String,
-        /// Why, as far as it is known.
+        /// The reason why the connection closed, as far as it is known.
         why: String,
     },
-    /// The broker does not have the API.
+    /// The broker does not support the API.
     NotServed {
-        /// The broker.
+        /// The broker's address.
         address: String,
         /// The API.
         api: ApiKey,
     },
-    /// The broker has the API in other versions only.
+    /// The broker supports the API, but in no version that this client can use.
     NoCommonVersion {
-        /// The broker.
+        /// The broker's address.
         address: String,
         /// The API.
         api: ApiKey,
-        /// The broker's versions.
+        /// The lowest and highest version that the broker supports.
         theirs: (i16, i16),
-        /// Ours.
+        /// The lowest and highest version that this client can use.
         ours: (i16, i16),
     },
-    /// The answer can't be read.
+    /// The response can't be decoded.
     Malformed {
-        /// The broker.
+        /// The broker's address.
         address: String,
         /// The API.
         api: ApiKey,
-        /// What is wrong.
+        /// The decoding error.
         problem: String,
     },
-    /// The broker says no.
+    /// The broker responded with an error code.
     Refused {
-        /// What was asked.
+        /// A description of the operation that failed.
         what: String,
-        /// The broker's code.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// The broker's words.
+        /// The broker's error message, if it sent one.
         message: Option<String>,
     },
-    /// The deadline passed.
+    /// The operation did not succeed before its deadline.
     TimedOut {
-        /// What was asked.
+        /// A description of the operation that timed out.
         what: String,
-        /// How long it took.
+        /// The timeout that expired.
         after: Duration,
-        /// The last error before.
+        /// The last error before the timeout, if there was one.
         last: Option<Box<Error>>,
     },
-    /// The topic is not there.
+    /// The topic does not exist.
     NoTopic {
-        /// Its name.
+        /// The topic's name.
         topic: String,
-        /// Who was asked.
+        /// The bootstrap addresses of the cluster that was queried.
         address: String,
     },
     /// The topic has no such partition.
     NoPartition {
         /// The topic.
         topic: String,
-        /// The partition.
+        /// The requested partition.
         partition: i32,
-        /// How many there are.
+        /// The number of partitions that the topic has.
         count: usize,
     },
-    /// The partition does not have the offset.
+    /// The offset is outside of the partition's range of offsets.
     OutOfRange {
         /// The partition.
         of: TopicPartition,
-        /// What was asked for.
+        /// The requested offset.
         offset: i64,
     },
-    /// Something else about what was asked.
+    /// Any other error, with its message.
     Other(String),
 }
 
 impl Error {
-    /// A refusal, unless the code is none.
+    /// Returns `Error::Refused` if `code` is an error code. `what` describes the operation.
     pub(crate) fn check(code: ErrorCode, message: Option<&str>, what: impl FnOnce() -> String) -> Result<()> {
         if code.is_ok() {
             return Ok(());
@@ -119,7 +119,7 @@ impl Error {
         }
     }
 
-    /// The broker's code, if it gave one.
+    /// Returns the Kafka error code if this is `Error::Refused`.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused { code, .. } => Some(*code),
@@ -162,7 +162,7 @@ impl fmt::Display for Error {
                 }
             }
             Self::NoTopic { topic, address } => {
-                write!(f, "there is no topic {topic} at {address}; `klamm topic create {topic}` makes it")
+                write!(f, "there is no topic {topic} at {address}; `klamm topic create {topic}` creates it")
             }
             Self::NoPartition { topic, partition, count } => {
                 write!(f, "topic {topic} has no partition {partition}; it has {count}, counted from 0")

@@ -1,4 +1,4 @@
-//! Calls for Klamm's own tools: APIs that are not Kafka's, such as that for backups, and plain requests. Not a stable interface.
+//! Low-level calls for Klamm's own tools: private APIs, such as the backup API, and raw Kafka requests. Not a stable interface.
 
 use std::time::Duration;
 
@@ -16,20 +16,20 @@ use crate::{Client, Error, Result, connection::Answer};
 /// The delay before a call to the controller is retried.
 const CONTROLLER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(250));
 
-/// The request type of a private API that speaks JSON. A response is a `Result` of the reply or a [`Self::Failure`].
-/// Not a stable interface.
+/// The request type of a private API with JSON messages. A response is a `Result` of the reply or a [`Self::Failure`]. Not a stable
+/// interface.
 #[doc(hidden)]
 pub trait JsonRequest: Serialize {
     /// The API's key and version.
     const API: (i16, i16);
-    /// The subject that the message about a malformed response names, if any.
+    /// The API's subject, such as `mirrors`, for the error message about a malformed response.
     const SUBJECT: Option<&'static str> = None;
     /// The error in a broker's response.
     type Failure: DeserializeOwned;
-    /// The error of a call.
+    /// The error type that calls of this API return.
     type Error: From<Error> + From<Self::Failure>;
 
-    /// The bytes that precede the JSON in the request's body.
+    /// Returns the bytes that precede the JSON in the request's body.
     fn prefix(&self) -> Vec<u8> {
         Vec::new()
     }
@@ -37,7 +37,7 @@ pub trait JsonRequest: Serialize {
     /// Whether a call that ended with this failure may succeed if it is retried.
     fn is_retriable(failure: &Self::Failure) -> bool;
 
-    /// The error for a broker that lacks the API.
+    /// Returns the error for a broker that does not support the API.
     fn not_served(client: &Client) -> Self::Error;
 }
 
@@ -81,7 +81,7 @@ impl Client {
         body: Vec<Bytes>,
         wait_max: Duration,
     ) -> Result<Option<Bytes>> {
-        self.node(broker).await?.call_extension(key, version, body, wait_max).await
+        self.broker_connection(broker).await?.call_extension(key, version, body, wait_max).await
     }
 
     /// Sends a request of a private JSON API to a broker, once. Not a stable interface.
@@ -110,8 +110,8 @@ impl Client {
         decode::<R, T>(self, broker, response)
     }
 
-    /// [`Self::call_extension`] at the controller, whose id it also returns. A retriable error, or a response for which `is_retriable`
-    /// holds, is retried until the client's timeout.
+    /// Sends a [`Self::call_extension`] request to the controller, and returns the controller's id with the response. A retriable error, or
+    /// a response for which `is_retriable` holds, is retried until the client's timeout.
     fn call_controller_extension(
         &self,
         api: (i16, i16),
@@ -124,19 +124,19 @@ impl Client {
             let deadline = clock.monotonic() + self.timeout();
             loop {
                 let result = match self.refresh(Some(&[]), false).await {
-                    Ok(known) => {
-                        let call = self.call_extension(known.controller, api, vec![body.clone()], wait_max);
-                        call.await.map(|response| (known.controller, response))
+                    Ok(metadata) => {
+                        let call = self.call_extension(metadata.controller, api, vec![body.clone()], wait_max);
+                        call.await.map(|response| (metadata.controller, response))
                     }
                     // A failed first connection means a wrong address or login, which a retry does not fix.
                     Err(error) if self.known().brokers.is_empty() => return Err(error),
                     Err(error) => Err(error),
                 };
-                let retries = match &result {
+                let should_retry = match &result {
                     Ok((_, response)) => response.as_deref().is_some_and(is_retriable),
                     Err(error) => error.is_retriable(),
                 };
-                if !retries || clock.monotonic() >= deadline {
+                if !should_retry || clock.monotonic() >= deadline {
                     return result;
                 }
                 tokio::time::sleep(CONTROLLER_BACKOFF.initial()).await;
@@ -144,26 +144,27 @@ impl Client {
         })
     }
 
-    /// The highest version of an API, up to `cap`, that a broker and this client have. Without a broker, any is asked.
+    /// Returns the highest version of an API, up to `cap`, that a broker and this client support. If `broker` is None, any broker is used.
     #[doc(hidden)]
     pub async fn version_at(&self, broker: Option<i32>, api: ApiKey, cap: i16) -> Result<i16> {
         match broker {
-            Some(broker) => self.node(broker).await?.version(api, cap),
-            None => self.any().await?.version(api, cap),
+            Some(broker) => self.broker_connection(broker).await?.version(api, cap),
+            None => self.any_connection().await?.version(api, cap),
         }
     }
 
-    /// Sends a request once, in a version up to `cap`. Without a broker, any is asked.
+    /// Sends a request once, in a version up to `cap`. If `broker` is None, any broker is used.
     #[doc(hidden)]
     pub async fn call<R: Request>(&self, broker: Option<i32>, request: &R, cap: i16) -> Result<Answer<R>> {
         let connection = match broker {
-            Some(broker) => self.node(broker).await?,
-            None => self.any().await?,
+            Some(broker) => self.broker_connection(broker).await?,
+            None => self.any_connection().await?,
         };
-        connection.ask(request, cap, self.timeout()).await
+        connection.request(request, cap, self.timeout()).await
     }
 
-    /// Sends a request to a group's coordinator. `code` finds the error in the response; a retriable one is retried until the deadline.
+    /// Sends a request to a group's coordinator. `code` extracts the error code from the response. Retriable errors are retried until the
+    /// deadline.
     #[doc(hidden)]
     pub async fn call_coordinator<R: Request>(
         &self,
@@ -172,6 +173,6 @@ impl Client {
         cap: i16,
         code: impl Fn(&R::Response<'_>) -> ErrorCode,
     ) -> Result<Answer<R>> {
-        self.ask_coordinator(group, request, cap, code).await
+        self.send_to_coordinator(group, request, cap, code).await
     }
 }

@@ -126,7 +126,7 @@ impl Fetcher {
     /// Hands out only records that the condition holds for. A Klamm broker sends no others.
     pub fn only(self, filter: Option<Filter>) -> Self {
         let client =
-            filter.as_ref().map_or_else(|| self.client.clone(), |filter| self.client.wanting(filter));
+            filter.as_ref().map_or_else(|| self.client.clone(), |filter| self.client.with_filter(filter));
         Self { client, filter, ..self }
     }
 
@@ -264,19 +264,19 @@ impl Fetcher {
         for (leader, partitions) in leaders {
             let Some(leader) = leader.filter(|leader| !self.busy.contains(leader)) else { continue };
             let asked = partitions.iter().map(|of| ((*of).clone(), self.positions[*of])).collect();
-            let request = self.request(partitions);
+            let request = self.build_request(partitions);
             let client = self.client.clone();
             self.busy.insert(leader);
             self.fetches.spawn(async move {
                 let wait_max = client.timeout() + Duration::from_millis(WAIT_MS_MAX as u64);
-                let answer = async { client.node(leader).await?.ask(&request, i16::MAX, wait_max).await };
+                let answer = async { client.broker_connection(leader).await?.request(&request, i16::MAX, wait_max).await };
                 Done { leader, asked, answer: answer.await }
             });
         }
         Ok(())
     }
 
-    fn request(&self, partitions: BTreeSet<&TopicPartition>) -> FetchRequest<'static> {
+    fn build_request(&self, partitions: BTreeSet<&TopicPartition>) -> FetchRequest<'static> {
         let known = self.client.known();
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
         // Begins elsewhere each time: brokers fill the answer in the order of the question.

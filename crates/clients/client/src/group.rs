@@ -362,7 +362,7 @@ impl GroupConsumer {
         let mut backoff = self.client.backoff();
         while let Err(error) = self.commit_as_member(begins).boxed().await {
             let what = "committing a group's initial offsets";
-            if self.client.pause(&mut backoff, what, error).await.is_err() {
+            if self.client.back_off(&mut backoff, what, error).await.is_err() {
                 return;
             }
         }

@@ -144,7 +144,7 @@ impl Subscriber {
             topic_partitions: Some(owned),
             ..Default::default()
         };
-        let answer = client.ask_coordinator(&self.group, &request, VERSION, |told| told.error_code).await?;
+        let answer = client.send_to_coordinator(&self.group, &request, VERSION, |told| told.error_code).await?;
         let response = answer.get()?;
         Error::check(response.error_code, response.error_message.as_deref(), || self.what(epoch))?;
         let assigned = response.assignment.map(|assignment| {
@@ -165,7 +165,7 @@ impl Subscriber {
             subscribed_topic_names: Some(self.topic_names()),
             ..Default::default()
         };
-        let answer = client.ask_coordinator(&self.group, &request, VERSION, |told| told.error_code).await?;
+        let answer = client.send_to_coordinator(&self.group, &request, VERSION, |told| told.error_code).await?;
         let response = answer.get()?;
         Error::check(response.error_code, response.error_message.as_deref(), || self.what(epoch))?;
         let assigned = response.assignment.map(|assignment| {

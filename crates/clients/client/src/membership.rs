@@ -65,7 +65,7 @@ impl Client {
             reason: None,
         };
         let what = || format!("joining group {}", options.group);
-        let answer = self.ask_coordinator(&options.group, &request, i16::MAX, |told| told.error_code).await?;
+        let answer = self.send_to_coordinator(&options.group, &request, i16::MAX, |told| told.error_code).await?;
         let told = answer.get()?;
         match told.error_code {
             ErrorCode::MEMBER_ID_REQUIRED => {
@@ -121,7 +121,7 @@ impl Client {
             assignments,
         };
         let what = || format!("joining group {group}");
-        let answer = self.ask_coordinator(group, &request, i16::MAX, |told| told.error_code).await?;
+        let answer = self.send_to_coordinator(group, &request, i16::MAX, |told| told.error_code).await?;
         let told = answer.get()?;
         match told.error_code {
             ErrorCode::REBALANCE_IN_PROGRESS => return Ok(Joined::Again),
@@ -176,7 +176,7 @@ impl Client {
             member_id: member.id.as_str().into(),
             group_instance_id: member.instance.as_deref().map(Into::into),
         };
-        let answer = self.ask_coordinator(group, &request, i16::MAX, |told| told.error_code).await?;
+        let answer = self.send_to_coordinator(group, &request, i16::MAX, |told| told.error_code).await?;
         Ok(answer.get()?.error_code)
     }
 
@@ -192,7 +192,7 @@ impl Client {
                 reason: Some("klamm ended".into()),
             }],
         };
-        let answer = self.ask_coordinator(group, &alone, i16::MAX, |told| told.error_code).await?;
+        let answer = self.send_to_coordinator(group, &alone, i16::MAX, |told| told.error_code).await?;
         Error::check(answer.get()?.error_code, None, || format!("leaving group {group}"))
     }
 
@@ -234,7 +234,7 @@ impl Client {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION if member.is_some() => ErrorCode::NONE,
             code => code,
         };
-        let answer = self.ask_coordinator(group, &request, BY_NAME, retried).await?;
+        let answer = self.send_to_coordinator(group, &request, BY_NAME, retried).await?;
         Error::check(first(&answer.get()?), None, || format!("committing offsets of group {group}"))
     }
 }

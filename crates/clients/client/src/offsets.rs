@@ -67,7 +67,7 @@ impl Client {
             }
             wanted.retain(|partition| !found.contains_key(*partition));
             if let Some(error) = failed {
-                self.pause(&mut backoff, "asking for offsets", error).await?;
+                self.back_off(&mut backoff, "asking for offsets", error).await?;
                 let mut topics: Vec<_> = wanted.iter().map(|partition| partition.topic.clone()).collect();
                 topics.dedup();
                 let _ = self.refresh(Some(&topics), false).await;
@@ -103,13 +103,13 @@ impl Client {
         let timeout_ms = i32::try_from(self.timeout().as_millis()).unwrap_or(i32::MAX);
         let isolation_level = i8::from(committed);
         let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics, timeout_ms };
-        let connection = self.node(leader).await?;
+        let connection = self.broker_connection(leader).await?;
         // Version 1 knows no isolation.
         let request = match connection.version(klamm_protocol::ApiKey::ListOffsets, i16::MAX)? {
             1 => ListOffsetsRequest { isolation_level: 0, ..request },
             _ => request,
         };
-        let answer = connection.ask(&request, i16::MAX, self.timeout()).await?;
+        let answer = connection.request(&request, i16::MAX, self.timeout()).await?;
         let mut failed = None;
         for topic in answer.get()?.topics {
             for partition in topic.partitions {

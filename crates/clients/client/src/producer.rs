@@ -362,7 +362,7 @@ async fn producer_id(client: &Client) -> Result<ProducerId> {
         };
         let what = "asking for a producer id";
         let tried = async {
-            let answer = client.ask_any(&request).await?;
+            let answer = client.send_to_any(&request).await?;
             let answer = answer.get()?;
             Error::check(answer.error_code, None, || what.to_owned())?;
             Ok(ProducerId { id: answer.producer_id, epoch: answer.producer_epoch })
@@ -371,7 +371,7 @@ async fn producer_id(client: &Client) -> Result<ProducerId> {
             Ok(id) => return Ok(id),
             Err(error @ Error::Connect { .. }) => return Err(error),
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => return Err(error),
-            Err(error) => client.pause(&mut backoff, what, error).await?,
+            Err(error) => client.back_off(&mut backoff, what, error).await?,
         }
     }
 }

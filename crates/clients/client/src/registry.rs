@@ -33,10 +33,10 @@ impl Client {
         let frame = vec![Bytes::from(head), body];
         let (mut backoff, mut attempts) = (self.backoff(), 1);
         let response = loop {
-            match self.any().await?.call_extension(API.0, API.1, frame.clone(), self.timeout()).await {
+            match self.any_connection().await?.call_extension(API.0, API.1, frame.clone(), self.timeout()).await {
                 Err(error @ Error::Closed { .. }) if method != "DELETE" && attempts < ATTEMPTS_MAX => {
                     attempts += 1;
-                    self.pause(&mut backoff, &what(), error).await?;
+                    self.back_off(&mut backoff, &what(), error).await?;
                 }
                 response => break response?,
             }

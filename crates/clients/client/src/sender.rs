@@ -382,12 +382,12 @@ pub(crate) async fn try_send(
     let cap = transactional_id.as_ref().map_or(i16::MAX, |_| transaction::PRODUCE);
     let transactional_id = transactional_id.as_deref().map(Into::into);
     let request = ProduceRequest { transactional_id, acks: acks.wire(), timeout_ms, topic_data };
-    let connection = client.node(leader).await?;
+    let connection = client.broker_connection(leader).await?;
     if *acks == Acks::None {
-        connection.tell(&request, *wait).await?;
+        connection.send_without_response(&request, *wait).await?;
         return Ok(round.iter().map(|(of, _)| (of.clone(), Ok(-1), Named::new())).collect());
     }
-    let answer = connection.ask(&request, cap, *wait).await?;
+    let answer = connection.request(&request, cap, *wait).await?;
     let mut fate: Vec<Fate> = Vec::new();
     for topic in answer.get()?.responses {
         let Some(name) = known.name(&topic.name, topic.topic_id) else { continue };

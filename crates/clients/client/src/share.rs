@@ -412,11 +412,11 @@ impl ShareConsumer {
 
 #[klamm_env::boxed]
 async fn send(client: Client, broker: i32, call: Call, wait_max: Duration) -> Result<Reply> {
-    let connection = client.node(broker).await?;
+    let connection = client.broker_connection(broker).await?;
     match call {
-        Call::Fetch(request) => connection.ask(&request, VERSION, wait_max).await.map(Reply::Fetch),
+        Call::Fetch(request) => connection.request(&request, VERSION, wait_max).await.map(Reply::Fetch),
         Call::Acknowledge(request) => {
-            connection.ask(&request, VERSION, wait_max).await.map(Reply::Acknowledge)
+            connection.request(&request, VERSION, wait_max).await.map(Reply::Acknowledge)
         }
     }
 }

@@ -94,7 +94,7 @@ impl Search<'_> {
                     (format!("fetching {} at {next}", self.of), ErrorCode::OFFSET_NOT_AVAILABLE);
                 // A broker that throttles responds without records.
                 let error = Error::Refused { what: what.clone(), code, message: None };
-                self.client.pause(&mut backoff, &what, error).await?;
+                self.client.back_off(&mut backoff, &what, error).await?;
             } else {
                 (next, backoff) = (fetched.next, self.client.backoff());
             }

@@ -13,7 +13,7 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Client, Error, GroupMetadata, Result, TopicPartition, coordinator::Coordinated, producer_id::ProducerId,
+    Client, Error, GroupMetadata, Result, TopicPartition, coordinator::CoordinatorKey, producer_id::ProducerId,
 };
 
 /// The last versions for clients that add partitions and groups themselves.
@@ -124,8 +124,8 @@ impl Client {
             producer_id: known.id,
             producer_epoch: known.epoch,
         };
-        let of = Coordinated::Transaction(id);
-        let answer = self.ask_coordinator(of, &request, i16::MAX, |told| told.error_code).await?;
+        let of = CoordinatorKey::Transaction(id);
+        let answer = self.send_to_coordinator(of, &request, i16::MAX, |told| told.error_code).await?;
         let told = answer.get()?;
         Error::check(told.error_code, None, || format!("beginning to produce as {id}"))?;
         Ok(ProducerId { id: told.producer_id, epoch: told.producer_epoch })
@@ -161,7 +161,7 @@ impl Client {
             failed.max_by_key(|code| *code != ErrorCode::OPERATION_NOT_ATTEMPTED).unwrap_or_default()
         };
         let answer =
-            self.ask_coordinator(Coordinated::Transaction(id), &request, ADD_PARTITIONS, first).await?;
+            self.send_to_coordinator(CoordinatorKey::Transaction(id), &request, ADD_PARTITIONS, first).await?;
         Error::check(first(&answer.get()?), None, || format!("writing in a transaction of {id}"))
     }
 
@@ -182,8 +182,8 @@ impl Client {
             producer_epoch,
             group_id: group.into(),
         };
-        let of = Coordinated::Transaction(id);
-        let answer = self.ask_coordinator(of, &request, i16::MAX, |told| told.error_code).await?;
+        let of = CoordinatorKey::Transaction(id);
+        let answer = self.send_to_coordinator(of, &request, i16::MAX, |told| told.error_code).await?;
         Error::check(answer.get()?.error_code, None, what)?;
         let mut topics = Vec::<TxnOffsetCommitRequestTopic<'_>>::new();
         for (of, offset) in offsets {
@@ -211,7 +211,7 @@ impl Client {
             let codes = told.topics.iter().flat_map(|topic| &topic.partitions);
             codes.map(|one| one.error_code).find(|code| code.is_err()).unwrap_or_default()
         };
-        let answer = self.ask_coordinator(group, &request, COMMIT_OFFSETS, first).await?;
+        let answer = self.send_to_coordinator(group, &request, COMMIT_OFFSETS, first).await?;
         Error::check(first(&answer.get()?), None, what)
     }
 
@@ -228,8 +228,8 @@ impl Client {
             producer_epoch: producer.epoch,
             committed,
         };
-        let of = Coordinated::Transaction(id);
-        let answer = self.ask_coordinator(of, &request, END, |told| told.error_code).await?;
+        let of = CoordinatorKey::Transaction(id);
+        let answer = self.send_to_coordinator(of, &request, END, |told| told.error_code).await?;
         let what = || format!("{} a transaction of {id}", if committed { "committing" } else { "aborting" });
         Error::check(answer.get()?.error_code, None, what)
     }

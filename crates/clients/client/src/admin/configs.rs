@@ -85,7 +85,7 @@ impl Resource {
 impl Client {
     /// Connects to a broker whose id the user supplied. An unknown id fails with BROKER_ID_NOT_REGISTERED, which is not retriable.
     async fn registered_broker_connection(&self, id: i32) -> Result<Arc<Connection>> {
-        self.node(id).await.map_err(|error| match error {
+        self.broker_connection(id).await.map_err(|error| match error {
             Error::Refused { what, code: ErrorCode::LEADER_NOT_AVAILABLE, message } => {
                 Error::Refused { what, code: ErrorCode::BROKER_ID_NOT_REGISTERED, message }
             }
@@ -112,8 +112,8 @@ impl Client {
         };
         let request = DescribeConfigsRequest { resources: vec![requested], ..Default::default() };
         let raw_response = match resource.broker {
-            Some(id) => self.registered_broker_connection(id).await?.ask(&request, i16::MAX, self.timeout()).await?,
-            None => self.ask_any(&request).await?,
+            Some(id) => self.registered_broker_connection(id).await?.request(&request, i16::MAX, self.timeout()).await?,
+            None => self.send_to_any(&request).await?,
         };
         let mut entries = Vec::new();
         for result in raw_response.get()?.results {
@@ -157,9 +157,9 @@ impl Client {
         let raw_response = match resource.broker {
             // Log levels are local to each broker, so this request does not go to the controller.
             Some(id) if resource.kind == BROKER_LOGGER => {
-                self.registered_broker_connection(id).await?.ask(&request, i16::MAX, self.timeout()).await?
+                self.registered_broker_connection(id).await?.request(&request, i16::MAX, self.timeout()).await?
             }
-            _ => self.ask_controller(&request, first_error).await?,
+            _ => self.send_to_controller(&request, first_error).await?,
         };
         for result in raw_response.get()?.responses {
             let what = || format!("can't configure {}", resource.description);

@@ -56,7 +56,7 @@ impl Client {
             include_fenced_brokers: true,
             ..Default::default()
         };
-        let raw_response = self.controller().await?.ask(&request, i16::MAX, self.timeout()).await?;
+        let raw_response = self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
         let mut brokers = Vec::new();
         {
             let response = raw_response.get()?;
@@ -88,15 +88,15 @@ impl Client {
     #[klamm_env::boxed]
     async fn query_feature(&self, broker: Option<i32>, feature: &str) -> Result<FeatureReport> {
         let connection = match broker {
-            Some(id) => self.node(id).await?,
-            None => self.controller().await?,
+            Some(id) => self.broker_connection(id).await?,
+            None => self.controller_connection().await?,
         };
         let request = ApiVersionsRequest {
             client_software_name: "klamm".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
-        let raw_response = connection.ask(&request, API_VERSIONS, self.timeout()).await?;
+        let raw_response = connection.request(&request, API_VERSIONS, self.timeout()).await?;
         let response = raw_response.get()?;
         Error::check(response.error_code, None, || "describing features".to_owned())?;
         let finalized = response.finalized_features.iter().find(|one| one.name == feature);
@@ -118,7 +118,7 @@ impl Client {
         let request =
             UpdateFeaturesRequest { feature_updates: vec![update], validate_only, ..Default::default() };
         let code = |response: &UpdateFeaturesResponse<'_>| response.error_code;
-        let raw_response = self.ask_controller(&request, code).await?;
+        let raw_response = self.send_to_controller(&request, code).await?;
         let response = raw_response.get()?;
         let what = || format!("can't raise {feature} to {level}");
         Error::check(response.error_code, response.error_message.as_deref(), what)?;
@@ -132,7 +132,7 @@ impl Client {
     pub async fn unregister_broker(&self, id: i32) -> Result<()> {
         let request = UnregisterBrokerRequest { broker_id: id };
         let code = |response: &UnregisterBrokerResponse<'_>| response.error_code;
-        let raw_response = self.ask_controller(&request, code).await?;
+        let raw_response = self.send_to_controller(&request, code).await?;
         let response = raw_response.get()?;
         Error::check(response.error_code, response.error_message.as_deref(), || {
             format!("can't unregister broker {id}")

@@ -101,7 +101,7 @@ impl Client {
         let code = |response: &DescribeGroupsResponse<'_>| {
             response.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
         };
-        let raw_response = self.ask_coordinator(group, &request, i16::MAX, code).await?;
+        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         let response = raw_response.get()?;
         let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
         // No classic group has this name: new brokers report GROUP_ID_NOT_FOUND, and old ones report the state Dead.
@@ -135,7 +135,7 @@ impl Client {
         let code = |response: &ConsumerGroupDescribeResponse<'_>| {
             response.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
         };
-        let raw_response = self.ask_coordinator(group, &request, i16::MAX, code).await?;
+        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         let response = raw_response.get()?;
         let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
         Error::check(found.error_code, found.error_message.as_deref(), || error_context(group))?;
@@ -164,7 +164,7 @@ impl Client {
         let code = |response: &ShareGroupDescribeResponse<'_>| {
             response.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
         };
-        let raw_response = self.ask_coordinator(group, &request, i16::MAX, code).await?;
+        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         let response = raw_response.get()?;
         let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
         Error::check(found.error_code, found.error_message.as_deref(), || error_context(group))?;

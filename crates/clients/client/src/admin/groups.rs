@@ -72,8 +72,8 @@ impl Client {
         let metadata = self.refresh(Some(&[]), false).await?;
         let mut all = Vec::new();
         for broker in metadata.brokers.keys() {
-            let connection = self.node(*broker).await?;
-            let raw_response = connection.ask(&ListGroupsRequest::default(), i16::MAX, self.timeout()).await?;
+            let connection = self.broker_connection(*broker).await?;
+            let raw_response = connection.request(&ListGroupsRequest::default(), i16::MAX, self.timeout()).await?;
             let response = raw_response.get()?;
             Error::check(response.error_code, None, || format!("listing the groups of broker {broker}"))?;
             all.extend(response.groups.into_iter().map(|group| ListedGroup {
@@ -100,7 +100,7 @@ impl Client {
         let code = |response: &klamm_protocol::DeleteGroupsResponse<'_>| {
             response.results.first().map_or(ErrorCode::NONE, |group| group.error_code)
         };
-        let raw_response = self.ask_coordinator(group, &request, i16::MAX, code).await?;
+        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         Error::check(code(&raw_response.get()?), None, || format!("can't delete group {group}"))
     }
 
@@ -148,7 +148,7 @@ impl Client {
             topics: partitions.map(|_| by_topic.iter().map(topics).collect()),
             ..Default::default()
         };
-        let version = self.any().await?.version(klamm_protocol::ApiKey::OffsetFetch, BY_NAME)?;
+        let version = self.any_connection().await?.version(klamm_protocol::ApiKey::OffsetFetch, BY_NAME)?;
         let require_stable = wants_stable && version >= 7;
         let newer = OffsetFetchRequest { groups: vec![requested_group], require_stable, ..Default::default() };
         let older = OffsetFetchRequest {
@@ -169,7 +169,7 @@ impl Client {
             let mut codes = newer.map(|one| one.error_code).chain(older.map(|one| one.error_code));
             codes.find(|code| *code == ErrorCode::UNSTABLE_OFFSET_COMMIT).unwrap_or_else(|| code(response))
         };
-        let raw_response = self.ask_coordinator(group, &request, BY_NAME, unstable_or_group_error).await?;
+        let raw_response = self.send_to_coordinator(group, &request, BY_NAME, unstable_or_group_error).await?;
         let response = raw_response.get()?;
         let what = || format!("asking for the offsets of group {group}");
         Error::check(code(&response), None, what)?;
@@ -211,7 +211,7 @@ impl Client {
             .map(|(name, partitions)| OffsetDeleteRequestTopic { name: name.into(), partitions })
             .collect();
         let request = OffsetDeleteRequest { group_id: group.into(), topics };
-        let raw_response = self.ask_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
+        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
         let response = raw_response.get()?;
         Error::check(response.error_code, None, || format!("can't delete offsets of group {group}"))?;
         for topic in &response.topics {

@@ -45,8 +45,8 @@ impl Client {
         let request = DescribeLogDirsRequest { topics, ..Default::default() };
         for broker in self.refresh(Some(&[]), false).await?.brokers.keys() {
             // Skip a broker that has just gone down. A later call reports its partitions.
-            let Ok(connection) = self.node(*broker).await else { continue };
-            let raw_response = connection.ask(&request, i16::MAX, self.timeout()).await?;
+            let Ok(connection) = self.broker_connection(*broker).await else { continue };
+            let raw_response = connection.request(&request, i16::MAX, self.timeout()).await?;
             for log_dir in raw_response.get()?.results {
                 Error::check(log_dir.error_code, None, || "describing log directories".to_owned())?;
                 let partitions = log_dir

@@ -25,7 +25,7 @@ impl Client {
             }
         }
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-        let raw_response = self.ask_controller(&request, |response| response.error_code).await?;
+        let raw_response = self.send_to_controller(&request, |response| response.error_code).await?;
         let response = raw_response.get()?;
         let what = || "can't move partitions to other brokers".to_owned();
         Error::check(response.error_code, response.error_message.as_deref(), what)?;
@@ -41,7 +41,7 @@ impl Client {
     /// Returns the number of partitions whose reassignment is in progress.
     pub async fn reassignments(&self) -> Result<usize> {
         let request = ListPartitionReassignmentsRequest::default();
-        let raw_response = self.ask_controller(&request, |response| response.error_code).await?;
+        let raw_response = self.send_to_controller(&request, |response| response.error_code).await?;
         let response = raw_response.get()?;
         let what = || "listing partition reassignments".to_owned();
         Error::check(response.error_code, response.error_message.as_deref(), what)?;

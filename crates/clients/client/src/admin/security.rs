@@ -15,15 +15,15 @@ use klamm_security::{
 
 use crate::{Client, Error, ErrorCode, Result};
 
-/// Matches everything.
+/// The code that matches any value in a field of an ACL filter.
 const ANY: i8 = 1;
 
-/// A user who can log in.
+/// A user who has SCRAM credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedUser {
     /// The user's name.
     pub name: String,
-    /// How the user can log in.
+    /// The names of the SCRAM mechanisms for which the user has credentials.
     pub mechanisms: Vec<&'static str>,
 }
 
@@ -43,25 +43,25 @@ fn acl(
 }
 
 impl Client {
-    /// The users who can log in, by name.
+    /// Returns the users who have SCRAM credentials, sorted by name.
     pub async fn users(&self) -> Result<Vec<ListedUser>> {
-        let answer = self.ask_any(&DescribeUserScramCredentialsRequest::default()).await?;
-        let told = answer.get()?;
-        Error::check(told.error_code, told.error_message.as_deref(), || "listing users".to_owned())?;
+        let raw_response = self.send_to_any(&DescribeUserScramCredentialsRequest::default()).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, response.error_message.as_deref(), || "listing users".to_owned())?;
         let user =
             |user: &klamm_protocol::describe_user_scram_credentials::DescribeUserScramCredentialsResult<
                 '_,
             >| {
-                let known = user.credential_infos.iter().filter_map(|info| Mechanism::of(info.mechanism));
-                ListedUser { name: user.user.to_string(), mechanisms: known.map(Mechanism::name).collect() }
+                let mechanisms = user.credential_infos.iter().filter_map(|info| Mechanism::of(info.mechanism));
+                ListedUser { name: user.user.to_string(), mechanisms: mechanisms.map(Mechanism::name).collect() }
             };
-        Ok(told.results.iter().map(user).collect())
+        Ok(response.results.iter().map(user).collect())
     }
 
-    /// Gives a user a password, for all SCRAM mechanisms. It is salted here, and not sent.
+    /// Sets a user's password for all SCRAM mechanisms. The password is salted and hashed locally, and is never sent.
     pub async fn set_password(&self, user: &str, password: &str) -> Result<()> {
         let iterations = std::num::NonZeroU32::new(Credential::ITERATIONS_MIN).expect("it is above 0");
-        let new = |mechanism: Mechanism| {
+        let upsertion = |mechanism: Mechanism| {
             let salt = self.env().entropy.bytes16().to_vec();
             let salted_password = mechanism.salt(password, &salt, iterations).into();
             let (name, mechanism) = (user.into(), mechanism.code());
@@ -73,22 +73,23 @@ impl Client {
                 salted_password,
             }
         };
-        let upsertions = Mechanism::ALL.map(new).to_vec();
+        let upsertions = Mechanism::ALL.map(upsertion).to_vec();
         self.alter_users(AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await
     }
 
-    /// Has a user log in no more. Connections that are open go on.
+    /// Deletes a user's credentials, so that the user can no longer log in. Existing connections stay open.
     pub async fn delete_user(&self, user: &ListedUser) -> Result<()> {
         let mechanisms = user.mechanisms.iter().filter_map(|name| Mechanism::named(name));
-        let gone = |mechanism: Mechanism| ScramCredentialDeletion {
+        let deletion = |mechanism: Mechanism| ScramCredentialDeletion {
             name: user.name.as_str().into(),
             mechanism: mechanism.code(),
         };
-        let deletions = mechanisms.map(gone).collect();
+        let deletions = mechanisms.map(deletion).collect();
         self.alter_users(AlterUserScramCredentialsRequest { deletions, ..Default::default() }).await
     }
 
-    /// Makes all changes at once, or one by one for Apache Kafka, which takes one change of a user in a request.
+    /// Sends all credential changes in one request. Falls back to one request for each change, because Apache Kafka accepts only one change
+    /// per user in a request.
     async fn alter_users(&self, request: AlterUserScramCredentialsRequest<'_>) -> Result<()> {
         match self.alter_users_at_once(&request).await {
             Err(error) if error.code() == Some(ErrorCode::DUPLICATE_RESOURCE) => {}
@@ -113,20 +114,20 @@ impl Client {
 
     #[klamm_env::boxed]
     async fn alter_users_at_once(&self, request: &AlterUserScramCredentialsRequest<'_>) -> Result<()> {
-        let answer = self.controller().await?.ask(request, i16::MAX, self.timeout()).await?;
-        for told in answer.get()?.results {
-            Error::check(told.error_code, told.error_message.as_deref(), || {
-                format!("changing user {}", told.user)
+        let raw_response = self.controller_connection().await?.request(request, i16::MAX, self.timeout()).await?;
+        for result in raw_response.get()?.results {
+            Error::check(result.error_code, result.error_message.as_deref(), || {
+                format!("changing user {}", result.user)
             })?;
         }
         Ok(())
     }
 
-    /// How much users and clients may do.
+    /// Returns all quotas, grouped by the user, client id or address that they apply to.
     pub async fn quotas(&self) -> Result<Vec<(QuotaOwner, Vec<(Quota, f64)>)>> {
-        let answer = self.ask_any(&DescribeClientQuotasRequest::default()).await?;
-        let told = answer.get()?;
-        Error::check(told.error_code, told.error_message.as_deref(), || "listing quotas".to_owned())?;
+        let raw_response = self.send_to_any(&DescribeClientQuotasRequest::default()).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, response.error_message.as_deref(), || "listing quotas".to_owned())?;
         let entry = |entry: &klamm_protocol::describe_client_quotas::EntryData<'_>| {
             let part = |kind: &str| {
                 let part = entry.entity.iter().find(|part| part.entity_type == kind)?;
@@ -143,10 +144,10 @@ impl Client {
                 rates.collect(),
             )
         };
-        Ok(told.entries.iter().flatten().map(entry).collect())
+        Ok(response.entries.iter().flatten().map(entry).collect())
     }
 
-    /// Changes quotas; None removes one.
+    /// Changes quotas. A value of None removes the quota.
     pub async fn alter_quotas(&self, owner: &QuotaOwner, changes: &[(Quota, Option<f64>)]) -> Result<()> {
         let part = |kind: &'static str, name: &Option<Named>| {
             let entity_name = match name.as_ref()? {
@@ -164,14 +165,14 @@ impl Client {
         };
         let entries = vec![RequestEntryData { entity, ops: changes.iter().map(op).collect() }];
         let request = AlterClientQuotasRequest { entries, validate_only: false };
-        let answer = self.controller().await?.ask(&request, i16::MAX, self.timeout()).await?;
-        for told in answer.get()?.entries {
-            Error::check(told.error_code, told.error_message.as_deref(), || "changing quotas".to_owned())?;
+        let raw_response = self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
+        for result in raw_response.get()?.entries {
+            Error::check(result.error_code, result.error_message.as_deref(), || "changing quotas".to_owned())?;
         }
         Ok(())
     }
 
-    /// The rules that a filter chooses.
+    /// Returns the ACLs that match a filter.
     pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>> {
         let request = DescribeAclsRequest {
             resource_type_filter: filter.resource.map_or(ANY, ResourceType::code),
@@ -182,23 +183,23 @@ impl Client {
             operation: filter.operation.map_or(ANY, Operation::code),
             permission_type: filter.permission.map_or(ANY, Permission::code),
         };
-        let answer = self.ask_any(&request).await?;
-        let told = answer.get()?;
-        Error::check(told.error_code, told.error_message.as_deref(), || {
+        let raw_response = self.send_to_any(&request).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, response.error_message.as_deref(), || {
             "listing access control lists".to_owned()
         })?;
-        let rules = told.resources.iter().flat_map(|on| {
-            on.acls.iter().filter_map(|rule| {
-                let of = (&*rule.principal, &*rule.host, rule.operation, rule.permission_type);
-                acl((on.resource_type, &on.resource_name, on.pattern_type), of)
+        let rules = response.resources.iter().flat_map(|resource| {
+            resource.acls.iter().filter_map(|rule| {
+                let entry = (&*rule.principal, &*rule.host, rule.operation, rule.permission_type);
+                acl((resource.resource_type, &resource.resource_name, resource.pattern_type), entry)
             })
         });
         Ok(rules.collect())
     }
 
-    /// Adds rules.
+    /// Creates ACLs.
     pub async fn add_acls(&self, acls: &[Acl]) -> Result<()> {
-        let new = |acl: &Acl| AclCreation {
+        let creation = |acl: &Acl| AclCreation {
             resource_type: acl.resource.code(),
             resource_name: acl.name.clone().into(),
             resource_pattern_type: acl.pattern.code(),
@@ -207,18 +208,18 @@ impl Client {
             operation: acl.operation.code(),
             permission_type: acl.permission.code(),
         };
-        let request = CreateAclsRequest { creations: acls.iter().map(new).collect() };
-        let answer = self.controller().await?.ask(&request, i16::MAX, self.timeout()).await?;
-        for told in answer.get()?.results {
+        let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
+        let raw_response = self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
+        for result in raw_response.get()?.results {
             let what = || "adding an access control list".to_owned();
-            Error::check(told.error_code, told.error_message.as_deref(), what)?;
+            Error::check(result.error_code, result.error_message.as_deref(), what)?;
         }
         Ok(())
     }
 
-    /// Removes rules.
+    /// Deletes ACLs.
     pub async fn remove_acls(&self, acls: &[Acl]) -> Result<()> {
-        let gone = |acl: &Acl| DeleteAclsFilter {
+        let exact_filter = |acl: &Acl| DeleteAclsFilter {
             resource_type_filter: acl.resource.code(),
             resource_name_filter: Some(acl.name.clone().into()),
             pattern_type_filter: acl.pattern.code(),
@@ -227,11 +228,11 @@ impl Client {
             operation: acl.operation.code(),
             permission_type: acl.permission.code(),
         };
-        let request = DeleteAclsRequest { filters: acls.iter().map(gone).collect() };
-        let answer = self.controller().await?.ask(&request, i16::MAX, self.timeout()).await?;
-        for told in answer.get()?.filter_results {
+        let request = DeleteAclsRequest { filters: acls.iter().map(exact_filter).collect() };
+        let raw_response = self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
+        for result in raw_response.get()?.filter_results {
             let what = || "removing an access control list".to_owned();
-            Error::check(told.error_code, told.error_message.as_deref(), what)?;
+            Error::check(result.error_code, result.error_message.as_deref(), what)?;
         }
         Ok(())
     }

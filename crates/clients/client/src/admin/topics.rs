@@ -1,4 +1,4 @@
-//! Topics: create, delete, grow.
+//! Creates and deletes topics, and adds partitions to them.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use klamm_protocol::{
 
 use crate::{Client, Error, Result, backoff::Backoff, connection::Answer};
 
-/// A topic to be.
+/// The specification of a topic to create.
 #[derive(Debug, Clone, Default)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Partitions; the broker's default if `None`.
+    /// The number of partitions; the broker's default if `None`.
     pub partitions: Option<i32>,
-    /// Replicas; the broker's default if `None`.
+    /// The replication factor; the broker's default if `None`.
     pub replicas: Option<i16>,
-    /// Its configuration.
+    /// The topic's configuration overrides, as keys and values.
     pub configs: Vec<(String, String)>,
 }
 
@@ -29,31 +29,32 @@ impl Client {
         i32::try_from(self.timeout().as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Asks the controller; again when it has moved.
-    pub(super) async fn ask_controller<R: Request>(
+    /// Sends a request to the controller, and retries if the controller has moved or throttles the request. `code` extracts the error code
+    /// from the response.
+    pub(super) async fn send_to_controller<R: Request>(
         &self,
         request: &R,
         code: impl Fn(&R::Response<'_>) -> ErrorCode,
     ) -> Result<Answer<R>> {
         let mut backoff = self.backoff();
         loop {
-            let answer = self.controller().await?.ask(request, i16::MAX, self.timeout()).await?;
-            let (code, throttle_ms) = answer.get().map(|told| (code(&told), told.throttle_time_ms()))?;
+            let raw_response = self.controller_connection().await?.request(request, i16::MAX, self.timeout()).await?;
+            let (code, throttle_ms) = raw_response.get().map(|response| (code(&response), response.throttle_time_ms()))?;
             if code == ErrorCode::THROTTLING_QUOTA_EXCEEDED
                 && self.wait_for_quota(&backoff, throttle_ms).await
             {
                 continue;
             }
             if code != ErrorCode::NOT_CONTROLLER {
-                return Ok(answer);
+                return Ok(raw_response);
             }
             let what = format!("{} at the controller", R::API);
             let error = Error::Refused { what: what.clone(), code, message: None };
-            self.pause(&mut backoff, &what, error).await?;
+            self.back_off(&mut backoff, &what, error).await?;
         }
     }
 
-    /// Waits as long as a broker asked for (KIP-599). False, at once, if the deadline would pass meanwhile.
+    /// Waits for the throttle time that a broker returned (KIP-599). Returns false immediately if the wait would exceed the deadline.
     async fn wait_for_quota(&self, backoff: &Backoff, throttle_ms: i32) -> bool {
         let wait = Duration::from_millis(throttle_ms.max(1).unsigned_abs().into());
         let has_time = wait < backoff.left(self.env().clock.monotonic());
@@ -63,7 +64,7 @@ impl Client {
         has_time
     }
 
-    /// Makes a topic and waits until it can be used.
+    /// Creates a topic, and waits until it can be used.
     pub async fn create_topic(&self, new: &NewTopic) -> Result<()> {
         let config = |(name, value): &(String, String)| CreatableTopicConfig {
             name: name.clone().into(),
@@ -78,15 +79,15 @@ impl Client {
         };
         let timeout_ms = self.timeout_ms();
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms, validate_only: false };
-        let first = |told: &klamm_protocol::CreateTopicsResponse<'_>| {
-            told.topics.first().map_or(ErrorCode::NONE, |topic| topic.error_code)
+        let first_error = |response: &klamm_protocol::CreateTopicsResponse<'_>| {
+            response.topics.first().map_or(ErrorCode::NONE, |topic| topic.error_code)
         };
-        let answer = self.ask_controller(&request, first).await?;
-        for topic in answer.get()?.topics {
+        let raw_response = self.send_to_controller(&request, first_error).await?;
+        for topic in raw_response.get()?.topics {
             let what = || format!("can't create topic {}", new.name);
             Error::check(topic.error_code, topic.error_message.as_deref(), what)?;
         }
-        // A broker may hear of it a little later.
+        // The new topic may take a moment to appear in a broker's metadata.
         let mut backoff = self.backoff();
         loop {
             match self.topic(&new.name, false).await {
@@ -97,31 +98,31 @@ impl Client {
                     let what = format!("waiting for topic {}", new.name);
                     let code = ErrorCode::LEADER_NOT_AVAILABLE;
                     let error = Error::Refused { what: what.clone(), code, message: None };
-                    self.pause(&mut backoff, &what, error).await?;
+                    self.back_off(&mut backoff, &what, error).await?;
                 }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Deletes topics: what became of each. Those that a quota holds back are tried again until the timeout (KIP-599).
+    /// Deletes topics, and returns the result for each. Deletions that a quota throttles are retried until the timeout (KIP-599).
     pub async fn delete_topics(&self, names: &[String]) -> Result<Vec<(String, Result<()>)>> {
         let (backoff, mut names, mut outcomes) = (self.backoff(), names.to_vec(), Vec::new());
         loop {
-            let (told, throttle_ms) = self.delete_once(&names).await?;
-            let is_held = |error: &Error| error.code() == Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
-            let (held, settled): (Vec<_>, Vec<_>) =
-                told.into_iter().partition(|(_, done)| done.as_ref().is_err_and(is_held));
-            outcomes.extend(settled);
-            if held.is_empty() || !self.wait_for_quota(&backoff, throttle_ms).await {
-                outcomes.extend(held);
+            let (results, throttle_ms) = self.delete_once(&names).await?;
+            let is_throttled = |error: &Error| error.code() == Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
+            let (throttled, finished): (Vec<_>, Vec<_>) =
+                results.into_iter().partition(|(_, result)| result.as_ref().is_err_and(is_throttled));
+            outcomes.extend(finished);
+            if throttled.is_empty() || !self.wait_for_quota(&backoff, throttle_ms).await {
+                outcomes.extend(throttled);
                 return Ok(outcomes);
             }
-            names = held.into_iter().map(|(name, _)| name).collect();
+            names = throttled.into_iter().map(|(name, _)| name).collect();
         }
     }
 
-    /// What became of each topic, and the throttle time.
+    /// Sends one DeleteTopics request. Returns the result for each topic, and the throttle time.
     #[klamm_env::boxed]
     async fn delete_once(&self, names: &[String]) -> Result<(Vec<(String, Result<()>)>, i32)> {
         let state =
@@ -131,34 +132,34 @@ impl Client {
             topic_names: names.iter().map(|name| name.clone().into()).collect(),
             timeout_ms: self.timeout_ms(),
         };
-        let connection = self.controller().await?;
-        // Version 6 has the names elsewhere, and refuses both.
+        let connection = self.controller_connection().await?;
+        // Version 6 moves the names from `topic_names` to `topics`, and a request can't use both.
         let request = match connection.version(klamm_protocol::ApiKey::DeleteTopics, i16::MAX)? {
             6.. => request,
             _ => DeleteTopicsRequest { topics: vec![], ..request },
         };
-        let answer = connection.ask(&request, i16::MAX, self.timeout()).await?;
-        let one = |told: klamm_protocol::delete_topics::DeletableTopicResult<'_>| {
-            let name = told.name.as_deref().unwrap_or_default().to_owned();
+        let raw_response = connection.request(&request, i16::MAX, self.timeout()).await?;
+        let outcome = |result: klamm_protocol::delete_topics::DeletableTopicResult<'_>| {
+            let name = result.name.as_deref().unwrap_or_default().to_owned();
             let what = || format!("can't delete topic {name}");
-            let done = Error::check(told.error_code, told.error_message.as_deref(), what);
+            let done = Error::check(result.error_code, result.error_message.as_deref(), what);
             (name, done)
         };
-        let told = answer.get()?;
-        Ok((told.responses.into_iter().map(one).collect(), told.throttle_time_ms))
+        let response = raw_response.get()?;
+        Ok((response.responses.into_iter().map(outcome).collect(), response.throttle_time_ms))
     }
 
-    /// Gives a topic more partitions.
+    /// Increases the number of partitions of a topic to `count`.
     pub async fn grow_topic(&self, name: &str, count: i32) -> Result<()> {
         let topics = vec![CreatePartitionsTopic { name: name.into(), count, assignments: None }];
         let request = CreatePartitionsRequest { topics, timeout_ms: self.timeout_ms(), validate_only: false };
-        let first = |told: &klamm_protocol::CreatePartitionsResponse<'_>| {
-            told.results.first().map_or(ErrorCode::NONE, |topic| topic.error_code)
+        let first_error = |response: &klamm_protocol::CreatePartitionsResponse<'_>| {
+            response.results.first().map_or(ErrorCode::NONE, |topic| topic.error_code)
         };
-        let answer = self.ask_controller(&request, first).await?;
-        for told in answer.get()?.results {
+        let raw_response = self.send_to_controller(&request, first_error).await?;
+        for result in raw_response.get()?.results {
             let what = || format!("can't give topic {name} {count} partitions");
-            Error::check(told.error_code, told.error_message.as_deref(), what)?;
+            Error::check(result.error_code, result.error_message.as_deref(), what)?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Logs in by SASL (KIP-152), and again on the same connection before the login expires (KIP-368).
+//! Authenticates with SASL (KIP-152), and re-authenticates on the same connection before the session expires (KIP-368).
 //!
 //! Invariant: no other request is queued during a login. A connection whose login failed or was interrupted is not used again.
 
@@ -18,24 +18,24 @@ use tokio::{
 use super::Connection;
 use crate::{Error, Login, Result, TokenSource};
 
-/// What a client logs in with.
+/// The credentials with which a client authenticates.
 pub(super) enum Credentials {
     Password(Login),
     Token(TokenSource),
 }
 
-/// A login that expires.
+/// A SASL session with a limited lifetime, which must be renewed.
 pub(super) struct Session {
     env: Env,
     credentials: Credentials,
-    /// When to log in again, by the monotonic clock.
+    /// The monotonic time at which to re-authenticate. The lock is held during a re-authentication, which blocks other requests.
     renew_at: Mutex<Duration>,
 }
 
-/// The right to queue one request.
-pub(super) type Turn<'a> = MutexGuard<'a, Duration>;
+/// Permission to queue one request. No re-authentication can start while it is held.
+pub(super) type SendPermit<'a> = MutexGuard<'a, Duration>;
 
-/// Sets the flag when it is dropped, unless the flag was taken out.
+/// Sets the flag when it is dropped, unless it was disarmed by taking the reference out.
 struct SetOnDrop<'a>(Option<&'a AtomicBool>);
 
 impl Drop for SetOnDrop<'_> {
@@ -47,7 +47,7 @@ impl Drop for SetOnDrop<'_> {
 }
 
 impl Session {
-    /// Logs in on a new connection. None if the login holds for as long as the connection.
+    /// Authenticates a new connection. Returns None if the session never expires.
     pub(super) async fn begin(
         connection: &Connection,
         env: &Env,
@@ -58,8 +58,8 @@ impl Session {
         Ok(Some(Self { env: env.clone(), credentials, renew_at: Mutex::new(renew_at) }))
     }
 
-    /// Waits for the callers before this one, and logs in again if that is due.
-    pub(super) async fn turn(&self, connection: &Connection, wait_max: Duration) -> Result<Turn<'_>> {
+    /// Waits for earlier callers, re-authenticates if that is due, and returns the permit to queue one request.
+    pub(super) async fn acquire_permit(&self, connection: &Connection, wait_max: Duration) -> Result<SendPermit<'_>> {
         let mut renew_at = self.renew_at.lock().await;
         if self.env.clock.monotonic() < *renew_at {
             return Ok(renew_at);
@@ -83,40 +83,40 @@ async fn log_in(
     credentials: &Credentials,
     wait_max: Duration,
 ) -> Result<Option<Duration>> {
-    let began = env.clock.monotonic();
+    let started = env.clock.monotonic();
     let lifetime_ms = match credentials {
         Credentials::Password(login) => {
-            let what = format!("logging in at {} as {}", connection.address, login.user);
-            let exchange = Exchange { connection, what, wait_max };
+            let error_context = format!("logging in at {} as {}", connection.address, login.user);
+            let exchange = Exchange { connection, error_context, wait_max };
             exchange.with_password(login, env.entropy.bytes16()).await?
         }
         Credentials::Token(source) => {
-            let what = format!("logging in at {} with a token", connection.address);
-            let exchange = Exchange { connection, what, wait_max };
+            let error_context = format!("logging in at {} with a token", connection.address);
+            let exchange = Exchange { connection, error_context, wait_max };
             exchange.with_token(source).await?
         }
     };
     let lifetime_ms = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0);
-    Ok(lifetime_ms.map(|ms| began.saturating_add(Duration::from_millis(ms - ms / 5))))
+    Ok(lifetime_ms.map(|ms| started.saturating_add(Duration::from_millis(ms - ms / 5))))
 }
 
-/// The messages of one login.
+/// The SASL message exchange of one login.
 struct Exchange<'a> {
     connection: &'a Connection,
-    /// What is done, for errors.
-    what: String,
+    /// The description of this login in error messages.
+    error_context: String,
     wait_max: Duration,
 }
 
 impl Exchange<'_> {
-    /// PLAIN or SCRAM. Returns the login's lifetime in milliseconds; 0 for no limit.
+    /// Authenticates with PLAIN or SCRAM. Returns the session's lifetime in milliseconds; 0 for no limit.
     async fn with_password(&self, login: &Login, nonce: [u8; 16]) -> Result<i64> {
         self.handshake(login.mechanism.map_or("PLAIN", Mechanism::name)).await?;
         let Some(mechanism) = login.mechanism else {
             let message = plain::write(plain::Login { user: &login.user, password: &login.password });
             return Ok(self.send(message).await?.1);
         };
-        let refused = |refused: scram::ScramError| Error::Other(format!("{}: {refused}", self.what));
+        let refused = |refused: scram::ScramError| Error::Other(format!("{}: {refused}", self.error_context));
         let (client, first) = scram::Client::new(mechanism, &login.user, &login.password, nonce);
         let (challenge, _) = self.send(first).await?;
         let (proving, last) = client.respond(&challenge).map_err(refused)?;
@@ -125,7 +125,7 @@ impl Exchange<'_> {
         Ok(lifetime_ms)
     }
 
-    /// OAUTHBEARER (RFC 7628). Returns the same.
+    /// Authenticates with OAUTHBEARER (RFC 7628). Returns the session's lifetime in milliseconds; 0 for no limit.
     async fn with_token(&self, source: &TokenSource) -> Result<i64> {
         let Ok(token) = timeout(self.wait_max, source.token()).await else {
             return Err(Error::TimedOut {
@@ -140,27 +140,27 @@ impl Exchange<'_> {
         if status.is_empty() {
             return Ok(lifetime_ms);
         }
-        // The token is refused. The broker gives its reason when the client has confirmed that.
+        // The token was rejected. The broker reports the reason only after the client has acknowledged the rejection.
         self.send(vec![1]).await?;
         let message = Some(String::from_utf8_lossy(&status).into_owned());
-        Err(Error::Refused { what: self.what.clone(), code: ErrorCode::SASL_AUTHENTICATION_FAILED, message })
+        Err(Error::Refused { what: self.error_context.clone(), code: ErrorCode::SASL_AUTHENTICATION_FAILED, message })
     }
 
     async fn handshake(&self, mechanism: &str) -> Result<()> {
         let request = SaslHandshakeRequest { mechanism: mechanism.into() };
-        let answer = self.connection.ask_for_login(&request, self.wait_max).await?;
-        let response = answer.get()?;
+        let raw_response = self.connection.request_during_login(&request, self.wait_max).await?;
+        let response = raw_response.get()?;
         let message = (response.error_code == ErrorCode::UNSUPPORTED_SASL_MECHANISM)
             .then(|| format!("{mechanism} is not served there; {} are", response.mechanisms.join(", ")));
-        Error::check(response.error_code, message.as_deref(), || self.what.clone())
+        Error::check(response.error_code, message.as_deref(), || self.error_context.clone())
     }
 
-    /// Returns the broker's message, and the lifetime that it names.
+    /// Sends one SaslAuthenticate request. Returns the broker's SASL message, and the session's lifetime in milliseconds.
     async fn send(&self, message: Vec<u8>) -> Result<(Vec<u8>, i64)> {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
-        let answer = self.connection.ask_for_login(&request, self.wait_max).await?;
-        let response = answer.get()?;
-        Error::check(response.error_code, response.error_message.as_deref(), || self.what.clone())?;
+        let raw_response = self.connection.request_during_login(&request, self.wait_max).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, response.error_message.as_deref(), || self.error_context.clone())?;
         Ok((response.auth_bytes.into_owned(), response.session_lifetime_ms))
     }
 }
