@@ -219,7 +219,7 @@ impl ReplicaTask {
             let advanced = timeout(READ_MAX, replica.advance_to(end)).await;
             let mut old_replica = None;
             if let Err(error) = advanced.map_err(|_| ReplicaError::TimedOut)? {
-                tracing::debug!(shard = shard.0, %error, "a read replica loads again");
+                tracing::debug!(shard = shard.0, %error, "reloading a read replica");
                 let loaded = self.load().await?;
                 old_replica = Some(std::mem::replace(&mut replica, loaded));
             }

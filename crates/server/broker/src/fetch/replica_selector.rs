@@ -56,7 +56,7 @@ impl ReplicaSelector {
         candidates.iter().copied().find(serves)
     }
 
-    fn report(&self, poll: &Poll, now: Duration) {
+    fn record_poll(&self, poll: &Poll, now: Duration) {
         let mut serving = self.serving.lock();
         if poll.is_serving {
             serving.insert((poll.shard, poll.follower), now);
@@ -132,7 +132,7 @@ impl Broker {
     /// Responds to a read replica's poll once there is a durable entry that it lacks, or after [`POLL_WAIT`].
     pub(crate) async fn handle_poll(&self, poll: Poll) -> Result<Durable, Refusal> {
         let shard = self.local_shards.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
-        self.replica_selector.report(&poll, self.env.clock.monotonic());
+        self.replica_selector.record_poll(&poll, self.env.clock.monotonic());
         if poll.is_serving {
             let _ = timeout(POLL_WAIT, shard.durable_beyond(poll.next)).await;
         }
@@ -156,12 +156,12 @@ mod tests {
         let (selector, at) = (ReplicaSelector::new(), Duration::from_secs);
         let poll = |is_serving| Poll { shard: SHARD, follower: 5, next: Slot(0), is_serving };
         assert_eq!(selector.serving(SHARD, &[4, 5], at(10)), None);
-        selector.report(&poll(true), at(10));
+        selector.record_poll(&poll(true), at(10));
         assert_eq!(selector.serving(SHARD, &[4, 5], at(12)), Some(5));
         assert_eq!(selector.serving(SHARD, &[4], at(12)), None);
         assert_eq!(selector.serving(ShardId(3), &[4, 5], at(12)), None);
         assert_eq!(selector.serving(SHARD, &[4, 5], at(13)), None);
-        selector.report(&poll(false), at(11));
+        selector.record_poll(&poll(false), at(11));
         assert_eq!(selector.serving(SHARD, &[4, 5], at(12)), None);
     }
 
@@ -173,6 +173,6 @@ mod tests {
         selector.count_failure(SHARD, "a");
         assert_eq!(candidate_at(2000), Some(5));
         assert_eq!(selector.next_candidate(SHARD, "unknown", &[], Duration::ZERO), None);
-        assert_eq!(selector.requests.lock().len(), 1, "a client's rack takes no memory");
+        assert_eq!(selector.requests.lock().len(), 1, "an unknown rack must not use memory");
     }
 }

@@ -70,7 +70,7 @@ struct SessionCache {
 /// The fetch sessions of a broker. Invariant: they have at most [`PARTITIONS_MAX`] partitions in total, so that many clients can't exhaust
 /// the memory with topic names.
 pub(crate) struct FetchSessions {
-    slots: Mutex<SessionCache>,
+    cache: Mutex<SessionCache>,
     sessions_max: usize,
 }
 
@@ -95,12 +95,12 @@ impl SessionCache {
 
 impl FetchSessions {
     pub(crate) fn new(sessions_max: usize) -> Self {
-        Self { slots: Mutex::default(), sessions_max }
+        Self { cache: Mutex::default(), sessions_max }
     }
 
     /// Takes a session out of the cache for a fetch. Fails if the session is unknown, is in use, or expects another epoch.
     pub(crate) fn take(&self, id: i32, epoch: i32) -> Result<FetchSession, ErrorCode> {
-        let mut cache = self.slots.lock();
+        let mut cache = self.cache.lock();
         let cached = cache.by_id.get_mut(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         match cached.session.take() {
             Some(session) if session.epoch == epoch => Ok(session),
@@ -115,7 +115,7 @@ impl FetchSessions {
     /// dropped, and its client starts over with a full fetch.
     pub(crate) fn put_back(&self, mut session: FetchSession, now: Duration) {
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
-        let mut cache = self.slots.lock();
+        let mut cache = self.cache.lock();
         if cache.remove(session.id) && cache.has_capacity_for(session.partitions.len()) {
             cache.insert(session.id, session, now);
         }
@@ -123,7 +123,7 @@ impl FetchSessions {
 
     /// Closes a session, if it exists.
     pub(crate) fn close(&self, id: i32) {
-        self.slots.lock().remove(id);
+        self.cache.lock().remove(id);
     }
 
     /// Creates a session and returns its id, which is drawn from `random`. If the cache has no capacity, returns the partitions as the
@@ -134,7 +134,7 @@ impl FetchSessions {
         now: Duration,
         mut random: impl FnMut() -> u64,
     ) -> Result<i32, RequestedPartitions> {
-        let mut cache = self.slots.lock();
+        let mut cache = self.cache.lock();
         if cache.by_id.len() >= self.sessions_max || !cache.has_capacity_for(partitions.len()) {
             let oldest = cache.by_id.iter().min_by_key(|(id, cached)| (cached.used_at, **id));
             match oldest.map(|(id, cached)| (*id, cached.used_at)) {
@@ -205,7 +205,7 @@ mod tests {
         let third = create(half).unwrap();
         sessions.close(second);
         sessions.close(third);
-        assert_eq!(sessions.slots.lock().partitions, 0);
+        assert_eq!(sessions.cache.lock().partitions, 0);
     }
 
     #[test]

@@ -45,7 +45,7 @@ struct OutputExecutor {
     env: Env,
     shard: Shard<Coordinators>,
     waiting: HashMap<Token, oneshot::Sender<GroupResponse>>,
-    tokens: u64,
+    last_token: u64,
     writes: FuturesOrdered<PendingWrite>,
     notices: NoticeLog,
 }
@@ -102,7 +102,7 @@ pub(super) async fn run(
             env: env.clone(),
             shard: shard.clone(),
             waiting: HashMap::new(),
-            tokens: 0,
+            last_token: 0,
             writes: FuturesOrdered::new(),
             notices: NoticeLog::new(),
         };
@@ -121,8 +121,8 @@ pub(super) async fn run(
                 request = requests.recv() => match request {
                     None => return,
                     Some(CoordinatorRequest::Event(event, reply)) => {
-                        executor.tokens += 1;
-                        let token = Token(executor.tokens);
+                        executor.last_token += 1;
+                        let token = Token(executor.last_token);
                         executor.waiting.insert(token, reply);
                         event(token)
                     }

@@ -1,9 +1,8 @@
-//! Fetch v4-18: long polling, sessions (KIP-227), topics by id (v13). With `read_committed`, a response has records up to the last
-//! stable offset, and lists the aborted transactions among them (KIP-98). A consumer that names its rack (v11) may be redirected to a
-//! broker in that rack (KIP-392). v16: errors name the partition's leader (KIP-951).
+//! Fetch v4-18: long polling, sessions (KIP-227), topics by id (v13). With `read_committed`, a response has records up to the last stable
+//! offset, and lists the aborted transactions among them (KIP-98). A consumer that specifies its rack (v11) may be redirected to a broker
+//! in that rack (KIP-392). v16: errors include the partition's leader (KIP-951).
 //!
-//! Left out: replication by fetches (a replica id is refused), diverging epochs, and requests that name more than 10,000 unknown
-//! partitions.
+//! Left out: replication by fetches (a replica id is refused), diverging epochs, and requests with more than 10,000 unknown partitions.
 
 use klamm_protocol::{ErrorCode, FetchRequest, FetchResponse};
 
@@ -20,11 +19,11 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The isolation level of readers that want no records of open and aborted transactions.
+/// The isolation level of consumers that must not see records of open or aborted transactions.
 pub(crate) const READ_COMMITTED: i8 = 1;
-/// The session epoch of a full fetch that asks for a new session.
+/// The session epoch of a full fetch that requests a new session.
 const INITIAL_EPOCH: i32 = 0;
-/// The session epoch of a full fetch that asks for no session.
+/// The session epoch of a full fetch that does not request a session.
 const FINAL_EPOCH: i32 = -1;
 
 pub(crate) async fn handle<'a>(
@@ -41,7 +40,7 @@ pub(crate) async fn handle<'a>(
         Ok(session) => session,
         Err(code) => return Ok(error_response(incoming.version, &request, code)),
     };
-    // `requested` has replaced the topics. A fetch of many partitions needs their memory for its response.
+    // Free the request's topics, which `requested` has replaced. A fetch of many partitions needs that memory for its response.
     request.topics = Vec::new();
 
     // Wait for records, read them, and respond.
@@ -51,7 +50,7 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-/// A request with a replica id claims to come from a broker, which requires the right to cluster actions.
+/// Authorizes a request with a replica id. Such a request claims to come from a broker, so it requires ClusterAction on the cluster.
 fn authorize_replica(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<(), ErrorCode> {
     let is_replica = request.replica_id >= 0 || request.replica_state.replica_id >= 0;
     if is_replica && !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
@@ -60,7 +59,7 @@ fn authorize_replica(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<
     Ok(())
 }
 
-/// Takes the session of an incremental fetch. A full fetch has none, and closes the session that it names.
+/// Takes the session of an incremental fetch out of the cache. A full fetch gets None, and closes the session whose id it carries.
 fn take_session(
     sessions: &FetchSessions,
     request: &FetchRequest<'_>,
@@ -74,7 +73,7 @@ fn take_session(
     }
 }
 
-/// Responds for every requested partition, and creates a session if the client asks for one and there is capacity.
+/// Responds for every requested partition, and creates a session if the client requests one and the cache has capacity.
 async fn full_fetch<'a>(
     incoming: &Incoming,
     request: &FetchRequest<'a>,

@@ -1,5 +1,5 @@
-//! Metadata v0-13. Topics by name or id (KIP-516). Missing topics are created before the response, if auto-creation
-//! is on. The address of an only broker is the configured one, or else the one that the client connected to.
+//! Metadata v0-13. Topics by name or id (KIP-516). If auto-creation is enabled, missing topics are created before the response is sent. A
+//! single broker advertises its configured address, or else the address that the client connected to.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,10 +21,10 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The first version that may ask by id. Versions 10 and 11 have room for an id, yet answers must have a name.
+/// The first version that may request topics by id. Versions 10 and 11 have an id field, but their responses must contain a name.
 const BY_ID_SINCE: i16 = 12;
-/// What Kafka answers where it was not asked for authorized operations.
-pub(crate) const NOT_ASKED: i32 = i32::MIN;
+/// The value of an authorized-operations field if the client did not request the operations, as in Kafka.
+pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -33,27 +33,27 @@ pub(crate) async fn handle<'a>(
     let broker = &incoming.broker;
     let operations = |name: &str| match request.include_topic_authorized_operations {
         true => incoming.operations(Resource::Topic(name)),
-        false => NOT_ASKED,
+        false => OPERATIONS_OMITTED,
     };
     let describe = |topic: &Arc<Topic>| describe(incoming, topic, operations(topic.name.as_str()));
-    let wanted = request.topics.filter(|topics| incoming.version > 0 || !topics.is_empty());
-    let topics = match wanted {
+    let requested = request.topics.filter(|topics| incoming.version > 0 || !topics.is_empty());
+    let topics = match requested {
         None => {
             let image = broker.local_shards.image.load();
-            let may =
+            let may_describe =
                 |topic: &&Arc<Topic>| incoming.may(Operation::Describe, Resource::Topic(topic.name.as_str()));
             let derived = offsets_topic::derived(&image);
-            image.topics().chain(&derived).filter(may).map(describe).collect()
+            image.topics().chain(&derived).filter(may_describe).map(describe).collect()
         }
-        Some(wanted) => {
-            let mut topics = Vec::with_capacity(wanted.len());
+        Some(requested) => {
+            let mut topics = Vec::with_capacity(requested.len());
             let mut seen = BTreeSet::new();
-            for topic in wanted {
-                // Kafka names a topic once, however often it was asked for.
+            for topic in requested {
+                // As in Kafka, a topic appears once in the response, however often the request lists it.
                 if !seen.insert((topic.name.clone(), topic.topic_id)) {
                     continue;
                 }
-                topics.push(match find(incoming, &topic, request.allow_auto_topic_creation).await {
+                topics.push(match find_or_create_topic(incoming, &topic, request.allow_auto_topic_creation).await {
                     Ok(topic) => describe(&topic),
                     Err(error_code) => MetadataResponseTopic {
                         error_code,
@@ -61,7 +61,7 @@ pub(crate) async fn handle<'a>(
                             Some(name) if error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
                                 operations(name)
                             }
-                            _ => NOT_ASKED,
+                            _ => OPERATIONS_OMITTED,
                         },
                         name: topic.name.or_else(|| (incoming.version < BY_ID_SINCE).then(Str::default)),
                         topic_id: topic.topic_id,
@@ -87,25 +87,25 @@ pub(crate) async fn handle<'a>(
         topics,
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => incoming.operations(Resource::Cluster),
-            false => NOT_ASKED,
+            false => OPERATIONS_OMITTED,
         },
         ..Default::default()
     })
 }
 
-async fn find(
+async fn find_or_create_topic(
     incoming: &Incoming,
-    wanted: &MetadataRequestTopic<'_>,
+    requested: &MetadataRequestTopic<'_>,
     may_create: bool,
 ) -> Result<Arc<Topic>, ErrorCode> {
     let broker = &incoming.broker;
-    if incoming.version < BY_ID_SINCE && (wanted.name.is_none() || wanted.topic_id != Uuid::ZERO) {
+    if incoming.version < BY_ID_SINCE && (requested.name.is_none() || requested.topic_id != Uuid::ZERO) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let Some(name) = wanted.name.as_deref().filter(|_| wanted.topic_id == Uuid::ZERO) else {
-        let topic = broker.topic("", wanted.topic_id)?;
-        let may = incoming.authorize(Operation::Describe, Resource::Topic(topic.name.as_str()));
-        return if may { Ok(topic) } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) };
+    let Some(name) = requested.name.as_deref().filter(|_| requested.topic_id == Uuid::ZERO) else {
+        let topic = broker.topic("", requested.topic_id)?;
+        let is_authorized = incoming.authorize(Operation::Describe, Resource::Topic(topic.name.as_str()));
+        return if is_authorized { Ok(topic) } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) };
     };
     if !incoming.authorize(Operation::Describe, Resource::Topic(name)) {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
@@ -114,7 +114,7 @@ async fn find(
         Ok(topic) => return Ok(topic),
         Err(error) if offsets_topic::is_reserved(name) => return Err(error),
         Err(error) if !(may_create && broker.tunables().auto_create_topics) => {
-            // A name that no topic can have is told apart, so that clients do not wait for it.
+            // An invalid topic name gets its own error, so that clients do not wait for the topic to appear.
             return Err(
                 klamm_model::TopicName::parse(name).map_or(ErrorCode::INVALID_TOPIC_EXCEPTION, |_| error)
             );
@@ -133,9 +133,9 @@ async fn find(
         incoming.charge(Quota::Mutations, plan.partitions.into());
     });
     match created {
-        // Somebody else was faster: all the better.
+        // If another request created the topic first, that counts as success.
         Ok(()) | Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) => broker.topic(name, Uuid::ZERO),
-        // It is under way: clients ask again.
+        // The creation is still in progress. Clients retry on this error.
         Err((ErrorCode::REQUEST_TIMED_OUT, _)) => Err(ErrorCode::LEADER_NOT_AVAILABLE),
         Err((code, _)) => Err(code),
     }

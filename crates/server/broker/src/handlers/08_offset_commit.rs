@@ -1,5 +1,5 @@
-//! OffsetCommit v2-10. v2-4 may set a retention time for the offsets. v10: topics by id. If a request names a
-//! partition more than once, the last offset counts, and all responses for the partition report its result.
+//! OffsetCommit v2-10. v2-4 may set a retention time for the offsets. v10: topics by id. If a request lists a partition more than once, the
+//! last offset wins, and all response entries for the partition report its result.
 
 use indexmap::IndexMap;
 use klamm_group::{GroupResponse, Commit, Event, NewOffset};
@@ -15,29 +15,29 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The first version whose clients know that a group may not be there.
+/// The first version whose clients understand GROUP_ID_NOT_FOUND and member epochs.
 const MISSING_GROUP_SINCE: i16 = 9;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: OffsetCommitRequest<'a>,
 ) -> Result<OffsetCommitResponse<'a>, Stop> {
-    let may = incoming.authorize(Operation::Read, Resource::Group(&request.group_id));
-    let (mut topics, mut offsets, mut places) = (Vec::new(), IndexMap::new(), Vec::new());
-    for asked in request.topics {
-        // Kafka does not name a topic again of which no partition was named.
-        if asked.partitions.is_empty() {
+    let is_authorized = incoming.authorize(Operation::Read, Resource::Group(&request.group_id));
+    let (mut topics, mut offsets, mut response_positions) = (Vec::new(), IndexMap::new(), Vec::new());
+    for requested in request.topics {
+        // As in Kafka, a topic without partitions is omitted from the response.
+        if requested.partitions.is_empty() {
             continue;
         }
-        let topic = incoming.offset_topic(Operation::Read, &asked.name, asked.topic_id);
-        let mut partitions = Vec::with_capacity(asked.partitions.len());
-        for partition in asked.partitions {
+        let topic = incoming.offset_topic(Operation::Read, &requested.name, requested.topic_id);
+        let mut partitions = Vec::with_capacity(requested.partitions.len());
+        for partition in requested.partitions {
             let known = topic.as_ref().map_err(|error| *error).and_then(|topic| {
-                let there = topic.has_partition(partition.partition_index);
-                if there { Ok(topic) } else { Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) }
+                let exists = topic.has_partition(partition.partition_index);
+                if exists { Ok(topic) } else { Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) }
             });
             let error_code = match known {
-                _ if !may => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+                _ if !is_authorized => ErrorCode::GROUP_AUTHORIZATION_FAILED,
                 Err(error_code) => error_code,
                 Ok(topic) => {
                     let offset = NewOffset {
@@ -48,8 +48,8 @@ pub(crate) async fn handle<'a>(
                         leader_epoch: partition.committed_leader_epoch,
                         metadata: partition.committed_metadata.as_deref().unwrap_or_default().into(),
                     };
-                    let (place, _) = offsets.insert_full((topic.id, partition.partition_index), offset);
-                    places.push((topics.len(), partitions.len(), place));
+                    let (offset_index, _) = offsets.insert_full((topic.id, partition.partition_index), offset);
+                    response_positions.push((topics.len(), partitions.len(), offset_index));
                     ErrorCode::NONE
                 }
             };
@@ -58,7 +58,7 @@ pub(crate) async fn handle<'a>(
                 error_code,
             });
         }
-        topics.push(OffsetCommitResponseTopic { name: asked.name, topic_id: asked.topic_id, partitions });
+        topics.push(OffsetCommitResponseTopic { name: requested.name, topic_id: requested.topic_id, partitions });
     }
     if !offsets.is_empty() {
         let commit = Commit {
@@ -71,19 +71,19 @@ pub(crate) async fn handle<'a>(
             transaction: None,
             offsets: offsets.into_values().collect(),
         };
-        let results = store(incoming, commit).await;
+        let results = commit_offsets(incoming, commit).await;
         if request.generation_id_or_member_epoch < 0 {
             audit::outside_commit(incoming, &request.group_id, &results);
         }
-        for (topic, partition, place) in places {
-            topics[topic].partitions[partition].error_code = results[place];
+        for (topic, partition, offset_index) in response_positions {
+            topics[topic].partitions[partition].error_code = results[offset_index];
         }
     }
     Ok(OffsetCommitResponse { topics, ..Default::default() })
 }
 
-/// Commits; what became of each offset.
-pub(crate) async fn store(incoming: &Incoming, commit: Commit) -> Vec<ErrorCode> {
+/// Commits the offsets through the group coordinator, and returns an error code for each of them, in order.
+pub(crate) async fn commit_offsets(incoming: &Incoming, commit: Commit) -> Vec<ErrorCode> {
     let count = commit.offsets.len();
     let group = commit.group.as_str().to_owned();
     match incoming.broker.ask_group(&group, move |token| Event::Commit(token, commit)).await {

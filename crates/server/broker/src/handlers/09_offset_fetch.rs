@@ -1,6 +1,6 @@
-//! OffsetFetch v1-10. v8: several groups (KIP-709). v10: topics by id. Who wants stable offsets (KIP-447) is told
-//! UNSTABLE_OFFSET_COMMIT where an open transaction commits one.
-//! Offsets come from the durable image. v9: a member of a consumer group names its epoch (KIP-848).
+//! OffsetFetch v1-10. Offsets come from the durable image. v8: several groups (KIP-709). v9: a member of a consumer group sends its epoch
+//! (KIP-848). v10: topics by id. A client that requires stable offsets (KIP-447) gets UNSTABLE_OFFSET_COMMIT for a partition whose offset
+//! an open transaction is committing.
 
 use std::sync::Arc;
 
@@ -25,33 +25,33 @@ use crate::{
     },
 };
 
-/// The first version with several groups.
+/// The first version that can fetch the offsets of several groups.
 const GROUPS_SINCE: i16 = 8;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: OffsetFetchRequest<'a>,
 ) -> Result<OffsetFetchResponse<'a>, Stop> {
-    let mut told = Told {
+    let mut state = ResponseState {
         repeats: Repeats::of(incoming),
         unknown: Unknown::default(),
         images: Vec::new(),
-        wants_stable: request.require_stable,
+        requires_stable: request.require_stable,
     };
     if incoming.version >= GROUPS_SINCE {
-        let groups = request.groups.into_iter().map(|group| fetch(incoming, &mut told, group));
+        let groups = request.groups.into_iter().map(|group| fetch_group(incoming, &mut state, group));
         let groups = groups.collect::<Result<_, Stop>>()?;
         return Ok(OffsetFetchResponse { groups, ..Default::default() });
     }
-    let wanted =
+    let to_batched_topic =
         |topic: klamm_protocol::offset_fetch::OffsetFetchRequestTopic<'a>| OffsetFetchRequestTopics {
             name: topic.name,
             partition_indexes: topic.partition_indexes,
             ..Default::default()
         };
-    let topics = request.topics.map(|topics| topics.into_iter().map(wanted).collect());
+    let topics = request.topics.map(|topics| topics.into_iter().map(to_batched_topic).collect());
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
-    let found = fetch(incoming, &mut told, group)?;
+    let found = fetch_group(incoming, &mut state, group)?;
     let partition = |found: OffsetFetchResponsePartitions<'a>| OffsetFetchResponsePartition {
         partition_index: found.partition_index,
         committed_offset: found.committed_offset,
@@ -70,22 +70,22 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-/// What was told.
-struct Told {
-    /// The offsets, by where each lies in the image.
+/// The state of one response while it is built. It bounds the response's size across all groups of the request.
+struct ResponseState {
+    /// Limits repeated offsets in the response. Each offset is identified by its memory address in the image.
     repeats: Repeats<usize>,
     unknown: Unknown,
-    /// What the offsets were read from: no other value may come to lie in their places.
+    /// Keeps the images alive that the offsets were read from, so that the addresses in `repeats` are not reused for other values.
     images: Vec<Arc<Coordinators>>,
-    wants_stable: bool,
+    requires_stable: bool,
 }
 
-impl Told {
+impl ResponseState {
     fn is_unstable(&self, image: &Coordinators, group: &str, topic: &TopicName, index: i32) -> bool {
-        self.wants_stable && image.groups.is_unstable(group, topic, index)
+        self.requires_stable && image.groups.is_unstable(group, topic, index)
     }
 
-    fn tell<'a>(
+    fn offset_response<'a>(
         &mut self,
         index: i32,
         offset: Option<&CommittedOffset>,
@@ -94,51 +94,51 @@ impl Told {
             let bytes = size_of::<OffsetFetchResponsePartitions<'_>>() + offset.metadata.len();
             self.repeats.tell(std::ptr::from_ref(offset).addr(), bytes)?;
         }
-        Ok(found(index, offset))
+        Ok(partition_response(index, offset))
     }
 }
 
-fn fetch<'a>(
+fn fetch_group<'a>(
     incoming: &Incoming,
-    told: &mut Told,
-    asked: OffsetFetchRequestGroup<'a>,
+    state: &mut ResponseState,
+    requested: OffsetFetchRequestGroup<'a>,
 ) -> Result<OffsetFetchResponseGroup<'a>, Stop> {
-    if !incoming.authorize(Operation::Describe, Resource::Group(&asked.group_id)) {
+    if !incoming.authorize(Operation::Describe, Resource::Group(&requested.group_id)) {
         let error_code = ErrorCode::GROUP_AUTHORIZATION_FAILED;
-        return Ok(OffsetFetchResponseGroup { group_id: asked.group_id, topics: Vec::new(), error_code });
+        return Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics: Vec::new(), error_code });
     }
-    let image = match incoming.broker.groups_of(&asked.group_id) {
+    let image = match incoming.broker.groups_of(&requested.group_id) {
         Ok(groups) => &groups.image(),
         Err(error_code) => {
-            return Ok(OffsetFetchResponseGroup { group_id: asked.group_id, topics: Vec::new(), error_code });
+            return Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics: Vec::new(), error_code });
         }
     };
-    if let Some(group) = image.groups.get(&asked.group_id).and_then(|group| group.consumer())
-        && (asked.member_id.is_some() || asked.member_epoch >= 0)
+    if let Some(group) = image.groups.get(&requested.group_id).and_then(|group| group.consumer())
+        && (requested.member_id.is_some() || requested.member_epoch >= 0)
         && let Err(error) =
-            group.check_fetch(asked.member_id.as_deref().unwrap_or_default(), asked.member_epoch)
+            group.check_fetch(requested.member_id.as_deref().unwrap_or_default(), requested.member_epoch)
     {
         let error_code = groups::wire_code(error);
-        return Ok(OffsetFetchResponseGroup { group_id: asked.group_id, topics: Vec::new(), error_code });
+        return Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics: Vec::new(), error_code });
     }
-    told.images.push(Arc::clone(image));
-    let topics = match asked.topics {
+    state.images.push(Arc::clone(image));
+    let topics = match requested.topics {
         Some(topics) => {
             let topics =
-                topics.into_iter().map(|topic| wanted(incoming, image, told, &asked.group_id, topic));
+                topics.into_iter().map(|topic| requested_offsets(incoming, image, state, &requested.group_id, topic));
             topics.collect::<Result<_, Stop>>()?
         }
-        None => all(incoming, image, told, &asked.group_id)?,
+        None => all_offsets(incoming, image, state, &requested.group_id)?,
     };
-    Ok(OffsetFetchResponseGroup { group_id: asked.group_id, topics, error_code: ErrorCode::NONE })
+    Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics, error_code: ErrorCode::NONE })
 }
 
-/// The answer while an open transaction commits an offset for a partition.
-fn unstable<'a>(index: i32) -> OffsetFetchResponsePartitions<'a> {
-    OffsetFetchResponsePartitions { error_code: ErrorCode::UNSTABLE_OFFSET_COMMIT, ..found(index, None) }
+/// Returns the response for a partition whose offset an open transaction is committing.
+fn unstable_response<'a>(index: i32) -> OffsetFetchResponsePartitions<'a> {
+    OffsetFetchResponsePartitions { error_code: ErrorCode::UNSTABLE_OFFSET_COMMIT, ..partition_response(index, None) }
 }
 
-fn found<'a>(index: i32, offset: Option<&CommittedOffset>) -> OffsetFetchResponsePartitions<'a> {
+fn partition_response<'a>(index: i32, offset: Option<&CommittedOffset>) -> OffsetFetchResponsePartitions<'a> {
     OffsetFetchResponsePartitions {
         partition_index: index,
         committed_offset: offset.map_or(-1, |offset| offset.offset),
@@ -148,48 +148,48 @@ fn found<'a>(index: i32, offset: Option<&CommittedOffset>) -> OffsetFetchRespons
     }
 }
 
-/// The offsets of the partitions that were asked for.
-fn wanted<'a>(
+/// Returns the group's committed offsets for the requested partitions of one topic.
+fn requested_offsets<'a>(
     incoming: &Incoming,
     image: &Coordinators,
-    told: &mut Told,
+    state: &mut ResponseState,
     group: &str,
-    asked: OffsetFetchRequestTopics<'a>,
+    requested: OffsetFetchRequestTopics<'a>,
 ) -> Result<OffsetFetchResponseTopics<'a>, Stop> {
     let by_id = incoming.version >= TOPIC_IDS_SINCE_OFFSETS;
     let topic = match by_id {
-        true => incoming.offset_topic(Operation::Describe, "", asked.topic_id).map(Some),
-        false if !incoming.authorize(Operation::Describe, Resource::Topic(&asked.name)) => {
+        true => incoming.offset_topic(Operation::Describe, "", requested.topic_id).map(Some),
+        false if !incoming.authorize(Operation::Describe, Resource::Topic(&requested.name)) => {
             Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         }
-        // Offsets outlive what this broker knows of a topic; those of an earlier topic of the name do not count.
-        false => Ok(incoming.broker.topic(&asked.name, Uuid::ZERO).ok()),
+        // A topic that this broker does not know may still have offsets. Offsets of an earlier topic with the same name are ignored.
+        false => Ok(incoming.broker.topic(&requested.name, Uuid::ZERO).ok()),
     };
     let partition = |index: &i32| {
         let known = topic.as_ref().ok().and_then(Option::as_ref);
         if !known.is_some_and(|topic| topic.has_partition(*index)) {
-            told.unknown.one()?;
+            state.unknown.one()?;
         }
-        let (name, id) = known.map_or((&*asked.name, TopicId::ZERO), |topic| (topic.name.as_str(), topic.id));
+        let (name, id) = known.map_or((&*requested.name, TopicId::ZERO), |topic| (topic.name.as_str(), topic.id));
         match &topic {
-            Ok(_) if known.is_some_and(|topic| told.is_unstable(image, group, &topic.name, *index)) => {
-                Ok(unstable(*index))
+            Ok(_) if known.is_some_and(|topic| state.is_unstable(image, group, &topic.name, *index)) => {
+                Ok(unstable_response(*index))
             }
-            Ok(_) => told.tell(*index, image.groups.offset(group, name, id, *index)),
+            Ok(_) => state.offset_response(*index, image.groups.offset(group, name, id, *index)),
             Err(error_code) => {
-                Ok(OffsetFetchResponsePartitions { error_code: *error_code, ..found(*index, None) })
+                Ok(OffsetFetchResponsePartitions { error_code: *error_code, ..partition_response(*index, None) })
             }
         }
     };
-    let partitions = asked.partition_indexes.iter().map(partition).collect::<Result<_, Stop>>()?;
-    Ok(OffsetFetchResponseTopics { name: asked.name, topic_id: asked.topic_id, partitions })
+    let partitions = requested.partition_indexes.iter().map(partition).collect::<Result<_, Stop>>()?;
+    Ok(OffsetFetchResponseTopics { name: requested.name, topic_id: requested.topic_id, partitions })
 }
 
-/// All offsets of a group, of the topics that the principal may see.
-fn all<'a>(
+/// Returns all committed offsets of a group, for the topics that the principal may describe.
+fn all_offsets<'a>(
     incoming: &Incoming,
     image: &Coordinators,
-    told: &mut Told,
+    state: &mut ResponseState,
     group: &str,
 ) -> Result<Vec<OffsetFetchResponseTopics<'a>>, Stop> {
     let by_id = incoming.version >= TOPIC_IDS_SINCE_OFFSETS;
@@ -207,9 +207,9 @@ fn all<'a>(
             let name: Str<'a> = name.as_str().to_owned().into();
             topics.push(OffsetFetchResponseTopics { name, topic_id, partitions: Vec::new() });
         }
-        let partition = match told.is_unstable(image, group, name, index) {
-            true => unstable(index),
-            false => told.tell(index, Some(offset))?,
+        let partition = match state.is_unstable(image, group, name, index) {
+            true => unstable_response(index),
+            false => state.offset_response(index, Some(offset))?,
         };
         topics.last_mut().expect("pushed above").partitions.push(partition);
     }

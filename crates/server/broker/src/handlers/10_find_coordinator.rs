@@ -1,5 +1,5 @@
-//! FindCoordinator v0-6 (batched from v4, KIP-699). Groups and transactional ids belong to the broker that serves
-//! their shard. Left out: share groups.
+//! FindCoordinator v0-6 (batched from v4, KIP-699). The coordinator of a group or transactional id is the broker that serves its shard.
+//! Left out: the share coordinator key type.
 
 use klamm_protocol::{
     ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, Str, find_coordinator::Coordinator,
@@ -14,10 +14,10 @@ use crate::{
     },
 };
 
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
-const SHARE: i8 = 2;
-/// The first version that asks for several at once.
+const KEY_TYPE_GROUP: i8 = 0;
+const KEY_TYPE_TRANSACTION: i8 = 1;
+const KEY_TYPE_SHARE: i8 = 2;
+/// The first version that can look up several keys in one request.
 const BATCHED_SINCE: i16 = 4;
 
 pub(crate) async fn handle<'a>(
@@ -25,16 +25,16 @@ pub(crate) async fn handle<'a>(
     request: FindCoordinatorRequest<'a>,
 ) -> Result<FindCoordinatorResponse<'a>, Stop> {
     if incoming.version >= BATCHED_SINCE {
-        let find = |key: Str<'a>| find(incoming, key, request.key_type);
+        let find = |key: Str<'a>| find_coordinator(incoming, key, request.key_type);
         let coordinators = request.coordinator_keys.into_iter().map(find).collect();
         return Ok(FindCoordinatorResponse { coordinators, ..Default::default() });
     }
-    let found = find(incoming, request.key, request.key_type);
-    // Before version 4, Kafka also says so when all is well.
-    let said = if found.error_code.is_ok() { ErrorCode::NONE.name() } else { said(found.error_code) };
+    let found = find_coordinator(incoming, request.key, request.key_type);
+    // Before version 4, Kafka sends an error message even on success.
+    let message = if found.error_code.is_ok() { ErrorCode::NONE.name() } else { kafka_message(found.error_code) };
     Ok(FindCoordinatorResponse {
         error_code: found.error_code,
-        error_message: Some(said.into()),
+        error_message: Some(message.into()),
         node_id: found.node_id,
         host: found.host,
         port: found.port,
@@ -42,8 +42,8 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-/// Kafka's text for an error.
-fn said(error_code: ErrorCode) -> &'static str {
+/// Returns Kafka's message for an error code.
+fn kafka_message(error_code: ErrorCode) -> &'static str {
     match error_code {
         ErrorCode::INVALID_REQUEST => errors::MALFORMED,
         ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "Transactional Id authorization failed.",
@@ -52,20 +52,20 @@ fn said(error_code: ErrorCode) -> &'static str {
     }
 }
 
-fn find<'a>(incoming: &Incoming, key: Str<'a>, kind: i8) -> Coordinator<'a> {
-    let error_code = match kind {
-        GROUP if !incoming.authorize(Operation::Describe, Resource::Group(&key)) => {
+fn find_coordinator<'a>(incoming: &Incoming, key: Str<'a>, key_type: i8) -> Coordinator<'a> {
+    let error_code = match key_type {
+        KEY_TYPE_GROUP if !incoming.authorize(Operation::Describe, Resource::Group(&key)) => {
             ErrorCode::GROUP_AUTHORIZATION_FAILED
         }
-        GROUP => ErrorCode::NONE,
-        TRANSACTION if !incoming.authorize(Operation::Describe, Resource::TransactionalId(&key)) => {
+        KEY_TYPE_GROUP => ErrorCode::NONE,
+        KEY_TYPE_TRANSACTION if !incoming.authorize(Operation::Describe, Resource::TransactionalId(&key)) => {
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         }
-        TRANSACTION => ErrorCode::NONE,
+        KEY_TYPE_TRANSACTION => ErrorCode::NONE,
         _ => ErrorCode::INVALID_REQUEST,
     };
     if error_code.is_err() {
-        let error_message = Some(if kind == SHARE { "" } else { said(error_code) }.into());
+        let error_message = Some(if key_type == KEY_TYPE_SHARE { "" } else { kafka_message(error_code) }.into());
         return Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() };
     }
     let broker = &incoming.broker;

@@ -1,5 +1,5 @@
-//! JoinGroup v0-9: the classic protocol. v4: a member gets its id first (KIP-394). v5: static members (KIP-345).
-//! v9: the leader may skip the assignment (KIP-814).
+//! JoinGroup v0-9: the classic protocol. v4: a new member first receives its id, and joins again with it (KIP-394). v5: static members
+//! (KIP-345). v9: the leader may skip the assignment (KIP-814).
 
 use bytes::Bytes;
 use klamm_group::{GroupResponse, Event, Join, Joined, Protocol};
@@ -22,7 +22,7 @@ pub(crate) async fn handle<'a>(
         Ok(JoinGroupResponse {
             error_code,
             generation_id: -1,
-            // Before v7 a name can't be null.
+            // Before v7 the protocol name can't be null.
             protocol_name: (version < 7).then(Default::default),
             member_id: member.into(),
             ..Default::default()
@@ -49,13 +49,13 @@ pub(crate) async fn handle<'a>(
         },
         protocol_type: (&*request.protocol_type).into(),
         protocols: request.protocols.iter().map(protocol).collect(),
-        suffix: uuid(incoming.broker.env.entropy.bytes16()),
+        suffix: format_uuid(incoming.broker.env.entropy.bytes16()),
         needs_member_id: version >= 4,
         can_skip_assignment: version >= 9,
     };
-    let asked = incoming.broker.ask_group(&request.group_id, move |token| Event::Join(token, join));
-    match incoming.wait_for(asked).await {
-        Ok(GroupResponse::Join(Ok(joined))) => Ok(accept(version, joined)),
+    let pending = incoming.broker.ask_group(&request.group_id, move |token| Event::Join(token, join));
+    match incoming.wait_for(pending).await {
+        Ok(GroupResponse::Join(Ok(joined))) => Ok(success_response(version, joined)),
         Ok(GroupResponse::Join(Err(refused))) => {
             refuse(groups::wire_code(refused.error), refused.member.as_str().to_owned())
         }
@@ -64,7 +64,7 @@ pub(crate) async fn handle<'a>(
     }
 }
 
-fn accept<'a>(version: i16, joined: Joined) -> JoinGroupResponse<'a> {
+fn success_response<'a>(version: i16, joined: Joined) -> JoinGroupResponse<'a> {
     let text = |text: &str| text.to_owned().into();
     let member = |member: klamm_group::JoinedMember| JoinGroupResponseMember {
         member_id: text(member.id.as_str()),
@@ -83,8 +83,8 @@ fn accept<'a>(version: i16, joined: Joined) -> JoinGroupResponse<'a> {
     }
 }
 
-/// A random UUID in its usual form, as Kafka puts it behind a member's client id.
-fn uuid(mut bytes: [u8; 16]) -> String {
+/// Formats random bytes as a version 4 UUID. As in Kafka, it follows the client id in a new member's id.
+fn format_uuid(mut bytes: [u8; 16]) -> String {
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -13,9 +13,9 @@ pub(crate) async fn handle(
     incoming: &Incoming,
     request: HeartbeatRequest<'_>,
 ) -> Result<HeartbeatResponse, Stop> {
-    let answer = |error_code| Ok(HeartbeatResponse { error_code, ..Default::default() });
+    let respond = |error_code| Ok(HeartbeatResponse { error_code, ..Default::default() });
     if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
-        return answer(ErrorCode::GROUP_AUTHORIZATION_FAILED);
+        return respond(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     let heartbeat = Heartbeat {
         group: (&*request.group_id).into(),
@@ -25,8 +25,8 @@ pub(crate) async fn handle(
     };
     match incoming.broker.ask_group(&request.group_id, move |token| Event::Heartbeat(token, heartbeat)).await
     {
-        Ok(GroupResponse::Heartbeat(result)) => answer(result.err().map_or(ErrorCode::NONE, groups::wire_code)),
-        Ok(_) => answer(ErrorCode::UNKNOWN_SERVER_ERROR),
-        Err(error_code) => answer(error_code),
+        Ok(GroupResponse::Heartbeat(result)) => respond(result.err().map_or(ErrorCode::NONE, groups::wire_code)),
+        Ok(_) => respond(ErrorCode::UNKNOWN_SERVER_ERROR),
+        Err(error_code) => respond(error_code),
     }
 }

@@ -12,16 +12,16 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The first version with several members.
+/// The first version in which several members can leave in one request.
 const BATCHED_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: LeaveGroupRequest<'a>,
 ) -> Result<LeaveGroupResponse<'a>, Stop> {
-    let refuse = |error_code| Ok(LeaveGroupResponse { error_code, ..Default::default() });
+    let respond = |error_code| Ok(LeaveGroupResponse { error_code, ..Default::default() });
     if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
-        return refuse(ErrorCode::GROUP_AUTHORIZATION_FAILED);
+        return respond(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     let batched = incoming.version >= BATCHED_SINCE;
     let leaving = if batched {
@@ -29,21 +29,21 @@ pub(crate) async fn handle<'a>(
     } else {
         vec![MemberIdentity { member_id: request.member_id, ..Default::default() }]
     };
-    let who = |identity: &MemberIdentity<'_>| LeavingMember {
+    let to_leaving = |identity: &MemberIdentity<'_>| LeavingMember {
         member: (&*identity.member_id).into(),
         instance: identity.group_instance_id.as_deref().map(Into::into),
     };
-    let leave = Leave { group: (&*request.group_id).into(), members: leaving.iter().map(who).collect() };
-    let left =
+    let leave = Leave { group: (&*request.group_id).into(), members: leaving.iter().map(to_leaving).collect() };
+    let results =
         match incoming.broker.ask_group(&request.group_id, move |token| Event::Leave(token, leave)).await {
-            Ok(GroupResponse::Leave(Ok(left))) => left,
-            Ok(GroupResponse::Leave(Err(error))) => return refuse(groups::wire_code(error)),
-            Ok(_) => return refuse(ErrorCode::UNKNOWN_SERVER_ERROR),
-            Err(error_code) => return refuse(error_code),
+            Ok(GroupResponse::Leave(Ok(results))) => results,
+            Ok(GroupResponse::Leave(Err(error))) => return respond(groups::wire_code(error)),
+            Ok(_) => return respond(ErrorCode::UNKNOWN_SERVER_ERROR),
+            Err(error_code) => return respond(error_code),
         };
-    let codes = left.into_iter().map(|left| left.err().map_or(ErrorCode::NONE, groups::wire_code));
+    let codes = results.into_iter().map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code));
     if !batched {
-        return refuse(codes.into_iter().next().unwrap_or_default());
+        return respond(codes.into_iter().next().unwrap_or_default());
     }
     let member = |(identity, error_code): (MemberIdentity<'a>, ErrorCode)| MemberResponse {
         member_id: identity.member_id,

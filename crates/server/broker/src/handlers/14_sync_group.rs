@@ -1,4 +1,4 @@
-//! SyncGroup v0-5. Waits for the leader's assignment.
+//! SyncGroup v0-5. The response waits for the group leader's assignment.
 
 use bytes::Bytes;
 use klamm_group::{GroupResponse, Event, Sync};
@@ -10,7 +10,7 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The first version that must name the protocol (KIP-559).
+/// The first version that must include the protocol's type and name (KIP-559).
 const PROTOCOL_SINCE: i16 = 5;
 
 pub(crate) async fn handle<'a>(
@@ -18,8 +18,8 @@ pub(crate) async fn handle<'a>(
     request: SyncGroupRequest<'a>,
 ) -> Result<SyncGroupResponse<'a>, Stop> {
     let refuse = |error_code| Ok(SyncGroupResponse { error_code, ..Default::default() });
-    let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
-    if incoming.version >= PROTOCOL_SINCE && !names_protocol {
+    let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+    if incoming.version >= PROTOCOL_SINCE && !has_protocol {
         return refuse(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     }
     if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
@@ -38,8 +38,8 @@ pub(crate) async fn handle<'a>(
         assignments: request.assignments.iter().map(assignment).collect(),
     };
     let text = |text: std::sync::Arc<str>| text.to_string().into();
-    let asked = incoming.broker.ask_group(&request.group_id, move |token| Event::Sync(token, sync));
-    match incoming.wait_for(asked).await {
+    let pending = incoming.broker.ask_group(&request.group_id, move |token| Event::Sync(token, sync));
+    match incoming.wait_for(pending).await {
         Ok(GroupResponse::Sync(Ok(synced))) => Ok(SyncGroupResponse {
             protocol_type: synced.protocol_type.map(text),
             protocol_name: synced.protocol.map(text),

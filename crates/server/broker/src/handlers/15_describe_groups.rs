@@ -1,5 +1,5 @@
-//! DescribeGroups v0-6. v6: a group that is not there is an error (KIP-1043); before, it is `Dead`. So is a
-//! consumer group, which ConsumerGroupDescribe describes.
+//! DescribeGroups v0-6. From v6 on, a missing group is an error (KIP-1043); earlier versions report it as `Dead`. A KIP-848 consumer group
+//! counts as missing here, because ConsumerGroupDescribe describes it.
 
 use indexmap::IndexSet;
 use klamm_group::{ClassicGroupDescription, DescribedMember};
@@ -8,7 +8,7 @@ use klamm_protocol::{
     describe_groups::{DescribedGroup, DescribedGroupMember},
 };
 
-use super::metadata::NOT_ASKED;
+use super::metadata::OPERATIONS_OMITTED;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
@@ -17,49 +17,49 @@ use crate::{
     },
 };
 
-/// The first version to which a missing group is an error.
+/// The first version in which a missing group is an error.
 const NOT_FOUND_SINCE: i16 = 6;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeGroupsRequest<'a>,
 ) -> Result<DescribeGroupsResponse<'a>, Stop> {
-    // Each group is asked for once, and each time that it is named it is told.
+    // The coordinator describes each distinct group once, but the response has an entry for every occurrence in the request.
     let mut names = IndexSet::new();
-    let numbers: Vec<_> = request.groups.iter().map(|name| names.insert_full(name.to_string()).0).collect();
+    let indexes: Vec<_> = request.groups.iter().map(|name| names.insert_full(name.to_string()).0).collect();
     let described = incoming.broker.describe_groups(names.into_iter().collect()).await;
     let mut repeats = Repeats::of(incoming);
     let operations = |group: &str| match request.include_authorized_operations {
         true => incoming.operations(Resource::Group(group)),
-        false => NOT_ASKED,
+        false => OPERATIONS_OMITTED,
     };
     let mut groups = Vec::with_capacity(request.groups.len());
-    for (number, group_id) in numbers.into_iter().zip(request.groups) {
+    for (index, group_id) in indexes.into_iter().zip(request.groups) {
         let refused = |group_id, error_code| DescribedGroup {
             error_code,
             group_id,
-            authorized_operations: NOT_ASKED,
+            authorized_operations: OPERATIONS_OMITTED,
             ..Default::default()
         };
         let operations = operations(&group_id);
         groups.push(if !incoming.authorize(Operation::Describe, Resource::Group(&group_id)) {
             refused(group_id, ErrorCode::GROUP_AUTHORIZATION_FAILED)
         } else {
-            match &described[number] {
+            match &described[index] {
                 Err(error_code) => refused(group_id, *error_code),
                 Ok(Some(group)) => {
-                    repeats.tell(number, bytes(group))?;
+                    repeats.tell(index, response_bytes(group))?;
                     describe(incoming.version, group_id, group, operations)
                 }
-                Ok(None) => missing(incoming, group_id, operations),
+                Ok(None) => missing_group(incoming, group_id, operations),
             }
         });
     }
     Ok(DescribeGroupsResponse { groups, ..Default::default() })
 }
 
-/// About what a group takes in an answer.
-fn bytes(group: &ClassicGroupDescription) -> usize {
+/// Estimates the number of bytes that a group takes in the response.
+fn response_bytes(group: &ClassicGroupDescription) -> usize {
     let member = |member: &DescribedMember| {
         let texts = member.id.as_str().len() + member.client_id.len() + member.client_host.len();
         size_of::<DescribedGroupMember<'_>>() + texts + member.metadata.len() + member.assignment.len()
@@ -67,21 +67,21 @@ fn bytes(group: &ClassicGroupDescription) -> usize {
     size_of::<DescribedGroup<'_>>() + group.members.iter().map(member).sum::<usize>()
 }
 
-fn missing<'a>(incoming: &Incoming, group_id: Str<'a>, authorized_operations: i32) -> DescribedGroup<'a> {
-    let told = incoming.version >= NOT_FOUND_SINCE;
+fn missing_group<'a>(incoming: &Incoming, group_id: Str<'a>, authorized_operations: i32) -> DescribedGroup<'a> {
+    let is_error = incoming.version >= NOT_FOUND_SINCE;
     let image = incoming.broker.groups_of(&group_id).map(|groups| groups.image());
-    let is_other = image.is_ok_and(|image| {
+    let is_other_type = image.is_ok_and(|image| {
         image.groups.get(&group_id).is_some_and(|group| group.consumer().is_some())
             || image.groups.share_group(&group_id).is_some()
     });
-    let what = if is_other { "is not a classic group" } else { "not found" };
-    let why = told.then(|| format!("Group {group_id} {what}.").into());
+    let problem = if is_other_type { "is not a classic group" } else { "not found" };
+    let message = is_error.then(|| format!("Group {group_id} {problem}.").into());
     DescribedGroup {
-        error_code: if told { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::NONE },
-        error_message: why,
+        error_code: if is_error { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::NONE },
+        error_message: message,
         group_id,
         group_state: "Dead".into(),
-        authorized_operations: if told { NOT_ASKED } else { authorized_operations },
+        authorized_operations: if is_error { OPERATIONS_OMITTED } else { authorized_operations },
         ..Default::default()
     }
 }

@@ -12,9 +12,9 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ListGroupsRequest<'a>,
 ) -> Result<ListGroupsResponse<'a>, Stop> {
-    /// No filter is none at all; a filter of unknown names lets nothing pass.
-    fn filter<T: PartialEq>(names: &[Str<'_>], parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
-        // The coordinator's task searches this list for each group, so it must not have the request's repeats.
+    /// Parses a list of state or type names. An empty list is no filter (None); a list of only unknown names matches nothing.
+    fn parse_filter<T: PartialEq>(names: &[Str<'_>], parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
+        // The coordinator's task searches this list for each group, so remove the request's duplicates.
         let mut distinct = Vec::new();
         for value in names.iter().filter_map(|name| parse(name)) {
             if !distinct.contains(&value) {
@@ -23,12 +23,12 @@ pub(crate) async fn handle<'a>(
         }
         (!names.is_empty()).then_some(distinct)
     }
-    let states = filter(&request.states_filter, GroupState::parse);
-    let types = filter(&request.types_filter, GroupType::parse);
+    let states = parse_filter(&request.states_filter, GroupState::parse);
+    let types = parse_filter(&request.types_filter, GroupType::parse);
     let mut listed = Vec::new();
     for groups in incoming.broker.local_shards.groups().values() {
         match groups.list(states.clone(), types.clone()).await {
-            Ok(some) => listed.extend(some),
+            Ok(shard_groups) => listed.extend(shard_groups),
             Err(error_code) => return Ok(ListGroupsResponse { error_code, ..Default::default() }),
         }
     }
@@ -38,13 +38,13 @@ pub(crate) async fn handle<'a>(
         group_state: group.state.name().into(),
         group_type: group.group_type.name().into(),
     };
-    // Who may see the cluster sees all of them; others see those that they may see one by one.
-    let all = incoming.may(Operation::Describe, Resource::Cluster);
-    let may = |group: &klamm_group::GroupListing| {
-        all || incoming.may(Operation::Describe, Resource::Group(group.group.as_str()))
+    // A principal that may describe the cluster sees all groups. Any other sees only the groups that it may describe.
+    let may_describe_all = incoming.may(Operation::Describe, Resource::Cluster);
+    let may_describe = |group: &klamm_group::GroupListing| {
+        may_describe_all || incoming.may(Operation::Describe, Resource::Group(group.group.as_str()))
     };
     Ok(ListGroupsResponse {
-        groups: listed.into_iter().filter(may).map(group).collect(),
+        groups: listed.into_iter().filter(may_describe).map(group).collect(),
         ..Default::default()
     })
 }

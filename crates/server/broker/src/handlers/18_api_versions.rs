@@ -1,6 +1,6 @@
-//! ApiVersions v0-5 (KIP-35, KIP-511, KIP-584). Anyone may ask. Of Kafka's
-//! features Klamm has `group.version` (KIP-848) and `transaction.version` (KIP-890). Its own is `klamm.format.level`.
-//! v5: a client that expects another cluster or broker at this address gets REBOOTSTRAP_REQUIRED (KIP-1242).
+//! ApiVersions v0-5 (KIP-35, KIP-511, KIP-584). It requires no authentication. Of Kafka's features, Klamm supports `group.version`
+//! (KIP-848), `share.version` and `transaction.version` (KIP-890). Its own feature is `klamm.format.level`. v5: a client that expects
+//! another cluster or broker at this address gets REBOOTSTRAP_REQUIRED (KIP-1242).
 
 use klamm_cluster::ConfigOwner;
 use klamm_model::FormatLevel;
@@ -19,20 +19,20 @@ use crate::{
     snapshot,
 };
 
-/// The node id of a client that expects no particular broker.
+/// The node id that a client sends if it expects no particular broker.
 const ANY_NODE: i32 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ApiVersionsRequest<'a>,
 ) -> Result<ApiVersionsResponse<'a>, Stop> {
-    let named = |text: &str| {
-        let end = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-        let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
-        text.chars().all(inner) && end(text.chars().next()) && end(text.chars().last())
+    let is_valid_name = |text: &str| {
+        let is_valid_edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+        let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
+        text.chars().all(is_valid_char) && is_valid_edge(text.chars().next()) && is_valid_edge(text.chars().last())
     };
     if incoming.version >= 3
-        && !(named(&request.client_software_name) && named(&request.client_software_version))
+        && !(is_valid_name(&request.client_software_name) && is_valid_name(&request.client_software_version))
     {
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
@@ -41,7 +41,7 @@ pub(crate) async fn handle<'a>(
         return Ok(ApiVersionsResponse { error_code, ..Default::default() });
     }
     incoming.login.set_software(&request.client_software_name, &request.client_software_version);
-    let mut api_keys: Vec<_> = served().iter().map(|served| row(served.key)).collect();
+    let mut api_keys: Vec<_> = served().iter().map(|served| advertised_versions(served.key)).collect();
     if &*incoming.client.name == klamm_backup_api::CLIENT_ID {
         let (api_key, version) = (klamm_backup_api::API_KEY, klamm_backup_api::API_VERSION);
         api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
@@ -64,27 +64,27 @@ pub(crate) async fn handle<'a>(
     }
     Ok(ApiVersionsResponse {
         api_keys,
-        supported_features: supported(incoming),
+        supported_features: supported_features(incoming),
         finalized_features_epoch: 0,
-        finalized_features: finalized(&incoming.broker),
+        finalized_features: finalized_features(&incoming.broker),
         ..Default::default()
     })
 }
 
-/// Checks that this is the broker that the client expects. A client names both ids, or neither.
+/// Checks that this is the broker that the client expects. A client sends both the cluster id and the node id, or neither.
 fn check_identity(broker: &Broker, cluster_id: Option<&str>, node_id: i32) -> Result<(), ErrorCode> {
     match (cluster_id, node_id) {
         (None, ANY_NODE) => Ok(()),
         (None, _) | (Some(_), ANY_NODE) => Err(ErrorCode::INVALID_REQUEST),
         (Some(_), _) => {
-            let own = broker.local_shards.image.load().id().map(|id| Uuid(id).to_string());
-            let is_expected = own.as_deref() == cluster_id && node_id == broker.id();
+            let own_cluster_id = broker.local_shards.image.load().id().map(|id| Uuid(id).to_string());
+            let is_expected = own_cluster_id.as_deref() == cluster_id && node_id == broker.id();
             if is_expected { Ok(()) } else { Err(ErrorCode::REBOOTSTRAP_REQUIRED) }
         }
     }
 }
 
-fn supported<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
+fn supported_features<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
     let image = incoming.broker.local_shards.image.load();
     let own = image.broker(incoming.broker.id()).map(|own| own.registration.format_levels());
     let (min, max) = own.unwrap_or(FormatLevel::FIRST..=FormatLevel::NEWEST).into_inner();
@@ -104,8 +104,8 @@ fn supported<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
     features
 }
 
-/// As in Kafka, a feature at level 0 is left out.
-fn finalized<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
+/// Returns the finalized level of each feature. As in Kafka, a feature at level 0 is omitted.
+fn finalized_features<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
     let format_level = broker.local_shards.image.load().format_level();
     let levels = [
         (FormatLevel::FEATURE, format_level.0),
@@ -119,39 +119,40 @@ fn finalized<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
     features.collect()
 }
 
-/// One of Kafka's features. Its levels begin at 0.
+/// A versioned Kafka feature, such as `group.version`. Its levels start at 0.
 #[derive(Clone, Copy)]
 pub(crate) struct Feature {
     pub(crate) name: &'static str,
-    /// The highest level, which holds unless an operator lowers it.
+    /// The highest supported level. It is also the finalized level, unless an operator lowers that.
     pub(crate) level_max: i16,
-    /// Below this format level the feature is at level 0.
-    pub(crate) needs: FormatLevel,
+    /// The format level that the feature requires. Below it, the feature is at level 0.
+    pub(crate) format_level_min: FormatLevel,
 }
 
-/// 1: groups may use the consumer protocol.
+/// At level 1, groups may use the consumer protocol.
 const GROUP_VERSION: Feature =
-    Feature { name: "group.version", level_max: 1, needs: FormatLevel::CONSUMER_GROUPS };
-/// 1: share groups. 2: their dead-letter topics.
+    Feature { name: "group.version", level_max: 1, format_level_min: FormatLevel::CONSUMER_GROUPS };
+/// Level 1 enables share groups, and level 2 their dead-letter topics.
 const SHARE_VERSION: Feature =
-    Feature { name: "share.version", level_max: 2, needs: FormatLevel::SHARE_GROUPS };
-/// 2: the epoch rises with each transaction, and a batch adds its partition. The broker serves all levels at all times.
+    Feature { name: "share.version", level_max: 2, format_level_min: FormatLevel::SHARE_GROUPS };
+/// At level 2, the producer epoch is bumped with each transaction, and a batch adds its partition to the transaction implicitly. The broker
+/// serves clients of all levels, whichever level is finalized.
 const TRANSACTION_VERSION: Feature =
-    Feature { name: "transaction.version", level_max: 2, needs: FormatLevel::FIRST };
-/// Those of Kafka's features that Klamm has.
+    Feature { name: "transaction.version", level_max: 2, format_level_min: FormatLevel::FIRST };
+/// The Kafka features that Klamm supports.
 pub(crate) const FEATURES: [Feature; 3] = [GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION];
-/// The first version whose clients know of level 0 (KIP-1022).
+/// The first version whose clients accept a feature with a minimum level of 0 (KIP-1022).
 const LEVEL_0_SINCE: i16 = 4;
 
 impl Broker {
-    /// The finalized level of a feature.
+    /// Returns the finalized level of a feature.
     pub(crate) fn feature_level(&self, feature: Feature) -> i16 {
         let image = self.local_shards.image.load();
-        if image.format_level() < feature.needs {
+        if image.format_level() < feature.format_level_min {
             return 0;
         }
-        let changed = image.configs_of(&ConfigOwner::Features);
-        changed.get(feature.name).and_then(|level| level.parse().ok()).unwrap_or(feature.level_max)
+        let overrides = image.configs_of(&ConfigOwner::Features);
+        overrides.get(feature.name).and_then(|level| level.parse().ok()).unwrap_or(feature.level_max)
     }
 
     /// The finalized level of `group.version`: 1 if groups may use the consumer protocol (KIP-848), else 0.
@@ -165,8 +166,8 @@ impl Broker {
     }
 }
 
-/// The versions of an API that clients are told.
-pub(crate) fn row(key: ApiKey) -> ApiVersion {
+/// Returns the version range of an API that is advertised to clients.
+pub(crate) fn advertised_versions(key: ApiKey) -> ApiVersion {
     let versions = key.advertised();
     ApiVersion { api_key: key.key(), min_version: *versions.start(), max_version: *versions.end() }
 }

@@ -1,5 +1,5 @@
-//! CreateTopics v2-7. Configurations are checked and kept. An assignment chooses the leaders (`cluster/assignments.rs`), except of a fork.
-//! v5: the response has the number of replicas that Metadata lists, which may differ from the factor that was asked for.
+//! CreateTopics v2-7. Configurations are validated and stored. A manual assignment chooses the leaders (`cluster/assignments.rs`), except
+//! for a fork. v5: the response has the number of replicas that Metadata lists, which may differ from the requested replication factor.
 
 use klamm_cluster::{
     NewTopic,
@@ -33,14 +33,14 @@ pub(crate) async fn handle<'a>(
     for topic in request.topics {
         topics.push(match occurrences.next(&*topic.name) {
             Occurrence::Again => continue,
-            Occurrence::First => refused(topic, errors::named_twice()),
+            Occurrence::First => error_result(topic, errors::named_twice()),
             Occurrence::Only if request.timeout_ms < 0 => CreatableTopicResult {
                 error_message: None,
-                ..refused(topic, (errors::NO_TIME, String::new()))
+                ..error_result(topic, (errors::NO_TIME, String::new()))
             },
             Occurrence::Only => match create(incoming, &topic, request.validate_only).await {
-                Ok(new) => made(incoming, topic, &new),
-                Err(error) => refused(topic, error),
+                Ok(new) => success_result(incoming, topic, &new),
+                Err(error) => error_result(topic, error),
             },
         });
     }
@@ -59,20 +59,20 @@ async fn create(
     let mut configs = Configs::new();
     for config in &topic.configs {
         let Some(value) = &config.value else {
-            let why = format!("Null value not supported for topic configs: {}", config.name.escape_debug());
-            return Err((ErrorCode::INVALID_CONFIG, why));
+            let message = format!("Null value not supported for topic configs: {}", config.name.escape_debug());
+            return Err((ErrorCode::INVALID_CONFIG, message));
         };
         configs.insert(config.name.to_string(), value.to_string());
     }
     let fork = Fork::take(incoming, &mut configs)?;
-    // A fork puts records into the new topic, which Create alone does not allow.
+    // A fork puts records into the new topic, which the Create permission alone does not allow.
     if fork.is_some() && !incoming.authorize(Operation::Write, Resource::Topic(&topic.name)) {
         return Err((
             ErrorCode::TOPIC_AUTHORIZATION_FAILED,
             "a fork needs Write on the new topic".to_owned(),
         ));
     }
-    let mut partitions = partitions(incoming, topic)?;
+    let mut partitions = partition_count(incoming, topic)?;
     if let Some(fork) = &fork {
         partitions = fork.partitions(partitions)?;
     }
@@ -85,7 +85,7 @@ async fn create(
     {
         broker.check_factors_agree(&plan, factor)?;
     }
-    // By default, a fork has its source's factor.
+    // By default, a fork has the replication factor of its source topic.
     if factor.is_some() || fork.is_none() {
         broker.set_factor(&mut plan, factor);
     }
@@ -98,14 +98,14 @@ async fn create(
         broker.check_name(&plan.name)?;
     } else {
         if incoming.has_quota(Quota::Mutations) {
-            // Whoever only makes sure that a topic is there is told so, and does not wait.
+            // Check the name first, so that a client that only ensures that a topic exists gets TOPIC_ALREADY_EXISTS and is not throttled.
             broker.check_name(&plan.name)?;
             incoming.admit_mutation()?;
         }
         match &fork {
             Some(fork) => broker.fork_topic(fork, plan.clone()).await?,
             None if topic.assignments.is_empty() => broker.create_topic(plan.clone()).await?,
-            None => Box::pin(broker.create_assigned(plan.clone(), lists(topic))).await?,
+            None => Box::pin(broker.create_assigned(plan.clone(), replica_lists(topic))).await?,
         }
         incoming.charge(Quota::Mutations, plan.partitions.into());
         audit::topic_created(incoming, &plan);
@@ -113,32 +113,32 @@ async fn create(
             audit::topic_forked(incoming, &fork.source, &plan);
         }
     }
-    // This answer repeats the values as the client wrote them, as Kafka's does. DescribeConfigs reports the canonical ones.
+    // Like Kafka's, this response echoes the values as the client wrote them. DescribeConfigs reports the canonical values.
     Ok(NewTopic { configs, ..plan })
 }
 
-/// The number of partitions, from the count or from the assignments.
-fn partitions(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i32, TopicError> {
+/// Validates the replication factor or the manual assignments, and returns the requested number of partitions.
+fn partition_count(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i32, TopicError> {
     if topic.assignments.is_empty() {
         incoming.broker.check_replication(topic.replication_factor)?;
         return Ok(topic.num_partitions);
     }
-    let set = |what: &str| {
-        let why = format!("A manual partition assignment was specified, but {what} was not set to -1.");
-        Err((ErrorCode::INVALID_REQUEST, why))
+    let must_be_unset = |field: &str| {
+        let message = format!("A manual partition assignment was specified, but {field} was not set to -1.");
+        Err((ErrorCode::INVALID_REQUEST, message))
     };
     if topic.replication_factor != -1 {
-        return set("replication factor");
+        return must_be_unset("replication factor");
     }
     if topic.num_partitions != -1 {
-        return set("numPartitions");
+        return must_be_unset("numPartitions");
     }
     let mut indexes: Vec<i32> =
         topic.assignments.iter().map(|assignment| assignment.partition_index).collect();
     indexes.sort_unstable();
-    let refuse = |why: String| Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
-    if let Some(twice) = indexes.windows(2).find(|two| two[0] == two[1]) {
-        return refuse(format!("Found multiple manual partition assignments for partition {}", twice[0]));
+    let refuse = |message: String| Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
+    if let Some(duplicate) = indexes.windows(2).find(|pair| pair[0] == pair[1]) {
+        return refuse(format!("Found multiple manual partition assignments for partition {}", duplicate[0]));
     }
     for assignment in &topic.assignments {
         incoming.broker.check_assignment(&assignment.broker_ids)?;
@@ -149,25 +149,25 @@ fn partitions(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i32, To
     Ok(i32::try_from(indexes.len()).unwrap_or(i32::MAX))
 }
 
-/// The replicas of an assignment, by partition.
-fn lists(topic: &CreatableTopic<'_>) -> Vec<Vec<BrokerId>> {
+/// Returns the replica lists of a manual assignment, in partition order.
+fn replica_lists(topic: &CreatableTopic<'_>) -> Vec<Vec<BrokerId>> {
     let mut assignments: Vec<_> = topic.assignments.iter().collect();
     assignments.sort_unstable_by_key(|assignment| assignment.partition_index);
     assignments.into_iter().map(|assignment| assignment.broker_ids.clone()).collect()
 }
 
-fn refused<'a>(topic: CreatableTopic<'a>, (error_code, why): TopicError) -> CreatableTopicResult<'a> {
+fn error_result<'a>(topic: CreatableTopic<'a>, (error_code, message): TopicError) -> CreatableTopicResult<'a> {
     CreatableTopicResult {
         name: topic.name,
         error_code,
-        error_message: Some(why.into()),
+        error_message: Some(message.into()),
         num_partitions: -1,
         replication_factor: -1,
         ..Default::default()
     }
 }
 
-fn made<'a>(incoming: &Incoming, topic: CreatableTopic<'a>, new: &NewTopic) -> CreatableTopicResult<'a> {
+fn success_result<'a>(incoming: &Incoming, topic: CreatableTopic<'a>, new: &NewTopic) -> CreatableTopicResult<'a> {
     let config = |row: Row| CreatableTopicConfigs {
         name: row.name.into(),
         value: row.value.map(Into::into),

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// The first version that knows TOPIC_DELETION_DISABLED (KIP-322).
+/// The first version that supports TOPIC_DELETION_DISABLED (KIP-322).
 const DISABLED_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
@@ -29,47 +29,47 @@ pub(crate) async fn handle<'a>(
         .map(|name| DeleteTopicState { name: Some(name), ..Default::default() });
     let mut all: Vec<_> = request.topics.into_iter().chain(named).collect();
     if !incoming.broker.tunables().delete_topics {
-        let responses = all.into_iter().map(|wanted| disabled(wanted, incoming.version)).collect();
+        let responses = all.into_iter().map(|requested| deletion_disabled_result(requested, incoming.version)).collect();
         return Ok(DeleteTopicsResponse { responses, ..Default::default() });
     }
-    // Names first: a topic that is named by its id too must not be deleted by that before.
-    all.sort_by_key(|wanted| wanted.name.is_none());
+    // Handle names first: a topic that is listed both by name and by id must not be deleted by its id before the conflict is detected.
+    all.sort_by_key(|requested| requested.name.is_none());
     let mut names =
-        Occurrences::of(all.iter().filter_map(|wanted| wanted.name.as_ref().map(ToString::to_string)));
-    let by_id = all.iter().filter(|wanted| wanted.name.is_none() && wanted.topic_id != Uuid::ZERO);
-    let mut ids = Occurrences::of(by_id.map(|wanted| wanted.topic_id));
+        Occurrences::of(all.iter().filter_map(|requested| requested.name.as_ref().map(ToString::to_string)));
+    let by_id = all.iter().filter(|requested| requested.name.is_none() && requested.topic_id != Uuid::ZERO);
+    let mut ids = Occurrences::of(by_id.map(|requested| requested.topic_id));
     let mut responses = Vec::new();
-    for wanted in all {
-        // What is named twice is not deleted.
-        let (occurrence, what) = match &wanted.name {
+    for requested in all {
+        // A topic that is listed twice is not deleted.
+        let (occurrence, field) = match &requested.name {
             Some(name) => (names.next(&**name), "name"),
-            None => (ids.next(&wanted.topic_id), "id"),
+            None => (ids.next(&requested.topic_id), "id"),
         };
         responses.push(match occurrence {
             Occurrence::Again => continue,
-            Occurrence::First => refused(wanted, format!("Duplicate topic {what}.")),
+            Occurrence::First => invalid_request_result(requested, format!("Duplicate topic {field}.")),
             Occurrence::Only if request.timeout_ms < 0 => DeletableTopicResult {
                 error_code: errors::NO_TIME,
                 error_message: None,
-                ..refused(wanted, String::new())
+                ..invalid_request_result(requested, String::new())
             },
-            Occurrence::Only => delete(incoming, wanted, &mut ids).await,
+            Occurrence::Only => delete(incoming, requested, &mut ids).await,
         });
     }
     Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 
-fn refused(wanted: DeleteTopicState<'_>, why: String) -> DeletableTopicResult<'_> {
+fn invalid_request_result(requested: DeleteTopicState<'_>, message: String) -> DeletableTopicResult<'_> {
     DeletableTopicResult {
-        name: wanted.name,
-        topic_id: wanted.topic_id,
+        name: requested.name,
+        topic_id: requested.topic_id,
         error_code: ErrorCode::INVALID_REQUEST,
-        error_message: Some(why.into()),
+        error_message: Some(message.into()),
     }
 }
 
-fn disabled(wanted: DeleteTopicState<'_>, version: i16) -> DeletableTopicResult<'_> {
-    let mut result = refused(wanted, "The brokers have delete.topic.enable=false.".to_owned());
+fn deletion_disabled_result(requested: DeleteTopicState<'_>, version: i16) -> DeletableTopicResult<'_> {
+    let mut result = invalid_request_result(requested, "The brokers have delete.topic.enable=false.".to_owned());
     if version >= DISABLED_SINCE {
         result.error_code = ErrorCode::TOPIC_DELETION_DISABLED;
     }
@@ -78,28 +78,28 @@ fn disabled(wanted: DeleteTopicState<'_>, version: i16) -> DeletableTopicResult<
 
 async fn delete<'a>(
     incoming: &Incoming,
-    wanted: DeleteTopicState<'a>,
+    requested: DeleteTopicState<'a>,
     ids: &mut Occurrences<Uuid>,
 ) -> DeletableTopicResult<'a> {
     let broker = &incoming.broker;
-    match (&wanted.name, wanted.topic_id) {
+    match (&requested.name, requested.topic_id) {
         (None, Uuid::ZERO) => {
-            return refused(wanted, "Neither topic name nor id were specified.".to_owned());
+            return invalid_request_result(requested, "Neither topic name nor id were specified.".to_owned());
         }
         (Some(_), id) if id != Uuid::ZERO => {
-            return refused(wanted, "You may not specify both topic name and topic id.".to_owned());
+            return invalid_request_result(requested, "You may not specify both topic name and topic id.".to_owned());
         }
         _ => {}
     }
     let mut result =
-        DeletableTopicResult { name: wanted.name, topic_id: wanted.topic_id, ..Default::default() };
-    let may_all = incoming.may(Operation::Delete, Resource::Cluster);
-    let may = |operation, name: &str| {
-        may_all && !broker.is_audit_topic(Resource::Topic(name))
+        DeletableTopicResult { name: requested.name, topic_id: requested.topic_id, ..Default::default() };
+    let may_delete_all = incoming.may(Operation::Delete, Resource::Cluster);
+    let is_authorized = |operation, name: &str| {
+        may_delete_all && !broker.is_audit_topic(Resource::Topic(name))
             || incoming.authorize(operation, Resource::Topic(name))
     };
-    // Nor is it told whether it is there.
-    if result.name.as_deref().is_some_and(|name| !may(Operation::Describe, name)) {
+    // Without the Describe permission, the client must not learn whether the topic exists.
+    if result.name.as_deref().is_some_and(|name| !is_authorized(Operation::Describe, name)) {
         result.error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         return result;
     }
@@ -107,23 +107,23 @@ async fn delete<'a>(
         Ok(topic) => topic,
         Err(error_code) => {
             result.error_code = error_code;
-            result.error_message = Some(unknown(error_code).into());
+            result.error_message = Some(unknown_topic_message(error_code).into());
             return result;
         }
     };
-    if !may(Operation::Delete, topic.name.as_str()) {
+    if !is_authorized(Operation::Delete, topic.name.as_str()) {
         result.error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         return result;
     }
     let by_name = result.topic_id == Uuid::ZERO;
     result.topic_id = Uuid(topic.id.0);
     result.name = Some(topic.name.as_str().to_owned().into());
-    // Named by its id too, before or behind: told once, and not deleted.
+    // The request also lists this topic by its id: report one error, and do not delete the topic.
     if by_name && ids.pass_over(&result.topic_id) {
-        let why = "The provided topic name maps to an ID that was already supplied.";
+        let message = "The provided topic name maps to an ID that was already supplied.";
         return DeletableTopicResult {
             error_code: ErrorCode::INVALID_REQUEST,
-            error_message: Some(why.into()),
+            error_message: Some(message.into()),
             ..result
         };
     }
@@ -131,9 +131,9 @@ async fn delete<'a>(
         incoming.admit_mutation()?;
         broker.delete_topic(topic.id).await
     };
-    if let Err((error_code, why)) = deleted.await {
+    if let Err((error_code, message)) = deleted.await {
         result.error_code = error_code;
-        result.error_message = Some(why.into());
+        result.error_message = Some(message.into());
     } else {
         incoming.charge(Quota::Mutations, topic.partitions.len() as f64);
         audit::topic_deleted(incoming, &topic);
@@ -141,8 +141,8 @@ async fn delete<'a>(
     result
 }
 
-/// What Kafka says of a topic that is not there.
-fn unknown(error_code: ErrorCode) -> &'static str {
+/// Returns Kafka's message for a topic that does not exist.
+fn unknown_topic_message(error_code: ErrorCode) -> &'static str {
     match error_code {
         ErrorCode::UNKNOWN_TOPIC_ID => errors::NO_TOPIC_ID,
         _ => errors::NO_PARTITION,

@@ -1,5 +1,5 @@
-//! DeleteRecords v0-2 (KIP-107): moves the log start offset; -1 deletes all records. The partition's machine checks
-//! the offset, not the handler: readers do not see records that `acks=1` acknowledged until these are durable.
+//! DeleteRecords v0-2 (KIP-107): moves the log start offset; -1 deletes all records. The partition's state machine validates the offset.
+//! The handler can't, because readers do not see records that were acknowledged with `acks=1` until they are durable.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ use crate::{
     },
 };
 
-/// Asks for all records.
-const ALL: i64 = -1;
+/// The offset that requests the deletion of all records.
+const ALL_RECORDS: i64 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -28,23 +28,22 @@ pub(crate) async fn handle<'a>(
 ) -> Result<DeleteRecordsResponse<'a>, Stop> {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        // Kafka keeps these in a map: of a partition that is named twice, the last word counts; a topic without any is
-        // not in the answer.
-        let mut asked_of = BTreeMap::new();
-        for asked in topic.partitions {
-            asked_of.insert(asked.partition_index, asked);
+        // As in Kafka, the last entry wins if a partition is listed twice, and a topic without partitions is omitted from the response.
+        let mut by_index = BTreeMap::new();
+        for requested in topic.partitions {
+            by_index.insert(requested.partition_index, requested);
         }
-        if asked_of.is_empty() {
+        if by_index.is_empty() {
             continue;
         }
-        // All at once: each waits for the store.
-        let deleted = asked_of.into_values().map(async |asked| {
+        // Delete concurrently, because each deletion waits for the store.
+        let deleted = by_index.into_values().map(async |requested| {
             let (low_watermark, error_code) =
-                match delete(incoming, &topic.name, asked.partition_index, asked.offset).await {
+                match delete(incoming, &topic.name, requested.partition_index, requested.offset).await {
                     Ok(low_watermark) => (low_watermark, ErrorCode::NONE),
                     Err(error_code) => (-1, error_code),
                 };
-            DeleteRecordsPartitionResult { partition_index: asked.partition_index, low_watermark, error_code }
+            DeleteRecordsPartitionResult { partition_index: requested.partition_index, low_watermark, error_code }
         });
         let partitions = join_all(deleted).await;
         topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
@@ -57,13 +56,13 @@ async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Res
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
     let topic = incoming.broker.topic(name, Uuid::ZERO)?;
-    let is_kept = !incoming.broker.tunables().log.with(&topic.configs).cleanup_delete;
-    let is_kept = is_kept || incoming.broker.require_writable(&topic).is_err();
+    let is_protected = !incoming.broker.tunables().log.with(&topic.configs).cleanup_delete;
+    let is_protected = is_protected || incoming.broker.require_writable(&topic).is_err();
     let located = incoming.broker.locate(topic, index)?;
-    if is_kept {
+    if is_protected {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    let to = (offset != ALL).then_some(offset);
+    let to = (offset != ALL_RECORDS).then_some(offset);
     let command = Command::MoveLogStart { partition: located.id, to };
     match located.shard.shard.ask(command).await.map_err(|error| errors::of_shard(&error))? {
         Reply::Moved(Ok(start)) => {

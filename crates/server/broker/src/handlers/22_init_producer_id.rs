@@ -1,5 +1,5 @@
-//! InitProducerId v0-5. Without a transactional id, each call gives a new producer id at epoch 0. With one, the producer takes the
-//! transactional id over, or goes on after an error (KIP-360).
+//! InitProducerId v0-5. Without a transactional id, each call returns a new producer id at epoch 0. With one, the producer takes over the
+//! transactional id, or resumes after an error (KIP-360).
 
 use klamm_protocol::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 use klamm_transaction::{Producer, Reply, Request};
@@ -10,7 +10,7 @@ use crate::{
     transactions::known_to,
 };
 
-/// The first version that knows PRODUCER_FENCED (KIP-588).
+/// The first version that supports PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 4;
 
 pub(crate) async fn handle(
@@ -20,7 +20,7 @@ pub(crate) async fn handle(
     let refuse = |error_code| {
         Ok(InitProducerIdResponse { error_code, producer_id: -1, producer_epoch: -1, ..Default::default() })
     };
-    // An id goes with an epoch, and neither is told by who has no id yet.
+    // The producer id and the epoch must both be set, or both be -1 for a producer that has no id yet.
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         return refuse(ErrorCode::INVALID_REQUEST);
     }
@@ -28,7 +28,7 @@ pub(crate) async fn handle(
         None => {}
         Some("") => return refuse(ErrorCode::INVALID_REQUEST),
         Some(id) => {
-            return match begin(incoming, id, &request).await {
+            return match init_transactional_id(incoming, id, &request).await {
                 Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
                     Ok(InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() })
                 }
@@ -36,10 +36,10 @@ pub(crate) async fn handle(
             };
         }
     }
-    // Who may write somewhere may do so idempotently (KIP-679).
-    let may = incoming.may(Operation::IdempotentWrite, Resource::Cluster)
+    // A principal that may write to any topic may also write idempotently (KIP-679).
+    let is_authorized = incoming.may(Operation::IdempotentWrite, Resource::Cluster)
         || incoming.authorize(Operation::Write, Resource::AnyTopic);
-    if !may {
+    if !is_authorized {
         return refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
     match incoming.broker.producer_id().await {
@@ -50,8 +50,8 @@ pub(crate) async fn handle(
     }
 }
 
-/// Who has the transactional id from now on.
-async fn begin(
+/// Initializes a transactional id, and returns the producer id and epoch that own it from now on.
+async fn init_transactional_id(
     incoming: &Incoming,
     id: &str,
     request: &InitProducerIdRequest<'_>,
@@ -63,9 +63,9 @@ async fn begin(
     if !(1..=incoming.broker.tunables().transaction_timeout_max_ms).contains(&timeout_ms) {
         return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
     }
-    let was = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    let was = (was.id >= 0).then_some(was);
-    match incoming.broker.transact(id, Request::Begin { timeout_ms, was, fresh: None }).await? {
+    let previous = Producer { id: request.producer_id, epoch: request.producer_epoch };
+    let previous = (previous.id >= 0).then_some(previous);
+    match incoming.broker.transact(id, Request::Begin { timeout_ms, was: previous, fresh: None }).await? {
         Reply::Producer(producer) => Ok(producer),
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }

@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch v2-4 (KIP-101, KIP-320): where a leader epoch ended, for consumers that check for truncation.
+//! OffsetForLeaderEpoch v2-4 (KIP-101, KIP-320): returns the end offset of a leader epoch, for consumers that check for truncation.
 
 use klamm_cluster::Topic;
 use klamm_model::Epoch;
@@ -13,8 +13,8 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// Neither an epoch nor an offset.
-const UNDEFINED: (i32, i64) = (-1, -1);
+/// The leader epoch and end offset that are reported for an unknown epoch or an error.
+const UNDEFINED_EPOCH_END: (i32, i64) = (-1, -1);
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -23,13 +23,13 @@ pub(crate) async fn handle<'a>(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let found = find(incoming, &topic.topic, asked).await;
-            let (leader_epoch, end_offset) = *found.as_ref().unwrap_or(&UNDEFINED);
+        for requested in &topic.partitions {
+            let found = find_epoch_end(incoming, &topic.topic, requested).await;
+            let (leader_epoch, end_offset) = *found.as_ref().unwrap_or(&UNDEFINED_EPOCH_END);
             let error_code = found.err().unwrap_or_default();
             partitions.push(EpochEndOffset {
                 error_code,
-                partition: asked.partition,
+                partition: requested.partition,
                 leader_epoch,
                 end_offset,
             });
@@ -39,39 +39,39 @@ pub(crate) async fn handle<'a>(
     Ok(OffsetForLeaderEpochResponse { topics, ..Default::default() })
 }
 
-/// In `__consumer_offsets`, where each epoch has its own range of offsets.
-async fn find_derived(
+/// Returns the epoch and its end offset in `__consumer_offsets`, where each epoch has its own range of offsets.
+async fn find_derived_epoch_end(
     incoming: &Incoming,
     topic: &Topic,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
-    let partition = incoming.broker.locate_derived(topic, asked.partition, asked.current_leader_epoch)?;
-    let end = match u32::try_from(asked.leader_epoch).map(Epoch) {
-        Ok(wanted) if wanted < partition.epoch => first_offset(wanted.next()),
-        Ok(wanted) if wanted == partition.epoch => incoming.broker.derived_log(&partition).await?.end(),
-        _ => return Ok(UNDEFINED),
+    let partition = incoming.broker.locate_derived(topic, requested.partition, requested.current_leader_epoch)?;
+    let end = match u32::try_from(requested.leader_epoch).map(Epoch) {
+        Ok(requested_epoch) if requested_epoch < partition.epoch => first_offset(requested_epoch.next()),
+        Ok(requested_epoch) if requested_epoch == partition.epoch => incoming.broker.derived_log(&partition).await?.end(),
+        _ => return Ok(UNDEFINED_EPOCH_END),
     };
-    Ok((asked.leader_epoch, end))
+    Ok((requested.leader_epoch, end))
 }
 
-async fn find(
+async fn find_epoch_end(
     incoming: &Incoming,
     name: &str,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
-    // Brokers ask, too.
-    let may = incoming.may(Operation::ClusterAction, Resource::Cluster)
+    // Brokers also send this request, so ClusterAction on the cluster is sufficient.
+    let is_authorized = incoming.may(Operation::ClusterAction, Resource::Cluster)
         || incoming.authorize(Operation::Describe, Resource::Topic(name));
-    if !may {
+    if !is_authorized {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
     let topic = incoming.broker.topic(name, Uuid::ZERO)?;
     if topic.id == offsets_topic::ID {
-        return find_derived(incoming, &topic, asked).await;
+        return find_derived_epoch_end(incoming, &topic, requested).await;
     }
-    let located = incoming.broker.locate(topic, asked.partition)?;
-    let (view, epoch) = located.leading_view(asked.current_leader_epoch)?;
-    let Ok(wanted) = u32::try_from(asked.leader_epoch) else { return Ok(UNDEFINED) };
-    let found = view.end_of_epoch(Epoch(wanted), epoch);
-    Ok(found.map_or(UNDEFINED, |(epoch, end)| (epoch.leader_epoch(), end)))
+    let located = incoming.broker.locate(topic, requested.partition)?;
+    let (view, epoch) = located.leading_view(requested.current_leader_epoch)?;
+    let Ok(requested_epoch) = u32::try_from(requested.leader_epoch) else { return Ok(UNDEFINED_EPOCH_END) };
+    let found = view.end_of_epoch(Epoch(requested_epoch), epoch);
+    Ok(found.map_or(UNDEFINED_EPOCH_END, |(epoch, end)| (epoch.leader_epoch(), end)))
 }

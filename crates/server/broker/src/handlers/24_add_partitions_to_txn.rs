@@ -1,5 +1,5 @@
-//! AddPartitionsToTxn v0-5 (KIP-98). v4: several transactions at once, or only a look whether partitions take part (KIP-890); brokers
-//! ask so. If one partition can't be added, none is.
+//! AddPartitionsToTxn v0-5 (KIP-98). v4, which only brokers send: several transactions in one request, and a mode that only verifies that
+//! the partitions are part of the transaction (KIP-890). If one partition can't be added, none is.
 
 use std::collections::BTreeSet;
 
@@ -23,11 +23,11 @@ use crate::{
     transactions::{Joining, known_to},
 };
 
-/// The first version for several transactions.
+/// The first version that can carry several transactions.
 const BATCHED_SINCE: i16 = 4;
-/// The first version that knows PRODUCER_FENCED (KIP-588).
+/// The first version that supports PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 2;
-/// The first version that knows TRANSACTION_ABORTABLE (KIP-1050).
+/// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
 const ABORTABLE_SINCE: i16 = 5;
 
 pub(crate) async fn handle<'a>(
@@ -38,7 +38,7 @@ pub(crate) async fn handle<'a>(
         let (id, epoch) = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
         let topics = request.v3_and_below_topics;
         let transactional_id = &request.v3_and_below_transactional_id;
-        let results = add(incoming, transactional_id, Producer { id, epoch }, topics, true).await?;
+        let results = add_partitions(incoming, transactional_id, Producer { id, epoch }, topics, true).await?;
         return Ok(AddPartitionsToTxnResponse {
             results_by_topic_v3_and_below: results,
             ..Default::default()
@@ -49,30 +49,30 @@ pub(crate) async fn handle<'a>(
         return Ok(AddPartitionsToTxnResponse { error_code, ..Default::default() });
     }
     let mut results = Vec::with_capacity(request.transactions.len());
-    for asked in request.transactions {
-        let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
-        let adds = !asked.verify_only;
-        let topic_results = add(incoming, &asked.transactional_id, producer, asked.topics, adds).await?;
-        results.push(AddPartitionsToTxnResult { transactional_id: asked.transactional_id, topic_results });
+    for requested in request.transactions {
+        let producer = Producer { id: requested.producer_id, epoch: requested.producer_epoch };
+        let should_add = !requested.verify_only;
+        let topic_results = add_partitions(incoming, &requested.transactional_id, producer, requested.topics, should_add).await?;
+        results.push(AddPartitionsToTxnResult { transactional_id: requested.transactional_id, topic_results });
     }
     Ok(AddPartitionsToTxnResponse { results_by_transaction: results, ..Default::default() })
 }
 
-async fn add<'a>(
+async fn add_partitions<'a>(
     incoming: &Incoming,
     id: &str,
     producer: Producer,
     topics: Vec<AddPartitionsToTxnTopic<'a>>,
-    adds: bool,
+    should_add: bool,
 ) -> Result<Vec<AddPartitionsToTxnTopicResult<'a>>, Stop> {
-    let may = incoming.authorize(Operation::Write, Resource::TransactionalId(id));
+    let is_authorized = incoming.authorize(Operation::Write, Resource::TransactionalId(id));
     let (mut partitions, mut unknown, mut results) = (BTreeSet::new(), Unknown::default(), Vec::new());
-    for asked in topics {
-        let topic = incoming.find(Operation::Write, &asked.name, Uuid::ZERO);
-        let mut results_by_partition = Vec::with_capacity(asked.partitions.len());
-        for partition_index in asked.partitions {
+    for requested in topics {
+        let topic = incoming.find(Operation::Write, &requested.name, Uuid::ZERO);
+        let mut results_by_partition = Vec::with_capacity(requested.partitions.len());
+        for partition_index in requested.partitions {
             let partition_error_code = match &topic {
-                _ if !may => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+                _ if !is_authorized => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
                 Err(code) => *code,
                 Ok(topic) if topic.id == offsets_topic::ID => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
                 Ok(topic) if !topic.has_partition(partition_index) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -88,7 +88,7 @@ async fn add<'a>(
             results_by_partition
                 .push(AddPartitionsToTxnPartitionResult { partition_index, partition_error_code });
         }
-        results.push(AddPartitionsToTxnTopicResult { name: asked.name, results_by_partition });
+        results.push(AddPartitionsToTxnTopicResult { name: requested.name, results_by_partition });
     }
     let all = || results.iter().flat_map(|topic| &topic.results_by_partition);
     let code = if id.is_empty() {
@@ -99,10 +99,10 @@ async fn add<'a>(
         return Ok(results);
     } else {
         let joined =
-            incoming.broker.join_transaction(id, Joining::partitions(producer, partitions, adds)).await;
-        let (knows_fenced, knows_abortable) =
+            incoming.broker.join_transaction(id, Joining::partitions(producer, partitions, should_add)).await;
+        let (supports_fenced, supports_abortable) =
             (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
-        joined.err().map_or(ErrorCode::NONE, |code| known_to(code, knows_fenced, knows_abortable))
+        joined.err().map_or(ErrorCode::NONE, |code| known_to(code, supports_fenced, supports_abortable))
     };
     for result in results.iter_mut().flat_map(|topic| &mut topic.results_by_partition) {
         if result.partition_error_code.is_ok() {

@@ -1,4 +1,4 @@
-//! AddOffsetsToTxn v0-4 (KIP-98): a group's offsets will be committed in the transaction.
+//! AddOffsetsToTxn v0-4 (KIP-98): adds a group to a transaction, so that the transaction can commit the group's offsets.
 
 use klamm_protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, ErrorCode};
 use klamm_transaction::Producer;
@@ -9,9 +9,9 @@ use crate::{
     transactions::{Joining, known_to},
 };
 
-/// The first version that knows PRODUCER_FENCED (KIP-588).
+/// The first version that supports PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 2;
-/// The first version that knows TRANSACTION_ABORTABLE (KIP-1050).
+/// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
 const ABORTABLE_SINCE: i16 = 4;
 
 pub(crate) async fn handle(
@@ -30,8 +30,8 @@ pub(crate) async fn handle(
         let joined = incoming.broker.join_transaction(id, Joining::group(producer, group, true)).await;
         joined.err().unwrap_or(ErrorCode::NONE)
     };
-    let (knows_fenced, knows_abortable) =
+    let (supports_fenced, supports_abortable) =
         (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
-    let error_code = known_to(error_code, knows_fenced, knows_abortable);
+    let error_code = known_to(error_code, supports_fenced, supports_abortable);
     Ok(AddOffsetsToTxnResponse { error_code, ..Default::default() })
 }

@@ -1,5 +1,5 @@
-//! EndTxn v0-5 (KIP-98). From v5 on the producer goes on with a new epoch, which is in the answer (KIP-890). The answer comes when the
-//! decision is durable. Partitions and groups are told afterwards.
+//! EndTxn v0-5 (KIP-98). From v5 on, the producer continues with a new epoch, which is in the response (KIP-890). The response is sent when
+//! the decision to commit or abort is durable. Partitions and groups are notified afterwards.
 
 use klamm_protocol::{EndTxnRequest, EndTxnResponse, ErrorCode};
 use klamm_transaction::{Producer, Reply, Request};
@@ -10,24 +10,24 @@ use crate::{
     transactions::{known_to, log_refused_end},
 };
 
-/// The first version that knows PRODUCER_FENCED (KIP-588).
+/// The first version that supports PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 2;
-/// The first version that knows TRANSACTION_ABORTABLE (KIP-1050).
+/// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
 const ABORTABLE_SINCE: i16 = 4;
-/// The first version whose clients take a new epoch.
-const RAISES_EPOCH_SINCE: i16 = 5;
+/// The first version whose clients continue with a bumped producer epoch after each transaction.
+const EPOCH_BUMP_SINCE: i16 = 5;
 
 pub(crate) async fn handle(incoming: &Incoming, request: EndTxnRequest<'_>) -> Result<EndTxnResponse, Stop> {
-    let (knows_fenced, knows_abortable) =
+    let (supports_fenced, supports_abortable) =
         (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
-    match end(incoming, &request).await {
+    match end_transaction(incoming, &request).await {
         Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
             Ok(EndTxnResponse { producer_id, producer_epoch, ..Default::default() })
         }
         Err(code) => {
-            log_refused_end(incoming, &request, incoming.version >= RAISES_EPOCH_SINCE, code);
+            log_refused_end(incoming, &request, incoming.version >= EPOCH_BUMP_SINCE, code);
             Ok(EndTxnResponse {
-                error_code: known_to(code, knows_fenced, knows_abortable),
+                error_code: known_to(code, supports_fenced, supports_abortable),
                 producer_id: -1,
                 producer_epoch: -1,
                 ..Default::default()
@@ -36,7 +36,7 @@ pub(crate) async fn handle(incoming: &Incoming, request: EndTxnRequest<'_>) -> R
     }
 }
 
-async fn end(incoming: &Incoming, request: &EndTxnRequest<'_>) -> Result<Producer, ErrorCode> {
+async fn end_transaction(incoming: &Incoming, request: &EndTxnRequest<'_>) -> Result<Producer, ErrorCode> {
     let id = &*request.transactional_id;
     if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
@@ -47,7 +47,7 @@ async fn end(incoming: &Incoming, request: &EndTxnRequest<'_>) -> Result<Produce
     let end = Request::End {
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         commit: request.committed,
-        raises_epoch: incoming.version >= RAISES_EPOCH_SINCE,
+        raises_epoch: incoming.version >= EPOCH_BUMP_SINCE,
         fresh: None,
     };
     match incoming.broker.transact(id, end).await? {

@@ -12,7 +12,7 @@ use klamm_transaction::Producer;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    handlers::offset_commit::store,
+    handlers::offset_commit::commit_offsets,
     request::context::{Incoming, Stop},
     transactions::{Joining, known_to},
 };
@@ -89,7 +89,7 @@ pub(crate) async fn handle<'a>(
                     transaction: Some(Transaction { producer: producer.id, number }),
                     offsets: offsets.into_values().collect(),
                 };
-                store(incoming, commit).await
+                commit_offsets(incoming, commit).await
             }
             Err(code) => vec![known_to(code, false, incoming.version >= ABORTABLE_SINCE); offsets.len()],
         };

@@ -107,7 +107,7 @@ fn check(
             let level =
                 raises.map(|other| FormatLevel(other.max_version_level)).fold(image.format_level(), Ord::max);
             level
-                .require(known.needs, known.name)
+                .require(known.format_level_min, known.name)
                 .map_err(|error| invalid(feature, wanted, &error.to_string()))
         }
     }

@@ -4,7 +4,7 @@ use klamm_protocol::{
     DescribeClusterRequest, DescribeClusterResponse, ErrorCode, Uuid, describe_cluster::DescribeClusterBroker,
 };
 
-use super::metadata::NOT_ASKED;
+use super::metadata::OPERATIONS_OMITTED;
 use crate::{
     auth::authorizer::Resource,
     cluster::nodes::Node,
@@ -53,7 +53,7 @@ pub(crate) async fn handle<'a>(
         brokers: live.chain(fenced).collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => incoming.operations(Resource::Cluster),
-            false => NOT_ASKED,
+            false => OPERATIONS_OMITTED,
         },
         ..Default::default()
     })

@@ -11,7 +11,7 @@ use klamm_protocol::{
     },
 };
 
-use super::metadata::NOT_ASKED;
+use super::metadata::OPERATIONS_OMITTED;
 use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
@@ -90,7 +90,7 @@ fn missing<'a>(incoming: &Incoming, name: String, may: bool) -> DescribeTopicPar
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
         Ok(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     };
-    let operations = if may { incoming.operations(Resource::Topic(&name)) } else { NOT_ASKED };
+    let operations = if may { incoming.operations(Resource::Topic(&name)) } else { OPERATIONS_OMITTED };
     DescribeTopicPartitionsResponseTopic { topic_authorized_operations: operations, ..error(name, code) }
 }
 
@@ -124,7 +124,7 @@ fn error<'a>(name: String, error_code: ErrorCode) -> DescribeTopicPartitionsResp
     DescribeTopicPartitionsResponseTopic {
         error_code,
         name: Some(name.into()),
-        topic_authorized_operations: NOT_ASKED,
+        topic_authorized_operations: OPERATIONS_OMITTED,
         ..Default::default()
     }
 }

@@ -359,7 +359,7 @@ impl Session {
 
 /// ApiVersions of a version that is not served is answered in version 0, so that the client can choose (KIP-511).
 fn unsupported_version(correlation_id: i32) -> Answer {
-    let api_keys = vec![handlers::api_versions::row(ApiKey::ApiVersions)];
+    let api_keys = vec![handlers::api_versions::advertised_versions(ApiKey::ApiVersions)];
     let response =
         ApiVersionsResponse { error_code: ErrorCode::UNSUPPORTED_VERSION, api_keys, ..Default::default() };
     let (frame, _) = encode_response_frame(0, correlation_id, &response).expect("version 0 carries it");
