@@ -80,7 +80,7 @@ impl Framer {
     }
 
     /// Returns the capacity of the partial frame's buffer.
-    pub(crate) fn reserved(&self) -> usize {
+    pub(crate) fn reserved_bytes(&self) -> usize {
         self.body.as_ref().map_or(0, |body| body.bytes.capacity())
     }
 
@@ -161,7 +161,7 @@ impl Framer {
     }
 
     fn finish(&mut self, last: &[u8]) -> Bytes {
-        let mut body = self.body.take().expect("a frame is under way");
+        let mut body = self.body.take().expect("a partial frame exists");
         if body.bytes.is_empty() {
             return Bytes::copy_from_slice(last);
         }
@@ -200,7 +200,7 @@ impl Framer {
             let waiting = std::mem::take(&mut self.buffered);
             let mut piece = &waiting[..];
             let frame = self.parse_frame(&mut piece, budget, true)?;
-            assert!(frame.is_none(), "a head is no frame");
+            assert!(frame.is_none(), "a length prefix alone is not a frame");
             if !piece.is_empty() {
                 self.buffered = waiting;
             }

@@ -30,7 +30,7 @@ pub struct CertificateError(String);
 
 /// The TLS settings of one certificate. Listeners with equal settings share a certificate.
 #[derive(PartialEq, Eq)]
-struct Files {
+struct TlsSettings {
     material: Material,
     client_auth: String,
     protocols: String,
@@ -38,11 +38,11 @@ struct Files {
 }
 
 struct Certificate {
-    files: Files,
+    settings: TlsSettings,
     acceptor: Arc<Acceptor>,
     /// The TLS network between brokers, if it uses this certificate.
     peers: Option<Arc<SecuredNet>>,
-    known: Mutex<RawMaterial>,
+    last_read: Mutex<RawMaterial>,
 }
 
 struct WatchedCertificates {
@@ -71,7 +71,7 @@ pub async fn between_brokers(env: &Env, config: &Config) -> Result<Env, Certific
 }
 
 /// Returns the expiry times of the certificates of a broker and its listeners, in Unix seconds, by file name or configuration key. If a
-/// source has several certificates, the result is the earliest expiry.
+/// source has several certificates, the first one counts.
 pub async fn certificate_expiries(
     env: &Env,
     config: &Config,
@@ -104,15 +104,15 @@ impl Certificates {
     pub(crate) async fn load(env: &Env, config: &Config, listeners: &[Door]) -> Result<Self, CertificateError> {
         let mut watched = WatchedCertificates { env: env.clone(), all: Vec::new(), failed_reloads: Arc::default() };
         if config.peer_ssl {
-            watched.all.push(Certificate::load(env, Files::of(config), true).await?);
+            watched.all.push(Certificate::load(env, TlsSettings::of(config), true).await?);
         }
         let http_acceptor = match config.http_ssl {
-            true => Some(watched.acceptor(Files::of(config)).await?),
+            true => Some(watched.acceptor(TlsSettings::of(config)).await?),
             false => None,
         };
         let mut by_listener = BTreeMap::new();
         for listener in listeners.iter().filter(|listener| listener.protocol.has_tls()) {
-            let files = Files::of(&config.of_listener(&listener.name));
+            let files = TlsSettings::of(&config.of_listener(&listener.name));
             by_listener.insert(listener.name.clone(), watched.acceptor(files).await?);
         }
         let watched = Arc::new(watched);
@@ -161,9 +161,9 @@ impl Drop for Certificates {
 
 impl WatchedCertificates {
     /// Returns the acceptor for `settings`. Loads the certificate unless one with the same settings is already watched.
-    async fn acceptor(&mut self, files: Files) -> Result<Arc<Acceptor>, CertificateError> {
-        if let Some(known) = self.all.iter().find(|known| known.files == files) {
-            return Ok(Arc::clone(&known.acceptor));
+    async fn acceptor(&mut self, files: TlsSettings) -> Result<Arc<Acceptor>, CertificateError> {
+        if let Some(existing) = self.all.iter().find(|existing| existing.settings == files) {
+            return Ok(Arc::clone(&existing.acceptor));
         }
         let new = Certificate::load(&self.env, files, false).await?;
         let acceptor = Arc::clone(&new.acceptor);
@@ -189,36 +189,36 @@ impl WatchedCertificates {
 }
 
 impl Certificate {
-    async fn load(env: &Env, files: Files, is_for_peers: bool) -> Result<Self, CertificateError> {
-        let known = files.material.read(env).await?;
-        let pem = files.open(&known)?;
-        let suites = CipherSuites::select(&files.protocols, &files.cipher_suites).ok_or_else(|| {
+    async fn load(env: &Env, settings: TlsSettings, is_for_peers: bool) -> Result<Self, CertificateError> {
+        let known = settings.material.read(env).await?;
+        let pem = settings.open(&known)?;
+        let suites = CipherSuites::select(&settings.protocols, &settings.cipher_suites).ok_or_else(|| {
             CertificateError(
                 "ssl.cipher.suites has no suite of a version in ssl.enabled.protocols".to_owned(),
             )
         })?;
-        let acceptor = Acceptor::with_suites(pem.own.identity(), pem.client_auth(&files), suites.clone())
-            .map_err(|error| files.invalid_pem(&error))?;
+        let acceptor = Acceptor::with_suites(pem.own.identity(), pem.client_auth(&settings), suites.clone())
+            .map_err(|error| settings.invalid_pem(&error))?;
         let peers =
-            is_for_peers.then(|| pem.peer_net(env, suites)).transpose().map_err(|error| files.invalid_pem(&error))?;
-        Ok(Self { files, acceptor: Arc::new(acceptor), peers: peers.map(Arc::new), known: Mutex::new(known) })
+            is_for_peers.then(|| pem.peer_net(env, suites)).transpose().map_err(|error| settings.invalid_pem(&error))?;
+        Ok(Self { settings, acceptor: Arc::new(acceptor), peers: peers.map(Arc::new), last_read: Mutex::new(known) })
     }
 
     async fn reload(&self, env: &Env) -> Result<(), CertificateError> {
-        let mut known = self.known.lock().await;
-        let new = self.files.material.read(env).await?;
+        let mut known = self.last_read.lock().await;
+        let new = self.settings.material.read(env).await?;
         if new == *known {
             return Ok(());
         }
         // Remember the bytes before validating them, so that an invalid certificate is reported only once.
         *known = new;
-        let invalid = |error| self.files.invalid_pem(&error);
-        let pem = self.files.open(&known)?;
-        self.acceptor.replace(pem.own.identity(), pem.client_auth(&self.files)).map_err(invalid)?;
+        let invalid = |error| self.settings.invalid_pem(&error);
+        let pem = self.settings.open(&known)?;
+        self.acceptor.replace(pem.own.identity(), pem.client_auth(&self.settings)).map_err(invalid)?;
         if let Some(peers) = &self.peers {
             pem.replace_peers(peers).map_err(invalid)?;
         }
-        tracing::info!(file = self.files.material.names()[0], "new connections get the new certificate");
+        tracing::info!(file = self.settings.material.names()[0], "new connections get the new certificate");
         Ok(())
     }
 }
@@ -236,7 +236,7 @@ impl Pem {
         peers.replace(self.own.identity(), Connector::new(Trust::Only(&self.roots), None)?)
     }
 
-    fn client_auth(&self, files: &Files) -> ClientAuth<'_> {
+    fn client_auth(&self, files: &TlsSettings) -> ClientAuth<'_> {
         match files.client_auth.as_str() {
             "required" => ClientAuth::Required(&self.roots),
             "requested" => ClientAuth::Optional(&self.roots),
@@ -245,7 +245,7 @@ impl Pem {
     }
 }
 
-impl Files {
+impl TlsSettings {
     fn of(config: &Config) -> Self {
         Self {
             material: Material::of(config),

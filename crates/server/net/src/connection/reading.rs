@@ -45,7 +45,7 @@ impl<S: Session> Driver<S> {
     /// Charges the frames of in-flight calls and the partial frame's buffer to the memory pool. Returns the time at which the partial frame
     /// stops being charged, or `None` if it is not charged.
     pub(super) fn charge_memory(&mut self) -> Option<Duration> {
-        let reserved = self.framer.reserved();
+        let reserved = self.framer.reserved_bytes();
         self.reserved_since = (reserved > SMALL_FRAME_BYTES).then(|| self.reserved_since.unwrap_or(self.now));
         let until =
             self.reserved_since.map(|since| since + PARTIAL_FRAME_CHARGE_DURATION).filter(|until| self.now < *until);

@@ -181,7 +181,7 @@ impl Client {
             self.0.read_exact(&mut bytes).await.ok()?;
             Some(bytes)
         };
-        timeout(Duration::from_secs(20), answer).await.expect("an answer, or the end, in time")
+        timeout(Duration::from_secs(20), answer).await.expect("a response or a close before the timeout")
     }
 
     /// Reads the next response and returns its text.

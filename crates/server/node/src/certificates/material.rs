@@ -91,7 +91,7 @@ impl Material {
             _ => KeyPair {
                 certificates: stored.certificates.clone(),
                 key: decrypt_key(&stored.key, &self.key_password)
-                    .map_err(|error| self.key.refuse(&error, KEY_STORE_PASSWORD_KEY))?,
+                    .map_err(|error| self.key.store_error(&error, KEY_STORE_PASSWORD_KEY))?,
                 selected_alias: None,
             },
         };
@@ -113,14 +113,14 @@ impl Material {
 
     fn open_key_store(&self, bytes: &[u8]) -> Result<KeyPair, CertificateError> {
         let passwords = Passwords { store: &self.store_password, key: &self.key_password };
-        open_key_store(bytes, passwords, Role::Server).map_err(|error| self.key.refuse(&error, KEY_STORE_PASSWORD_KEY))
+        open_key_store(bytes, passwords, Role::Server).map_err(|error| self.key.store_error(&error, KEY_STORE_PASSWORD_KEY))
     }
 
     fn open_roots(&self, bytes: &[u8]) -> Result<Vec<u8>, CertificateError> {
         match self.roots_are_pem {
             true => Ok(bytes.to_vec()),
             false => open_trust_store(bytes, &self.roots_password)
-                .map_err(|error| self.roots.refuse(&error, "ssl.truststore.password")),
+                .map_err(|error| self.roots.store_error(&error, "ssl.truststore.password")),
         }
     }
 
@@ -160,7 +160,7 @@ impl Origin {
         }
     }
 
-    fn refuse(&self, error: &StoreError, store_password: &str) -> CertificateError {
+    fn store_error(&self, error: &StoreError, store_password: &str) -> CertificateError {
         let password = error.password_to_correct(store_password, "ssl.key.password");
         let hint = password.map(|key| format!("; check {key}")).unwrap_or_default();
         CertificateError(format!("{}: {error}{hint}", self.name()))
