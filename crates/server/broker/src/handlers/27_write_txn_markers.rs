@@ -1,5 +1,5 @@
-//! WriteTxnMarkers v1-2: ends what is open in partitions, without their coordinator. Administrators use it for transactions that hang
-//! (KIP-664, `kafka-transactions abort`). Klamm's coordinators have a call of their own.
+//! WriteTxnMarkers v1-2: ends a producer's open transaction in partitions, without its coordinator. Administrators use it for hanging
+//! transactions (KIP-664, `kafka-transactions abort`). Klamm's own coordinators use a peer call instead.
 
 use klamm_partition::{Command, EndError, TransactionEnd, Reply};
 use klamm_protocol::{
@@ -23,7 +23,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: WriteTxnMarkersRequest<'a>,
 ) -> Result<WriteTxnMarkersResponse<'a>, Stop> {
-    let may = incoming.may(Operation::ClusterAction, Resource::Cluster)
+    let is_authorized = incoming.may(Operation::ClusterAction, Resource::Cluster)
         || incoming.authorize(Operation::Alter, Resource::Cluster);
     let (mut markers, mut unknown) = (Vec::with_capacity(request.markers.len()), Unknown::default());
     for marker in request.markers {
@@ -38,8 +38,8 @@ pub(crate) async fn handle<'a>(
         for topic in marker.topics {
             let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
             for partition_index in topic.partition_indexes {
-                let error_code = match may {
-                    true => end(incoming, &topic.name, partition_index, ending).await,
+                let error_code = match is_authorized {
+                    true => write_marker(incoming, &topic.name, partition_index, ending).await,
                     false => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
                 };
                 if error_code == ErrorCode::NONE {
@@ -57,7 +57,7 @@ pub(crate) async fn handle<'a>(
     Ok(WriteTxnMarkersResponse { markers })
 }
 
-async fn end(incoming: &Incoming, topic: &str, index: i32, ending: TransactionEnd) -> ErrorCode {
+async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: TransactionEnd) -> ErrorCode {
     if ending.producer_id < 0 {
         return ErrorCode::INVALID_REQUEST;
     }

@@ -1,6 +1,6 @@
-//! TxnOffsetCommit v0-6 (KIP-98, KIP-447): a group's offsets take effect with the end of a transaction. v3: with the member, so that one
-//! that has left commits nothing. v5: the group takes part from now on (KIP-890); before, AddOffsetsToTxn had added it.
-//! v6: topics by id, and the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
+//! TxnOffsetCommit v0-6 (KIP-98, KIP-447): a group's offsets take effect when the transaction commits. v3: the request identifies the
+//! member, so that a member that has left can't commit. v5: the request adds the group to the transaction (KIP-890); earlier versions rely
+//! on AddOffsetsToTxn. v6: topics by id, and the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 
 use indexmap::IndexMap;
 use klamm_group::{Commit, NewOffset, Transaction};
@@ -17,11 +17,11 @@ use crate::{
     transactions::{Joining, known_to},
 };
 
-/// The first version that knows TRANSACTION_ABORTABLE (KIP-1050).
+/// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
 const ABORTABLE_SINCE: i16 = 4;
-/// The first version that adds its group.
-const ADDS_SINCE: i16 = 5;
-/// The first version that names topics by id, and knows of missing groups and of member epochs.
+/// The first version that implicitly adds its group to the transaction.
+const ADDS_GROUP_SINCE: i16 = 5;
+/// The first version that identifies topics by id, and supports GROUP_ID_NOT_FOUND and member epochs.
 const TOPIC_IDS_SINCE: i16 = 6;
 
 pub(crate) async fn handle<'a>(
@@ -29,7 +29,7 @@ pub(crate) async fn handle<'a>(
     request: TxnOffsetCommitRequest<'a>,
 ) -> Result<TxnOffsetCommitResponse<'a>, Stop> {
     let id = &*request.transactional_id;
-    let refused = if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
+    let authorization_error = if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     } else if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)
@@ -37,21 +37,21 @@ pub(crate) async fn handle<'a>(
         None
     };
     let by_id = incoming.version >= TOPIC_IDS_SINCE;
-    let (mut topics, mut offsets, mut places) = (Vec::new(), IndexMap::new(), Vec::new());
-    for asked in request.topics {
-        // Kafka leaves out a topic without partitions.
-        if asked.partitions.is_empty() {
+    let (mut topics, mut offsets, mut response_positions) = (Vec::new(), IndexMap::new(), Vec::new());
+    for requested in request.topics {
+        // As in Kafka, a topic without partitions is omitted from the response.
+        if requested.partitions.is_empty() {
             continue;
         }
-        let topic = if by_id && asked.topic_id == Uuid::ZERO {
+        let topic = if by_id && requested.topic_id == Uuid::ZERO {
             Err(ErrorCode::UNKNOWN_TOPIC_ID)
         } else {
-            incoming.find(Operation::Read, &asked.name, asked.topic_id)
+            incoming.find(Operation::Read, &requested.name, requested.topic_id)
         };
-        let mut partitions = Vec::with_capacity(asked.partitions.len());
-        for partition in asked.partitions {
+        let mut partitions = Vec::with_capacity(requested.partitions.len());
+        for partition in requested.partitions {
             let partition_index = partition.partition_index;
-            let error_code = match (&refused, &topic) {
+            let error_code = match (&authorization_error, &topic) {
                 (Some(code), _) | (None, Err(code)) => *code,
                 (None, Ok(topic)) if !topic.has_partition(partition_index) => {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
@@ -65,18 +65,18 @@ pub(crate) async fn handle<'a>(
                         leader_epoch: partition.committed_leader_epoch,
                         metadata: partition.committed_metadata.as_deref().unwrap_or_default().into(),
                     };
-                    let (place, _) = offsets.insert_full((topic.id, partition_index), offset);
-                    places.push((topics.len(), partitions.len(), place));
+                    let (offset_index, _) = offsets.insert_full((topic.id, partition_index), offset);
+                    response_positions.push((topics.len(), partitions.len(), offset_index));
                     ErrorCode::NONE
                 }
             };
             partitions.push(TxnOffsetCommitResponsePartition { partition_index, error_code });
         }
-        topics.push(TxnOffsetCommitResponseTopic { name: asked.name, topic_id: asked.topic_id, partitions });
+        topics.push(TxnOffsetCommitResponseTopic { name: requested.name, topic_id: requested.topic_id, partitions });
     }
     if !offsets.is_empty() {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-        let joining = Joining::group(producer, &request.group_id, incoming.version >= ADDS_SINCE);
+        let joining = Joining::group(producer, &request.group_id, incoming.version >= ADDS_GROUP_SINCE);
         let results = match incoming.broker.join_transaction(id, joining).await {
             Ok(number) => {
                 let commit = Commit {
@@ -93,8 +93,8 @@ pub(crate) async fn handle<'a>(
             }
             Err(code) => vec![known_to(code, false, incoming.version >= ABORTABLE_SINCE); offsets.len()],
         };
-        for (topic, partition, place) in places {
-            topics[topic].partitions[partition].error_code = results[place];
+        for (topic, partition, offset_index) in response_positions {
+            topics[topic].partitions[partition].error_code = results[offset_index];
         }
     }
     Ok(TxnOffsetCommitResponse { topics, ..Default::default() })

@@ -17,9 +17,9 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeAclsRequest<'a>,
 ) -> Result<DescribeAclsResponse<'a>, Stop> {
-    Ok(describe(incoming, &request).unwrap_or_else(|(error_code, why)| DescribeAclsResponse {
+    Ok(describe(incoming, &request).unwrap_or_else(|(error_code, message)| DescribeAclsResponse {
         error_code,
-        error_message: Some(why.into()),
+        error_message: Some(message.into()),
         ..Default::default()
     }))
 }
@@ -34,7 +34,7 @@ fn describe<'a>(
     if !incoming.broker.authorizer.has_acls() {
         return Err(security_disabled());
     }
-    let told = AclFields {
+    let fields = AclFields {
         resource: request.resource_type_filter,
         name: request.resource_name_filter.as_deref(),
         pattern: request.pattern_type_filter,
@@ -43,7 +43,7 @@ fn describe<'a>(
         operation: request.operation,
         permission: request.permission_type,
     };
-    let filter = told.filter()?;
+    let filter = fields.filter()?;
     let image = incoming.broker.local_shards.image.load();
     let mut resources: Vec<DescribeAclsResource<'a>> = Vec::new();
     for acl in image.acls().iter().filter(|acl| filter.matches(acl)) {

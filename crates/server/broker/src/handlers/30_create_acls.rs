@@ -1,4 +1,4 @@
-//! CreateAcls v1-3 (KIP-140, KIP-290). A rule that is there already is no error.
+//! CreateAcls v1-3 (KIP-140, KIP-290). Creating an ACL that already exists is not an error.
 
 use klamm_cluster::SecurityChange;
 use klamm_protocol::{CreateAclsRequest, CreateAclsResponse, ErrorCode, create_acls::AclCreationResult};
@@ -17,34 +17,34 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: CreateAclsRequest<'a>,
 ) -> Result<CreateAclsResponse<'a>, Stop> {
-    let refused = match incoming.authorize(Operation::Alter, Resource::Cluster) {
+    let request_error = match incoming.authorize(Operation::Alter, Resource::Cluster) {
         false => Some(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
         true => (!incoming.broker.authorizer.has_acls()).then(security_disabled),
     };
     let rules: Vec<_> = request
         .creations
         .iter()
-        .map(|new| {
-            let told = AclFields {
-                resource: new.resource_type,
-                name: Some(&new.resource_name),
-                pattern: new.resource_pattern_type,
-                principal: Some(&new.principal),
-                host: Some(&new.host),
-                operation: new.operation,
-                permission: new.permission_type,
+        .map(|creation| {
+            let fields = AclFields {
+                resource: creation.resource_type,
+                name: Some(&creation.resource_name),
+                pattern: creation.resource_pattern_type,
+                principal: Some(&creation.principal),
+                host: Some(&creation.host),
+                operation: creation.operation,
+                permission: creation.permission_type,
             };
-            refused.clone().map_or_else(|| told.acl(), Err)
+            request_error.clone().map_or_else(|| fields.acl(), Err)
         })
         .collect();
-    let good: Vec<_> = rules.iter().flatten().cloned().collect();
-    let changes = good.iter().cloned().map(SecurityChange::AddAcl).collect();
+    let valid: Vec<_> = rules.iter().flatten().cloned().collect();
+    let changes = valid.iter().cloned().map(SecurityChange::AddAcl).collect();
     let failed = incoming.broker.secure(changes).await.err();
     if failed.is_none() {
-        good.iter().for_each(|acl| audit::acl_changed(incoming, "added", acl));
+        valid.iter().for_each(|acl| audit::acl_changed(incoming, "added", acl));
     }
     let result = |rule: Result<Acl, Refusal>| match (rule, &failed) {
-        (Err((error_code, why)), _) => AclCreationResult { error_code, error_message: Some(why.into()) },
+        (Err((error_code, message)), _) => AclCreationResult { error_code, error_message: Some(message.into()) },
         (Ok(_), Some(code)) => {
             AclCreationResult { error_code: *code, error_message: Some(code.text().into()) }
         }

@@ -23,20 +23,20 @@ pub(crate) async fn handle<'a>(
     let mut filter_results = Vec::with_capacity(request.filters.len());
     for filter in &request.filters {
         filter_results.push(match delete(incoming, filter).await {
-            Ok(gone) => DeleteAclsFilterResult {
-                matching_acls: gone.iter().map(told).collect(),
+            Ok(deleted) => DeleteAclsFilterResult {
+                matching_acls: deleted.iter().map(matching_acl).collect(),
                 error_message: None,
                 ..Default::default()
             },
-            Err((error_code, why)) => {
-                DeleteAclsFilterResult { error_code, error_message: Some(why.into()), ..Default::default() }
+            Err((error_code, message)) => {
+                DeleteAclsFilterResult { error_code, error_message: Some(message.into()), ..Default::default() }
             }
         });
     }
     Ok(DeleteAclsResponse { filter_results, ..Default::default() })
 }
 
-/// Deletes the rules that a filter chooses, and gives them.
+/// Deletes the ACLs that match a filter, and returns them.
 async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Vec<Acl>, Refusal> {
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
@@ -44,7 +44,7 @@ async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Ve
     if !incoming.broker.authorizer.has_acls() {
         return Err(security_disabled());
     }
-    let told = AclFields {
+    let fields = AclFields {
         resource: filter.resource_type_filter,
         name: filter.resource_name_filter.as_deref(),
         pattern: filter.pattern_type_filter,
@@ -53,16 +53,16 @@ async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Ve
         operation: filter.operation,
         permission: filter.permission_type,
     };
-    let filter = told.filter()?;
+    let filter = fields.filter()?;
     let image = incoming.broker.local_shards.image.load();
-    let gone: Vec<Acl> = image.acls().iter().filter(|acl| filter.matches(acl)).cloned().collect();
-    let changes = gone.iter().cloned().map(SecurityChange::RemoveAcl).collect();
+    let deleted: Vec<Acl> = image.acls().iter().filter(|acl| filter.matches(acl)).cloned().collect();
+    let changes = deleted.iter().cloned().map(SecurityChange::RemoveAcl).collect();
     incoming.broker.secure(changes).await.map_err(with_default_message)?;
-    gone.iter().for_each(|acl| audit::acl_changed(incoming, "removed", acl));
-    Ok(gone)
+    deleted.iter().for_each(|acl| audit::acl_changed(incoming, "removed", acl));
+    Ok(deleted)
 }
 
-fn told<'a>(acl: &Acl) -> DeleteAclsMatchingAcl<'a> {
+fn matching_acl<'a>(acl: &Acl) -> DeleteAclsMatchingAcl<'a> {
     DeleteAclsMatchingAcl {
         resource_type: acl.resource.code(),
         resource_name: acl.name.clone().into(),

@@ -1,5 +1,4 @@
-//! DescribeConfigs v1-4, for topics, groups, subscriptions to client metrics, this broker and its log, and what clients set for all
-//! brokers.
+//! DescribeConfigs v1-4, for topics, groups, client metrics subscriptions, this broker, its loggers, and the cluster-wide broker defaults.
 
 use klamm_cluster::ConfigOwner;
 use klamm_protocol::{
@@ -26,7 +25,7 @@ use crate::{
     },
 };
 
-/// The first version that tells types and documentation.
+/// The first version whose response includes types and documentation.
 const TYPES_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
@@ -34,7 +33,7 @@ pub(crate) async fn handle<'a>(
     request: DescribeConfigsRequest<'a>,
 ) -> Result<DescribeConfigsResponse<'a>, Stop> {
     let documented = request.include_documentation && incoming.version >= TYPES_SINCE;
-    let tell = |row: Row| DescribeConfigsResourceResult {
+    let to_result = |row: Row| DescribeConfigsResourceResult {
         name: row.name.into(),
         value: row.value.map(Str::from),
         read_only: row.read_only,
@@ -50,11 +49,11 @@ pub(crate) async fn handle<'a>(
     };
     let mut repeats = Repeats::of(incoming);
     let mut describe = |resource: DescribeConfigsResource<'a>| {
-        let rows = rows(incoming, &resource);
+        let rows = resource_configs(incoming, &resource);
         if let Ok(rows) = &rows
             && !rows.is_empty()
         {
-            // There is one broker, however its id is written.
+            // Only this broker can be described, so all spellings of its id count as repeats of one resource.
             let name = match resource.resource_type {
                 BROKER => Str::default(),
                 _ => resource.resource_name.clone(),
@@ -62,18 +61,18 @@ pub(crate) async fn handle<'a>(
             let name = (resource.resource_type, name);
             repeats.tell(name, rows.iter().map(Row::bytes).sum())?;
         }
-        let (error_code, why) = match &rows {
+        let (error_code, message) = match &rows {
             Ok(_) => (ErrorCode::NONE, String::new()),
             Err(refusal) => refusal.clone(),
         };
-        let asked = resource.configuration_keys.filter(|keys| !keys.is_empty());
-        let wanted = |row: &Row| asked.as_ref().is_none_or(|keys| keys.iter().any(|key| key == row.name));
+        let requested_keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
+        let is_requested = |row: &Row| requested_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == row.name));
         Ok(DescribeConfigsResult {
             error_code,
-            error_message: Some(why.into()),
+            error_message: Some(message.into()),
             resource_type: resource.resource_type,
             resource_name: resource.resource_name,
-            configs: rows.unwrap_or_default().into_iter().filter(wanted).map(tell).collect(),
+            configs: rows.unwrap_or_default().into_iter().filter(is_requested).map(to_result).collect(),
         })
     };
     let results = request.resources.into_iter().map(&mut describe).collect::<Result<_, Stop>>()?;
@@ -84,18 +83,18 @@ fn synonym<'a>((name, value, source): (&'static str, Option<String>, i8)) -> Des
     DescribeConfigsSynonym { name: name.into(), value: value.map(Into::into), source }
 }
 
-fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<Vec<Row>, Refusal> {
+fn resource_configs(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<Vec<Row>, Refusal> {
     let broker = &incoming.broker;
-    let coded = |code: ErrorCode| (code, code.text().to_owned());
+    let with_message = |code: ErrorCode| (code, code.text().to_owned());
     let name = &*resource.resource_name;
     match resource.resource_type {
         TOPIC if !incoming.authorize(Operation::DescribeConfigs, Resource::Topic(name)) => {
-            Err(coded(ErrorCode::TOPIC_AUTHORIZATION_FAILED))
+            Err(with_message(ErrorCode::TOPIC_AUTHORIZATION_FAILED))
         }
         TOPIC => {
             klamm_model::TopicName::parse(name)
                 .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::of_name(name, &error)))?;
-            // Kafka says no more of a topic that is not there.
+            // As in Kafka, the error for a missing topic has no message.
             let topic = broker.topic(name, Uuid::ZERO).map_err(|code| (code, String::new()))?;
             let mut rows: Vec<_> =
                 topic_configs::rows(&topic.configs, topic.class, &broker.tunables()).collect();
@@ -103,7 +102,7 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
             Ok(rows)
         }
         BROKER | BROKER_LOGGER if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) => {
-            Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+            Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
         BROKER if name.is_empty() => Ok(broker.rows_of_all()),
         BROKER => {
@@ -111,13 +110,13 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
         }
         BROKER_LOGGER => broker.check_id("Broker", name, "").map(|()| broker.loggers.rows()),
         GROUP if !incoming.authorize(Operation::DescribeConfigs, Resource::Group(name)) => {
-            Err(coded(ErrorCode::GROUP_AUTHORIZATION_FAILED))
+            Err(with_message(ErrorCode::GROUP_AUTHORIZATION_FAILED))
         }
         GROUP if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Group name must not be empty".to_owned()))
         }
         CLIENT_METRICS if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) => {
-            Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+            Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Client metrics subscription name must not be empty".to_owned()))

@@ -1,6 +1,6 @@
-//! AlterReplicaLogDirs v1-2 (KIP-113). It moves nothing: a log directory has whole shards (ADR 0034), and a topic's
-//! configuration chooses its store. It succeeds for the directory that a partition is in or is moving to, and answers
-//! POLICY_VIOLATION for any other that DescribeLogDirs may name. If a request names a partition twice, the last counts.
+//! AlterReplicaLogDirs v1-2 (KIP-113). It moves nothing, because a log directory holds whole shards (ADR 0034), and a topic's configuration
+//! chooses its store. It succeeds for the directory that a partition is in or is moving to, and returns POLICY_VIOLATION for any other
+//! directory that DescribeLogDirs may list. If a request lists a partition twice, the last entry wins.
 
 use indexmap::IndexMap;
 use klamm_model::StorageClass;
@@ -21,17 +21,17 @@ pub(crate) async fn handle<'a>(
     request: AlterReplicaLogDirsRequest<'a>,
 ) -> Result<AlterReplicaLogDirsResponse<'a>, Stop> {
     let broker = &incoming.broker;
-    let may = incoming.authorize(Operation::Alter, Resource::Cluster);
+    let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
     let mut topics = IndexMap::<Str<'a>, IndexMap<i32, ErrorCode>>::new();
     for dir in request.dirs {
-        let known = broker.config.log_dirs.iter().find(|(_, name)| name.as_str() == &*dir.path);
+        let log_dir = broker.config.log_dirs.iter().find(|(_, name)| name.as_str() == &*dir.path);
         for topic in dir.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
             let codes = topics.entry(topic.name.clone()).or_default();
             for index in topic.partitions {
-                let result = match known {
-                    _ if !may => Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+                let result = match log_dir {
+                    _ if !is_authorized => Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
                     None => Err(ErrorCode::LOG_DIR_NOT_FOUND),
-                    Some((class, name)) => check(broker, &topic.name, index, *class, name),
+                    Some((class, name)) => check_log_dir(broker, &topic.name, index, *class, name),
                 };
                 codes.insert(index, result.err().unwrap_or_default());
             }
@@ -47,7 +47,7 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Succeeds if the partition ends up in the log directory `dir` without any change.
-fn check(broker: &Broker, topic: &str, index: i32, class: StorageClass, dir: &str) -> Result<(), ErrorCode> {
+fn check_log_dir(broker: &Broker, topic: &str, index: i32, class: StorageClass, dir: &str) -> Result<(), ErrorCode> {
     // As in DescribeLogDirs, only the leader has a partition in its directories.
     let located = broker.locate(broker.topic(topic, Uuid::ZERO)?, index).map_err(|code| match code {
         ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::REPLICA_NOT_AVAILABLE,

@@ -1,4 +1,4 @@
-//! SaslAuthenticate v0-2 (KIP-152, KIP-368): a token of the exchange in which a client logs in.
+//! SaslAuthenticate v0-2 (KIP-152, KIP-368): carries one token of the SASL exchange that authenticates a client.
 
 use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse};
 
@@ -11,7 +11,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: SaslAuthenticateRequest<'a>,
 ) -> Result<SaslAuthenticateResponse<'a>, Stop> {
-    let (error_code, why) = match incoming.login.step(
+    let (error_code, message) = match incoming.login.step(
         &incoming.broker,
         &incoming.endpoint.listener,
         incoming.peer,
@@ -24,11 +24,11 @@ pub(crate) async fn handle<'a>(
                 ..Default::default()
             });
         }
-        Err(SaslError::State(why)) => (ErrorCode::ILLEGAL_SASL_STATE, why.to_owned()),
-        Err(SaslError::Failed(why)) => {
+        Err(SaslError::State(message)) => (ErrorCode::ILLEGAL_SASL_STATE, message.to_owned()),
+        Err(SaslError::Failed(message)) => {
             tokio::time::sleep(FAILURE_DELAY).await;
-            (ErrorCode::SASL_AUTHENTICATION_FAILED, why)
+            (ErrorCode::SASL_AUTHENTICATION_FAILED, message)
         }
     };
-    Ok(SaslAuthenticateResponse { error_code, error_message: Some(why.into()), ..Default::default() })
+    Ok(SaslAuthenticateResponse { error_code, error_message: Some(message.into()), ..Default::default() })
 }

@@ -1,4 +1,4 @@
-//! CreatePartitions v0-3 (KIP-195). An assignment chooses the leaders (`cluster/assignments.rs`).
+//! CreatePartitions v0-3 (KIP-195). A manual assignment chooses the leaders (`cluster/assignments.rs`).
 
 use klamm_cluster::{AddPartitionsError, Command, Reply};
 use klamm_model::TopicName;
@@ -31,45 +31,45 @@ pub(crate) async fn handle<'a>(
             Occurrence::Again => continue,
             Occurrence::First => Err(errors::named_twice()),
             Occurrence::Only if request.timeout_ms < 0 => Err((errors::NO_TIME, String::new())),
-            Occurrence::Only => grow(incoming, &topic, request.validate_only).await,
+            Occurrence::Only => add_partitions(incoming, &topic, request.validate_only).await,
         };
-        let (error_code, why) = match result {
+        let (error_code, message) = match result {
             Ok(()) => (ErrorCode::NONE, None),
-            // Kafka says no more of a topic that is not there.
+            // As in Kafka, the error for a missing topic has no message.
             Err((code @ ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, _)) => (code, None),
-            Err((code, why)) => (code, Some(why).filter(|why| !why.is_empty())),
+            Err((code, message)) => (code, Some(message).filter(|message| !message.is_empty())),
         };
         results.push(CreatePartitionsTopicResult {
             name: topic.name,
             error_code,
-            error_message: why.map(Into::into),
+            error_message: message.map(Into::into),
         });
     }
     Ok(CreatePartitionsResponse { results, ..Default::default() })
 }
 
-async fn grow(
+async fn add_partitions(
     incoming: &Incoming,
-    asked: &CreatePartitionsTopic<'_>,
+    requested: &CreatePartitionsTopic<'_>,
     validate_only: bool,
 ) -> Result<(), TopicError> {
     let broker = &incoming.broker;
-    if !incoming.authorize(Operation::Alter, Resource::Topic(&asked.name)) {
+    if !incoming.authorize(Operation::Alter, Resource::Topic(&requested.name)) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, "not authorized to alter the topic".to_owned()));
     }
     let unknown = |code: ErrorCode| (code, code.text().to_owned());
-    let topic = broker.topic(&asked.name, Uuid::ZERO).map_err(unknown)?;
+    let topic = broker.topic(&requested.name, Uuid::ZERO).map_err(unknown)?;
     offsets_topic::require_stored(topic.id, "given more partitions")?;
     broker.require_writable(&topic)?;
-    if asked.count > PARTITIONS_MAX {
-        let why = format!("at most {PARTITIONS_MAX} partitions to a topic");
-        return Err((ErrorCode::INVALID_PARTITIONS, why));
+    if requested.count > PARTITIONS_MAX {
+        let message = format!("at most {PARTITIONS_MAX} partitions to a topic");
+        return Err((ErrorCode::INVALID_PARTITIONS, message));
     }
-    let assigned = asked.assignments.as_ref().map(Vec::len);
-    let refused = |error| not_grown(&topic.name, asked.count, error);
-    // Checked here too, because Kafka reports a wrong number of partitions before a wrong assignment.
-    broker.local_shards.image.load().check_add_partitions(topic.id, asked.count, assigned).map_err(refused)?;
-    for assignment in asked.assignments.iter().flatten() {
+    let assigned = requested.assignments.as_ref().map(Vec::len);
+    let refused = |error| to_topic_error(&topic.name, requested.count, error);
+    // The state machine checks this too, but Kafka reports an invalid partition count before an invalid assignment.
+    broker.local_shards.image.load().check_add_partitions(topic.id, requested.count, assigned).map_err(refused)?;
+    for assignment in requested.assignments.iter().flatten() {
         broker.check_assignment(&assignment.broker_ids)?;
         broker.check_list_length(&topic, &assignment.broker_ids, &[])?;
     }
@@ -78,7 +78,7 @@ async fn grow(
     }
     incoming.admit_mutation()?;
     let failed = |_| errors::unfinished("the partitions may have been created");
-    let assignment = match &asked.assignments {
+    let assignment = match &requested.assignments {
         Some(lists) => {
             let lists: Vec<_> = lists.iter().map(|list| list.broker_ids.clone()).collect();
             Some(broker.assign(topic.pool(), lists).await.map_err(failed)?)
@@ -86,14 +86,14 @@ async fn grow(
         None => None,
     };
     let shards = assignment.as_ref().map(|assignment| assignment.shards.clone());
-    let change = Command::AddPartitions { topic: topic.id, total: asked.count, assigned: shards };
+    let change = Command::AddPartitions { topic: topic.id, total: requested.count, assigned: shards };
     match broker.change(topic.id, change).await.map_err(failed)? {
         Reply::PartitionsAdded(result) => {
             result.map_err(refused)?;
-            incoming.charge(Quota::Mutations, f64::from(asked.count) - topic.partitions.len() as f64);
-            audit::partitions_added(incoming, &topic, asked.count);
+            incoming.charge(Quota::Mutations, f64::from(requested.count) - topic.partitions.len() as f64);
+            audit::partitions_added(incoming, &topic, requested.count);
             if let Some(assignment) = assignment {
-                let first = asked.count - assignment.shards.len() as i32;
+                let first = requested.count - assignment.shards.len() as i32;
                 broker.pin_leaders(topic.id, first, assignment).await;
             }
             Ok(())
@@ -102,26 +102,26 @@ async fn grow(
     }
 }
 
-fn not_grown(topic: &TopicName, asked: i32, error: AddPartitionsError) -> TopicError {
+fn to_topic_error(topic: &TopicName, requested: i32, error: AddPartitionsError) -> TopicError {
     match error {
         AddPartitionsError::UnknownTopic => {
             let code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
             (code, code.text().to_owned())
         }
-        AddPartitionsError::AlreadyHas(has) if has == asked => {
-            (ErrorCode::INVALID_PARTITIONS, format!("Topic already has {has} partition(s)."))
+        AddPartitionsError::AlreadyHas(current) if current == requested => {
+            (ErrorCode::INVALID_PARTITIONS, format!("Topic already has {current} partition(s)."))
         }
-        AddPartitionsError::AlreadyHas(has) => {
-            let why = format!(
-                "The topic {topic} currently has {has} partition(s); {asked} would not be an increase."
+        AddPartitionsError::AlreadyHas(current) => {
+            let message = format!(
+                "The topic {topic} currently has {current} partition(s); {requested} would not be an increase."
             );
-            (ErrorCode::INVALID_PARTITIONS, why)
+            (ErrorCode::INVALID_PARTITIONS, message)
         }
         AddPartitionsError::AssignmentMismatch { added, assigned } => {
-            let why = format!(
+            let message = format!(
                 "Attempted to add {added} additional partition(s), but only {assigned} assignment(s) were specified."
             );
-            (ErrorCode::INVALID_REPLICA_ASSIGNMENT, why)
+            (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
         }
     }
 }

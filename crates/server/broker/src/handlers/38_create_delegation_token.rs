@@ -14,15 +14,15 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// A requester has so many tokens at most, and each may be renewed by so many. Every broker keeps them in memory.
+/// The maximum number of tokens for one requester. Tokens and their renewers are limited because every broker holds them in memory.
 const TOKENS_MAX: usize = 1000;
 const RENEWERS_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 1000;
 
-fn is_too_much(incoming: &Incoming, request: &CreateDelegationTokenRequest<'_>) -> bool {
+fn exceeds_limits(incoming: &Incoming, request: &CreateDelegationTokenRequest<'_>) -> bool {
     let image = incoming.broker.local_shards.image.load();
-    let own = image.tokens().filter(|token| token.requester == incoming.principal.as_str()).count();
-    own >= TOKENS_MAX
+    let token_count = image.tokens().filter(|token| token.requester == incoming.principal.as_str()).count();
+    token_count >= TOKENS_MAX
         || request.renewers.len() > RENEWERS_MAX
         || request.renewers.iter().any(|renewer| renewer.principal_name.len() > NAME_BYTES_MAX)
 }
@@ -37,17 +37,17 @@ pub(crate) async fn handle<'a>(
         (Some(kind), Some(name)) => format!("{kind}:{name}"),
         _ => requester.clone(),
     };
-    let may = || owner == requester || incoming.authorize(Operation::CreateTokens, Resource::User(&owner));
-    let are_users = || request.renewers.iter().all(|renewer| renewer.principal_type == "User");
+    let is_authorized = || owner == requester || incoming.authorize(Operation::CreateTokens, Resource::User(&owner));
+    let renewers_are_users = || request.renewers.iter().all(|renewer| renewer.principal_type == "User");
     let refused = match () {
         () if !incoming.principal.may_have_tokens() => Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED),
-        // A delegation token has no groups, so it would escape their denials.
+        // A delegation token carries no groups, so it would bypass the Deny ACLs of the principal's groups.
         () if !incoming.principal.groups().is_empty() => {
             Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
         }
-        () if !may() => Some(ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED),
-        () if !are_users() || !owner.starts_with("User:") => Some(ErrorCode::INVALID_PRINCIPAL_TYPE),
-        () if is_too_much(incoming, &request) => Some(ErrorCode::INVALID_REQUEST),
+        () if !is_authorized() => Some(ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED),
+        () if !renewers_are_users() || !owner.starts_with("User:") => Some(ErrorCode::INVALID_PRINCIPAL_TYPE),
+        () if exceeds_limits(incoming, &request) => Some(ErrorCode::INVALID_REQUEST),
         () => None,
     };
     let issued_ms = broker.env.clock.wall_ms();

@@ -1,4 +1,4 @@
-//! ExpireDelegationToken v1-2 (KIP-48): ends a token at once, or after a time.
+//! ExpireDelegationToken v1-2 (KIP-48): expires a token immediately, or after the given period.
 
 use klamm_cluster::SecurityChange;
 use klamm_protocol::{ErrorCode, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};

@@ -1,4 +1,4 @@
-//! DescribeDelegationToken v1-3 (KIP-48): tokens of the client, and those that it may see.
+//! DescribeDelegationToken v1-3 (KIP-48): lists the tokens that the client owns or may renew, and those that it is authorized to describe.
 
 use klamm_protocol::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, ErrorCode,
@@ -29,14 +29,14 @@ pub(crate) async fn handle<'a>(
             .collect::<Vec<_>>()
     });
     let (image, secret) = (incoming.broker.local_shards.image.load(), incoming.broker.token_secret());
-    let may_see = |token: &DelegationToken| {
+    let may_describe = |token: &DelegationToken| {
         token.is_owner_or_renewer(incoming.principal.as_str())
             || incoming.may(Operation::Describe, Resource::Token(&token.id))
             || incoming.may(Operation::DescribeTokens, Resource::User(&token.owner))
     };
-    let is_wanted =
+    let is_requested =
         |token: &DelegationToken| owners.as_ref().is_none_or(|owners| owners.contains(&token.owner));
-    let tokens = image.tokens().filter(|token| is_wanted(token) && may_see(token));
+    let tokens = image.tokens().filter(|token| is_requested(token) && may_describe(token));
     let tokens = tokens.map(|token| {
         let (principal_type, principal_name) = split_principal(&token.owner);
         let (token_requester_principal_type, token_requester_principal_name) =

@@ -21,7 +21,7 @@ pub(crate) async fn handle<'a>(
     let mut results = Vec::with_capacity(request.groups_names.len());
     let mut seen = HashSet::new();
     for group_id in request.groups_names {
-        // Told once, as Kafka does.
+        // As in Kafka, a group that is listed twice gets one result.
         if !seen.insert(group_id.to_string()) {
             continue;
         }

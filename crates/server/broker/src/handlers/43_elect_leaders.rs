@@ -1,5 +1,5 @@
-//! ElectLeaders v0-2 (KIP-183, KIP-460). Every broker can lead every partition, and the one that does counts as the preferred
-//! one. So an election is never needed; a partition without a leader gets one by itself.
+//! ElectLeaders v0-2 (KIP-183, KIP-460). Every broker can lead every partition, and the current leader counts as the preferred leader. So
+//! an election is never needed; a partition without a leader gets one automatically.
 
 use klamm_model::PartitionId;
 use klamm_protocol::{
@@ -12,37 +12,37 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The first version whose answer has an error of its own.
-const ERROR_SINCE: i16 = 1;
-/// Asks for any leader, also for one that lacks records.
-const UNCLEAN: i8 = 1;
+/// The first version whose response has a top-level error code.
+const TOP_LEVEL_ERROR_SINCE: i16 = 1;
+/// The election type that accepts any leader, even one that lacks records.
+const UNCLEAN_ELECTION: i8 = 1;
 
-/// As Kafka says it.
-const NOT_NEEDED: &str = "Leader election not needed for topic partition.";
+/// Kafka's message for ELECTION_NOT_NEEDED.
+const NOT_NEEDED_MESSAGE: &str = "Leader election not needed for topic partition.";
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ElectLeadersRequest<'a>,
 ) -> Result<ElectLeadersResponse<'a>, Stop> {
-    let may = incoming.authorize(Operation::Alter, Resource::Cluster);
+    let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
     let denied = || (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, None);
     let mut response = ElectLeadersResponse::default();
-    if !may && incoming.version >= ERROR_SINCE {
+    if !is_authorized && incoming.version >= TOP_LEVEL_ERROR_SINCE {
         response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
     }
-    let Some(asked) = request.topic_partitions else {
-        // All partitions: those that need no election are left out, their topics are not.
-        if may {
-            response.replica_election_results = without_leaders(incoming, request.election_type);
+    let Some(requested) = request.topic_partitions else {
+        // The request covers all partitions. Those that need no election are omitted, but their topics are still listed.
+        if is_authorized {
+            response.replica_election_results = leaderless_partitions(incoming, request.election_type);
         }
         return Ok(response);
     };
-    for topic in asked {
-        let result = |index| match may {
+    for topic in requested {
+        let result = |index| match is_authorized {
             true => elect(incoming, &topic.topic, index, request.election_type),
             false => denied(),
         };
-        let partition_result = topic.partitions.iter().map(|index| told(*index, result(*index))).collect();
+        let partition_result = topic.partitions.iter().map(|index| to_partition_result(*index, result(*index))).collect();
         response
             .replica_election_results
             .push(ReplicaElectionResult { topic: topic.topic, partition_result });
@@ -50,35 +50,35 @@ pub(crate) async fn handle<'a>(
     Ok(response)
 }
 
-type Told = (ErrorCode, Option<String>);
+type ElectionOutcome = (ErrorCode, Option<String>);
 
-fn told<'a>(partition_id: i32, (error_code, why): Told) -> PartitionResult<'a> {
-    let message = why.unwrap_or_else(|| error_code.text().to_owned());
+fn to_partition_result<'a>(partition_id: i32, (error_code, detail): ElectionOutcome) -> PartitionResult<'a> {
+    let message = detail.unwrap_or_else(|| error_code.text().to_owned());
     PartitionResult { partition_id, error_code, error_message: Some(message.into()) }
 }
 
-fn elect(incoming: &Incoming, name: &str, index: i32, kind: i8) -> Told {
+fn elect(incoming: &Incoming, name: &str, index: i32, election_type: i8) -> ElectionOutcome {
     let broker = &incoming.broker;
-    let unknown = |why| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(why));
+    let unknown = |message| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(message));
     let Ok(topic) = broker.topic(name, Uuid::ZERO) else {
         return unknown(format!("No such topic as {name}"));
     };
-    let place = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
-    let Some(place) = place else { return unknown(format!("No such partition as {name}-{index}")) };
-    match broker.led(PartitionId { topic: topic.id, index }, place).leader {
-        Some(_) => (ErrorCode::ELECTION_NOT_NEEDED, Some(NOT_NEEDED.to_owned())),
-        None if kind == UNCLEAN => (ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, None),
+    let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
+    let Some(partition) = partition else { return unknown(format!("No such partition as {name}-{index}")) };
+    match broker.led(PartitionId { topic: topic.id, index }, partition).leader {
+        Some(_) => (ErrorCode::ELECTION_NOT_NEEDED, Some(NOT_NEEDED_MESSAGE.to_owned())),
+        None if election_type == UNCLEAN_ELECTION => (ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, None),
         None => (ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE, None),
     }
 }
 
-fn without_leaders<'a>(incoming: &Incoming, kind: i8) -> Vec<ReplicaElectionResult<'a>> {
+fn leaderless_partitions<'a>(incoming: &Incoming, election_type: i8) -> Vec<ReplicaElectionResult<'a>> {
     let mut all = Vec::new();
     for topic in incoming.broker.local_shards.image.load().topics() {
         let results = (0..topic.partitions.len() as i32)
-            .map(|index| (index, elect(incoming, topic.name.as_str(), index, kind)))
+            .map(|index| (index, elect(incoming, topic.name.as_str(), index, election_type)))
             .filter(|(_, (code, _))| *code != ErrorCode::ELECTION_NOT_NEEDED);
-        let partition_result = results.map(|(index, result)| told(index, result)).collect();
+        let partition_result = results.map(|(index, result)| to_partition_result(index, result)).collect();
         all.push(ReplicaElectionResult { topic: topic.name.to_string().into(), partition_result });
     }
     all

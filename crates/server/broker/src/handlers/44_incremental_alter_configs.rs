@@ -1,5 +1,5 @@
-//! IncrementalAlterConfigs v0-1 (KIP-339, KIP-412) sets or deletes single configurations of a topic, a broker or a group, and adds
-//! items to lists or removes them. It also changes how much a broker logs.
+//! IncrementalAlterConfigs v0-1 (KIP-339, KIP-412) sets or deletes single configurations of a topic, a broker or a group, and appends items
+//! to lists or removes them. It also changes a broker's log levels.
 
 use klamm_cluster::{ConfigChange, ConfigsChange, ListItems, topic_config};
 use klamm_protocol::{
@@ -25,39 +25,39 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: IncrementalAlterConfigsRequest<'a>,
 ) -> Result<IncrementalAlterConfigsResponse<'a>, Stop> {
-    let name = |asked: &AlterConfigsResource<'a>| (asked.resource_type, asked.resource_name.to_string());
-    let changes = alter::changes(&request.resources, name, |asked| change(incoming, asked));
-    let answers = alter::apply_all(incoming, changes, request.validate_only).await;
-    let told = request.resources.into_iter().zip(answers).map(|(asked, (error_code, error_message))| {
-        let AlterConfigsResource { resource_type, resource_name, .. } = asked;
+    let name = |resource: &AlterConfigsResource<'a>| (resource.resource_type, resource.resource_name.to_string());
+    let changes = alter::changes(&request.resources, name, |resource| parse_change(incoming, resource));
+    let results = alter::apply_all(incoming, changes, request.validate_only).await;
+    let responses = request.resources.into_iter().zip(results).map(|(resource, (error_code, error_message))| {
+        let AlterConfigsResource { resource_type, resource_name, .. } = resource;
         AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
     });
-    Ok(IncrementalAlterConfigsResponse { responses: told.collect(), ..Default::default() })
+    Ok(IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() })
 }
 
-fn change(incoming: &Incoming, asked: &AlterConfigsResource<'_>) -> Result<Change, Refusal> {
+fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Result<Change, Refusal> {
     let valueless =
         |config: &AlterableConfig<'_>| config.value.is_none() && config.config_operation != DELETE;
-    alter::check_keys(asked.configs.iter().map(|config| (&*config.name, valueless(config))))?;
-    if let [config] = &asked.configs[..]
+    alter::check_keys(resource.configs.iter().map(|config| (&*config.name, valueless(config))))?;
+    if let [config] = &resource.configs[..]
         && config.name == DRAIN
-        && let Some(asked) =
-            alter::drain_asked(incoming, asked.resource_type, &asked.resource_name, config.value.as_deref())
+        && let Some(drain) =
+            alter::drain_asked(incoming, resource.resource_type, &resource.resource_name, config.value.as_deref())
     {
-        return asked;
+        return drain;
     }
     let tunables = incoming.broker.tunables();
     let change = |config: &AlterableConfig<'_>, default: &dyn Fn() -> Option<String>| {
-        Ok((config.name.to_string(), one(config, default)?))
+        Ok((config.name.to_string(), parse_operation(config, default)?))
     };
-    match alter::target(incoming, asked.resource_type, &asked.resource_name)? {
+    match alter::target(incoming, resource.resource_type, &resource.resource_name)? {
         Target::Topic(topic) => {
             let changes =
-                asked.configs.iter().map(|config| change(config, &|| topic_list(config, &tunables.settings)));
+                resource.configs.iter().map(|config| change(config, &|| topic_list_default(config, &tunables.settings)));
             Ok(Change::Topic(topic, ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?)))
         }
         Target::Owner(owner) => {
-            for config in asked.configs.iter().filter(|config| config.config_operation != DELETE) {
+            for config in resource.configs.iter().filter(|config| config.config_operation != DELETE) {
                 alter::check_value(
                     incoming,
                     &owner,
@@ -65,20 +65,20 @@ fn change(incoming: &Incoming, asked: &AlterConfigsResource<'_>) -> Result<Chang
                     config.value.as_deref().unwrap_or_default(),
                 )?;
             }
-            let changes = asked
+            let changes = resource
                 .configs
                 .iter()
-                .map(|config| change(config, &|| broker_list(config, &tunables.settings)));
+                .map(|config| change(config, &|| broker_list_default(config, &tunables.settings)));
             Ok(Change::Owner(owner, ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?)))
         }
         Target::Group => {
-            // No key of a group is a list.
-            let changes = asked.configs.iter().map(|config| change(config, &|| None));
+            // No group configuration is a list, so there is no list default.
+            let changes = resource.configs.iter().map(|config| change(config, &|| None));
             let changes = ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?);
-            alter::of_group(incoming, &asked.resource_name, changes)
+            alter::of_group(incoming, &resource.resource_name, changes)
         }
         Target::Loggers => {
-            let changes = asked.configs.iter().map(|config| match config.config_operation {
+            let changes = resource.configs.iter().map(|config| match config.config_operation {
                 SET => loggers::change(&config.name, config.value.as_deref()),
                 DELETE => loggers::change(&config.name, None),
                 other => {
@@ -92,8 +92,8 @@ fn change(incoming: &Incoming, asked: &AlterConfigsResource<'_>) -> Result<Chang
     }
 }
 
-/// Whether a request is about a broker's log: only that broker can answer it.
-pub(crate) fn is_about_loggers(incoming: &Incoming) -> bool {
+/// Returns whether a request changes a broker's loggers. Only that broker can handle such a request.
+pub(crate) fn alters_loggers(incoming: &Incoming) -> bool {
     let mut input = Decoder::new(&incoming.frame);
     let request = incoming.skip_header(&mut input);
     let request = request.and_then(|()| IncrementalAlterConfigsRequest::decode(&mut input, incoming.version));
@@ -101,21 +101,21 @@ pub(crate) fn is_about_loggers(incoming: &Incoming) -> bool {
         .is_ok_and(|request| request.resources.iter().any(|resource| resource.resource_type == BROKER_LOGGER))
 }
 
-fn one(asked: &AlterableConfig<'_>, default: &dyn Fn() -> Option<String>) -> Result<ConfigChange, Refusal> {
+fn parse_operation(config: &AlterableConfig<'_>, default: &dyn Fn() -> Option<String>) -> Result<ConfigChange, Refusal> {
     let items = || {
-        let no_list = || {
-            let operation = if asked.config_operation == APPEND { "APPEND" } else { "SUBTRACT" };
-            let name = asked.name.escape_debug();
+        let not_a_list = || {
+            let operation = if config.config_operation == APPEND { "APPEND" } else { "SUBTRACT" };
+            let name = config.name.escape_debug();
             (
                 ErrorCode::INVALID_CONFIG,
                 format!("Can't {operation} to key {name} because its type is not LIST."),
             )
         };
-        let items = asked.value.as_deref().unwrap_or_default().to_owned();
-        Ok(ListItems { items, default: default().ok_or_else(no_list)? })
+        let items = config.value.as_deref().unwrap_or_default().to_owned();
+        Ok(ListItems { items, default: default().ok_or_else(not_a_list)? })
     };
-    match asked.config_operation {
-        SET => Ok(ConfigChange::Set(asked.value.as_deref().unwrap_or_default().to_owned())),
+    match config.config_operation {
+        SET => Ok(ConfigChange::Set(config.value.as_deref().unwrap_or_default().to_owned())),
         DELETE => Ok(ConfigChange::Delete),
         APPEND => items().map(ConfigChange::Append),
         SUBTRACT => items().map(ConfigChange::Subtract),
@@ -123,17 +123,18 @@ fn one(asked: &AlterableConfig<'_>, default: &dyn Fn() -> Option<String>) -> Res
     }
 }
 
-/// The default of a topic's list: the broker's, else Kafka's. None if it is no list.
-fn topic_list(asked: &AlterableConfig<'_>, settings: &[Setting]) -> Option<String> {
-    let config = topic_config::find(&asked.name).filter(|config| config.value_type.is_list())?;
-    let of_broker = config.broker_key.and_then(|key| synonyms(settings, key).into_iter().next());
-    Some(of_broker.and_then(|(_, value, _)| value).unwrap_or_else(|| config.default.to_owned()))
+/// Returns the default of a list-valued topic configuration: the broker's value, or else Kafka's default. None if the key is not a list.
+fn topic_list_default(requested: &AlterableConfig<'_>, settings: &[Setting]) -> Option<String> {
+    let config = topic_config::find(&requested.name).filter(|config| config.value_type.is_list())?;
+    let broker_synonym = config.broker_key.and_then(|key| synonyms(settings, key).into_iter().next());
+    Some(broker_synonym.and_then(|(_, value, _)| value).unwrap_or_else(|| config.default.to_owned()))
 }
 
-/// What the list of a broker is if no client changed it. None if it is no list; to Kafka, those of client metrics are none.
-fn broker_list(asked: &AlterableConfig<'_>, settings: &[Setting]) -> Option<String> {
+/// Returns the value that a list-valued broker configuration has without dynamic overrides. None if the key is not a list; as in Kafka, the
+/// client metrics configurations do not count as lists.
+fn broker_list_default(requested: &AlterableConfig<'_>, settings: &[Setting]) -> Option<String> {
     let setting =
-        settings.iter().find(|setting| setting.name == &*asked.name && setting.kind == ConfigType::List)?;
-    let at_start = setting.set.iter().find(|(by, _)| *by == SetBy::Start).map(|(_, value)| value);
-    Some(at_start.unwrap_or(&setting.default).clone().unwrap_or_default())
+        settings.iter().find(|setting| setting.name == &*requested.name && setting.kind == ConfigType::List)?;
+    let static_value = setting.set.iter().find(|(by, _)| *by == SetBy::Start).map(|(_, value)| value);
+    Some(static_value.unwrap_or(&setting.default).clone().unwrap_or_default())
 }

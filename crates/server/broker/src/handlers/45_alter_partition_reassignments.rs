@@ -1,8 +1,11 @@
-//! AlterPartitionReassignments v0-1 (KIP-455). A partition has the replicas of its shard. So only the first broker of a list counts:
-//! the partition moves into a shard of that broker, which leads it from then on. The others of the list have to be registered.
-//! If all partitions of a shard go to one broker, the shard goes there instead, and nothing is copied. Either way the shard is pinned, so
-//! that the controller does not undo the reassignment. Metadata lists the replicas in the order of the list.
-//! Left out: a change of the replication factor. A shorter list keeps it, and on the brokers' own disks a longer one is refused.
+//! AlterPartitionReassignments v0-1 (KIP-455). A partition has the replicas of its shard, so only the first broker of a replica list
+//! matters: the partition moves into a shard of that broker, which then leads it. The other brokers in the list must be registered.
+//!
+//! If all partitions of a shard go to one broker, the shard is transferred instead, and nothing is copied. Either way the shard is pinned,
+//! so that the controller does not undo the reassignment. Metadata lists the replicas in the requested order.
+//!
+//! Left out: changing the replication factor. A shorter list leaves it unchanged. A longer list is refused for topics on the brokers' own
+//! disks.
 
 use std::collections::BTreeMap;
 
@@ -42,28 +45,28 @@ pub(crate) async fn handle<'a>(
         return Ok(response);
     }
     let image = incoming.broker.local_shards.image.load();
-    let transfers = image.transferable_shards(&leaders(incoming, &image, &request.topics));
-    let mut seats = Seats::new(&image, &transfers);
+    let transfers = image.transferable_shards(&requested_leaders(incoming, &image, &request.topics));
+    let mut shard_loads = ShardLoads::new(&image, &transfers);
     for topic in request.topics {
-        response.responses.push(reassign(incoming, &mut seats, topic).await);
+        response.responses.push(reassign(incoming, &mut shard_loads, topic).await);
     }
-    // ListPartitionReassignments does not show shards that go to another broker.
+    // Wait for the shard transfers before responding, because ListPartitionReassignments does not show them.
     incoming.wait_for(incoming.broker.await_pins(&transfers)).await;
     Ok(response)
 }
 
-/// The leaders that the valid parts of a request ask for.
-fn leaders(
+/// Returns the requested leader of each partition whose replica list is valid.
+fn requested_leaders(
     incoming: &Incoming,
     image: &Cluster,
     topics: &[ReassignableTopic<'_>],
 ) -> BTreeMap<PartitionId, BrokerId> {
     let mut leaders = BTreeMap::new();
-    for asked in topics {
-        let Some(topic) = image.topic_named(&asked.name) else { continue };
-        for partition in &asked.partitions {
+    for requested in topics {
+        let Some(topic) = image.topic_named(&requested.name) else { continue };
+        for partition in &requested.partitions {
             if let Some(replicas) = &partition.replicas
-                && check_list(incoming, image, topic, partition.partition_index, replicas).is_ok()
+                && check_replica_list(incoming, image, topic, partition.partition_index, replicas).is_ok()
             {
                 leaders
                     .insert(PartitionId { topic: topic.id, index: partition.partition_index }, replicas[0]);
@@ -73,40 +76,40 @@ fn leaders(
     leaders
 }
 
-fn check_list(
+fn check_replica_list(
     incoming: &Incoming,
     image: &Cluster,
     topic: &Topic,
     index: i32,
-    list: &[BrokerId],
+    replicas: &[BrokerId],
 ) -> Result<(), TopicError> {
-    incoming.broker.check_assignment(list)?;
-    let place = image.partition(PartitionId { topic: topic.id, index });
-    let current = place.map_or(&[][..], |place| image.replicas(place.shard));
+    incoming.broker.check_assignment(replicas)?;
+    let partition = image.partition(PartitionId { topic: topic.id, index });
+    let current = partition.map_or(&[][..], |partition| image.replicas(partition.shard));
     let current: Vec<BrokerId> = current.iter().map(|replica| replica.broker).collect();
-    incoming.broker.check_list_length(topic, list, &current)
+    incoming.broker.check_list_length(topic, replicas, &current)
 }
 
-/// The shards of partitions, with the owners and the numbers of partitions that they have or are about to get.
-struct Seats(BTreeMap<ShardId, (Pool, BrokerId, u32)>);
+/// The pool, owner and partition count of each partition shard, including the changes that this request is about to make.
+struct ShardLoads(BTreeMap<ShardId, (Pool, BrokerId, u32)>);
 
-impl Seats {
+impl ShardLoads {
     fn new(image: &Cluster, transfers: &BTreeMap<ShardId, BrokerId>) -> Self {
-        let seat = |(id, shard): (ShardId, klamm_cluster::Shard)| {
+        let load = |(id, shard): (ShardId, klamm_cluster::Shard)| {
             let owner = transfers.get(&id).copied().or(image.pin_of(id)).or(shard.owner);
             Some((id, (image.pool_of(id)?, owner?, shard.partitions)))
         };
-        Self(image.shards().filter_map(seat).collect())
+        Self(image.shards().filter_map(load).collect())
     }
 
     fn owner(&self, shard: ShardId) -> Option<BrokerId> {
-        self.0.get(&shard).map(|seat| seat.1)
+        self.0.get(&shard).map(|load| load.1)
     }
 
-    /// The broker's shard for one more partition.
-    fn take(&mut self, pool: Pool, broker: BrokerId) -> Option<ShardId> {
-        let fits = self.0.iter_mut().filter(|(_, seat)| (seat.0, seat.1) == (pool, broker));
-        let (id, (.., partitions)) = fits.min_by_key(|(_, (.., partitions))| *partitions)?;
+    /// Picks the broker's shard in `pool` that has the fewest partitions, and counts one more partition for it.
+    fn allocate(&mut self, pool: Pool, broker: BrokerId) -> Option<ShardId> {
+        let candidates = self.0.iter_mut().filter(|(_, load)| (load.0, load.1) == (pool, broker));
+        let (id, (.., partitions)) = candidates.min_by_key(|(_, (.., partitions))| *partitions)?;
         *partitions += 1;
         Some(*id)
     }
@@ -114,25 +117,25 @@ impl Seats {
 
 async fn reassign<'a>(
     incoming: &Incoming,
-    seats: &mut Seats,
-    asked: ReassignableTopic<'a>,
+    shard_loads: &mut ShardLoads,
+    requested: ReassignableTopic<'a>,
 ) -> ReassignableTopicResponse<'a> {
-    let unknown = |what: String| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("Unable to find {what}."));
-    let topic = incoming.broker.topic(&asked.name, Uuid::ZERO);
-    let topic = topic.map_err(|_| unknown(format!("a topic named {}", asked.name.escape_debug())));
-    let place = |partition: &ReassignablePartition| {
+    let unknown = |subject: String| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("Unable to find {subject}."));
+    let topic = incoming.broker.topic(&requested.name, Uuid::ZERO);
+    let topic = topic.map_err(|_| unknown(format!("a topic named {}", requested.name.escape_debug())));
+    let placement = |partition: &ReassignablePartition| {
         let topic = topic.as_deref().map_err(TopicError::clone)?;
         if !topic.has_partition(partition.partition_index) {
             return Err(unknown(format!("partition {}:{}", topic.name, partition.partition_index)));
         }
-        place(incoming, seats, topic, partition)
+        target_shard(incoming, shard_loads, topic, partition)
     };
-    let mut places: Vec<_> = asked.partitions.iter().map(place).collect();
-    let changes: Vec<_> = places.iter().flatten().copied().collect();
+    let mut placements: Vec<_> = requested.partitions.iter().map(placement).collect();
+    let changes: Vec<_> = placements.iter().flatten().copied().collect();
     let (mut pins, mut orders) = (BTreeMap::new(), Vec::new());
-    for (partition, place) in asked.partitions.iter().zip(&places) {
-        // A cancellation chooses no broker.
-        if let (Some(replicas), Ok((index, shard)), Ok(topic)) = (&partition.replicas, place, &topic) {
+    for (partition, placement) in requested.partitions.iter().zip(&placements) {
+        // A cancellation has no replica list, so it pins no shard.
+        if let (Some(replicas), Ok((index, shard)), Ok(topic)) = (&partition.replicas, placement, &topic) {
             pins.insert(*shard, replicas[0]);
             orders.push((PartitionId { topic: topic.id, index: *index }, replicas.clone()));
         }
@@ -140,45 +143,45 @@ async fn reassign<'a>(
     if let (Ok(topic), false) = (&topic, changes.is_empty())
         && let Err(error) = apply(incoming, topic, changes, pins, orders).await
     {
-        places.iter_mut().filter(|place| place.is_ok()).for_each(|place| *place = Err(error.clone()));
+        placements.iter_mut().filter(|placement| placement.is_ok()).for_each(|placement| *placement = Err(error.clone()));
     }
-    let told = |(partition, place): (&ReassignablePartition, Result<_, TopicError>)| {
-        let (error_code, why) = place.err().map_or((ErrorCode::NONE, None), |(code, why)| (code, Some(why)));
-        // Kafka says no more where nothing is to be cancelled.
-        let why = why.filter(|_| error_code != ErrorCode::NO_REASSIGNMENT_IN_PROGRESS);
+    let to_response = |(partition, placement): (&ReassignablePartition, Result<_, TopicError>)| {
+        let (error_code, message) = placement.err().map_or((ErrorCode::NONE, None), |(code, message)| (code, Some(message)));
+        // As in Kafka, the error has no message if there is no reassignment to cancel.
+        let message = message.filter(|_| error_code != ErrorCode::NO_REASSIGNMENT_IN_PROGRESS);
         let partition_index = partition.partition_index;
-        ReassignablePartitionResponse { partition_index, error_code, error_message: why.map(Into::into) }
+        ReassignablePartitionResponse { partition_index, error_code, error_message: message.map(Into::into) }
     };
-    let partitions = asked.partitions.iter().zip(places).map(told).collect();
-    ReassignableTopicResponse { name: asked.name, partitions }
+    let partitions = requested.partitions.iter().zip(placements).map(to_response).collect();
+    ReassignableTopicResponse { name: requested.name, partitions }
 }
 
-/// The shard that a partition is to be in.
-fn place(
+/// Returns the partition's index, and the shard that the partition should be in after the request.
+fn target_shard(
     incoming: &Incoming,
-    seats: &mut Seats,
+    shard_loads: &mut ShardLoads,
     topic: &Topic,
-    asked: &ReassignablePartition,
+    requested: &ReassignablePartition,
 ) -> Result<(i32, ShardId), TopicError> {
-    let (broker, index) = (&incoming.broker, asked.partition_index);
+    let (broker, index) = (&incoming.broker, requested.partition_index);
     let image = broker.local_shards.image.load();
-    let now = topic.partitions[index as usize].shard;
-    let Some(replicas) = &asked.replicas else {
-        // It is to stay.
+    let current_shard = topic.partitions[index as usize].shard;
+    let Some(replicas) = &requested.replicas else {
+        // A null replica list cancels the reassignment, so the partition stays in its current shard.
         let id = PartitionId { topic: topic.id, index };
-        let moves = image.reassignments().any(|(moving, _)| moving == id);
+        let is_moving = image.reassignments().any(|(moving, _)| moving == id);
         let code = ErrorCode::NO_REASSIGNMENT_IN_PROGRESS;
-        return if moves { Ok((index, now)) } else { Err((code, code.text().to_owned())) };
+        return if is_moving { Ok((index, current_shard)) } else { Err((code, code.text().to_owned())) };
     };
     offsets_topic::require_stored(topic.id, "reassigned")?;
-    check_list(incoming, &image, topic, index, replicas)?;
+    check_replica_list(incoming, &image, topic, index, replicas)?;
     let (leader, class) = (replicas[0], topic.class);
-    if broker.local_shards.peers().is_none() || seats.owner(now) == Some(leader) {
-        return Ok((index, now));
+    if broker.local_shards.peers().is_none() || shard_loads.owner(current_shard) == Some(leader) {
+        return Ok((index, current_shard));
     }
-    let shard = seats.take(topic.pool(), leader).ok_or_else(|| {
-        let why = format!("broker {leader} has no shard for topics of the storage class {}", class.name());
-        (ErrorCode::INVALID_REPLICA_ASSIGNMENT, why)
+    let shard = shard_loads.allocate(topic.pool(), leader).ok_or_else(|| {
+        let message = format!("broker {leader} has no shard for topics of the storage class {}", class.name());
+        (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
     })?;
     Ok((index, shard))
 }
@@ -194,12 +197,12 @@ async fn apply(
     let partitions = placements.len();
     let mut commands = vec![Command::Reassign { topic: topic.id, placements }];
     if broker.local_shards.peers().is_some() {
-        // After the moves have begun: an empty shard can't be pinned.
+        // Pin only after the moves have started, because an empty shard can't be pinned.
         commands.push(Command::PinShards(pins.into_iter().collect()));
         commands.push(Command::OrderReplicas(orders));
     }
-    let asked = async { broker.local_shards.cluster()?.submit(commands, Ack::Durable).await };
-    match asked.await {
+    let submitted = async { broker.local_shards.cluster()?.submit(commands, Ack::Durable).await };
+    match submitted.await {
         Ok(replies) if replies.iter().all(|reply| *reply == Reply::Done) => {
             audit::reassigned(incoming, topic, partitions);
             broker.deliver();

@@ -1,4 +1,5 @@
-//! ListPartitionReassignments v0 (KIP-455): partitions that move to another broker. Moves to another storage class are none.
+//! ListPartitionReassignments v0 (KIP-455): lists the partitions that are moving to another broker. Moves to another storage class are not
+//! reassignments.
 
 use klamm_model::PartitionId;
 use klamm_protocol::{
@@ -20,22 +21,22 @@ pub(crate) async fn handle<'a>(
         response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(response);
     }
-    let is_asked = |name: &str, index: i32| {
+    let is_requested = |name: &str, index: i32| {
         let Some(topics) = &request.topics else { return true };
         topics.iter().any(|topic| topic.name == name && topic.partition_indexes.contains(&index))
     };
     let image = incoming.broker.local_shards.image.load();
-    for (id, one) in image.reassignments() {
+    for (id, reassignment) in image.reassignments() {
         let PartitionId { topic, index: partition_index } = id;
-        let (Some(topic), Some(place)) = (image.topic(topic), image.partition(id)) else { continue };
-        if !is_asked(topic.name.as_str(), partition_index) {
+        let (Some(topic), Some(metadata)) = (image.topic(topic), image.partition(id)) else { continue };
+        if !is_requested(topic.name.as_str(), partition_index) {
             continue;
         }
-        let adding = image.owner(one.to).map(|(owner, _)| owner);
-        let mut replicas = incoming.broker.led(id, &place).replicas;
-        // As in Kafka, the replicas include those that are being added. Metadata need not name them.
-        let unnamed = adding.filter(|adding| !replicas.contains(adding));
-        replicas.extend(unnamed);
+        let adding = image.owner(reassignment.to).map(|(owner, _)| owner);
+        let mut replicas = incoming.broker.led(id, &metadata).replicas;
+        // As in Kafka, the replicas include those that are being added, even if Metadata does not list them yet.
+        let unlisted = adding.filter(|adding| !replicas.contains(adding));
+        replicas.extend(unlisted);
         let partition = OngoingPartitionReassignment {
             partition_index,
             replicas,

@@ -24,28 +24,28 @@ pub(crate) async fn handle<'a>(
     if request.group_id.is_empty() {
         return refuse(ErrorCode::INVALID_GROUP_ID);
     }
-    let (mut topics, mut partitions, mut places) = (Vec::new(), Vec::new(), Vec::new());
-    for asked in request.topics {
-        let topic = incoming.offset_topic(Operation::Read, &asked.name, Uuid::ZERO);
-        let mut answers = Vec::with_capacity(asked.partitions.len());
-        for partition in asked.partitions {
+    let (mut topics, mut partitions, mut response_positions) = (Vec::new(), Vec::new(), Vec::new());
+    for requested in request.topics {
+        let topic = incoming.offset_topic(Operation::Read, &requested.name, Uuid::ZERO);
+        let mut responses = Vec::with_capacity(requested.partitions.len());
+        for partition in requested.partitions {
             let index = partition.partition_index;
             let error_code = match &topic {
                 Err(error_code) => *error_code,
                 Ok(topic) if topic.has_partition(index) => {
-                    places.push((topics.len(), answers.len()));
+                    response_positions.push((topics.len(), responses.len()));
                     partitions.push((topic.name.clone(), index));
                     ErrorCode::NONE
                 }
                 Ok(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             };
-            answers.push(OffsetDeleteResponsePartition { partition_index: index, error_code });
+            responses.push(OffsetDeleteResponsePartition { partition_index: index, error_code });
         }
-        // Kafka does not name a topic again of which no partition was named.
-        if answers.is_empty() {
+        // As in Kafka, a topic without partitions is omitted from the response.
+        if responses.is_empty() {
             continue;
         }
-        topics.push(OffsetDeleteResponseTopic { name: asked.name, partitions: answers });
+        topics.push(OffsetDeleteResponseTopic { name: requested.name, partitions: responses });
     }
     let delete = DeleteOffsets { group: (&*request.group_id).into(), partitions };
     let results = match incoming
@@ -62,7 +62,7 @@ pub(crate) async fn handle<'a>(
     if deleted > 0 {
         audit::offsets_deleted(incoming, &request.group_id, deleted);
     }
-    for ((topic, partition), result) in places.into_iter().zip(results) {
+    for ((topic, partition), result) in response_positions.into_iter().zip(results) {
         topics[topic].partitions[partition].error_code = result.err().map_or(ErrorCode::NONE, groups::wire_code);
     }
     Ok(OffsetDeleteResponse { topics, ..Default::default() })

@@ -16,10 +16,10 @@ use crate::{
     },
 };
 
-/// Kafka's numbers for how an entity is named: by its name, as the default, as any.
-const EXACT: i8 = 0;
-const DEFAULT: i8 = 1;
-const ANY: i8 = 2;
+/// Kafka's match types for a filter component: an exact entity name, the default entity, or any entity.
+const MATCH_EXACT: i8 = 0;
+const MATCH_DEFAULT: i8 = 1;
+const MATCH_ANY: i8 = 2;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -29,9 +29,9 @@ pub(crate) async fn handle<'a>(
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeClientQuotasResponse { error_code, entries: None, ..Default::default() });
     }
-    let refused = request.components.iter().find_map(refuse).or_else(|| refuse_together(&request.components));
-    if let Some((error_code, why)) = refused {
-        let error_message = Some(why.into());
+    let refused = request.components.iter().find_map(component_error).or_else(|| combination_error(&request.components));
+    if let Some((error_code, message)) = refused {
+        let error_message = Some(message.into());
         return Ok(DescribeClientQuotasResponse {
             error_code,
             error_message,
@@ -40,12 +40,12 @@ pub(crate) async fn handle<'a>(
         });
     }
     let image = incoming.broker.local_shards.image.load();
-    let wanted = |owner: &QuotaOwner| {
+    let is_match = |owner: &QuotaOwner| {
         let parts = [&owner.user, &owner.client, &owner.address].into_iter().flatten().count();
         request.components.iter().all(|component| matches(component, owner))
             && !(request.strict && parts != request.components.len())
     };
-    let entries = image.quotas().iter().filter(|(owner, _)| wanted(owner)).map(|(owner, rates)| {
+    let entries = image.quotas().iter().filter(|(owner, _)| is_match(owner)).map(|(owner, rates)| {
         let values =
             rates.iter().map(|(quota, rate)| ValueData { key: quota.name().into(), value: rate.get() });
         EntryData { entity: entity(owner), values: values.collect() }
@@ -53,7 +53,7 @@ pub(crate) async fn handle<'a>(
     Ok(DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() })
 }
 
-/// Whether a part of the filter chooses an owner.
+/// Returns whether a filter component matches a quota's owner.
 fn matches(component: &ComponentData<'_>, owner: &QuotaOwner) -> bool {
     let name = match &*component.entity_type {
         "user" => &owner.user,
@@ -62,12 +62,12 @@ fn matches(component: &ComponentData<'_>, owner: &QuotaOwner) -> bool {
         _ => &None,
     };
     match (component.match_type, name) {
-        (EXACT, Some(Named::Exactly(name))) if component.entity_type == "ip" => {
+        (MATCH_EXACT, Some(Named::Exactly(name))) if component.entity_type == "ip" => {
             component.r#match.as_deref().and_then(canonical).as_ref() == Some(name)
         }
-        (EXACT, Some(Named::Exactly(name))) => component.r#match.as_deref() == Some(name),
-        (DEFAULT, Some(Named::Default)) => true,
-        (ANY, name) => name.is_some(),
+        (MATCH_EXACT, Some(Named::Exactly(name))) => component.r#match.as_deref() == Some(name),
+        (MATCH_DEFAULT, Some(Named::Default)) => true,
+        (MATCH_ANY, name) => name.is_some(),
         _ => false,
     }
 }
@@ -84,37 +84,37 @@ fn entity<'a>(owner: &QuotaOwner) -> Vec<EntityData<'a>> {
     parts.into_iter().flatten().collect()
 }
 
-/// What is wrong with a part of the filter.
-fn refuse(component: &ComponentData<'_>) -> Option<(ErrorCode, String)> {
-    let bad = |why: String| Some((ErrorCode::INVALID_REQUEST, why));
+/// Returns the error for an invalid filter component, or None if it is valid.
+fn component_error(component: &ComponentData<'_>) -> Option<(ErrorCode, String)> {
+    let invalid = |message: String| Some((ErrorCode::INVALID_REQUEST, message));
     match (&*component.entity_type, component.match_type) {
-        ("", _) => bad("Invalid empty entity type.".to_owned()),
-        ("user" | "client-id" | "ip", EXACT) if component.r#match.is_none() => {
-            bad("Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned())
+        ("", _) => invalid("Invalid empty entity type.".to_owned()),
+        ("user" | "client-id" | "ip", MATCH_EXACT) if component.r#match.is_none() => {
+            invalid("Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned())
         }
-        ("user" | "client-id" | "ip", kind @ (DEFAULT | ANY)) if component.r#match.is_some() => {
-            let kind = if kind == DEFAULT { "DEFAULT" } else { "SPECIFIED" };
-            bad(format!("Request specified MATCH_TYPE_{kind}, but also specified a match string."))
+        ("user" | "client-id" | "ip", kind @ (MATCH_DEFAULT | MATCH_ANY)) if component.r#match.is_some() => {
+            let kind = if kind == MATCH_DEFAULT { "DEFAULT" } else { "SPECIFIED" };
+            invalid(format!("Request specified MATCH_TYPE_{kind}, but also specified a match string."))
         }
-        ("user" | "client-id" | "ip", EXACT..=ANY) => None,
-        ("user" | "client-id" | "ip", other) => bad(format!("Unknown match type {other}")),
+        ("user" | "client-id" | "ip", MATCH_EXACT..=MATCH_ANY) => None,
+        ("user" | "client-id" | "ip", other) => invalid(format!("Unknown match type {other}")),
         (other, _) => {
-            let why = format!("Unsupported entity type {}", other.escape_debug());
-            Some((ErrorCode::UNSUPPORTED_VERSION, why))
+            let message = format!("Unsupported entity type {}", other.escape_debug());
+            Some((ErrorCode::UNSUPPORTED_VERSION, message))
         }
     }
 }
 
-/// What is wrong with the parts of the filter together.
-fn refuse_together(components: &[ComponentData<'_>]) -> Option<(ErrorCode, String)> {
+/// Returns the error for an invalid combination of filter components, or None if it is valid.
+fn combination_error(components: &[ComponentData<'_>]) -> Option<(ErrorCode, String)> {
     let mut kinds = BTreeSet::new();
-    if let Some(twice) = components.iter().find(|each| !kinds.insert(&*each.entity_type)) {
-        let why = format!("Entity type {} cannot appear more than once in the filter.", twice.entity_type);
-        return Some((ErrorCode::INVALID_REQUEST, why));
+    if let Some(duplicate) = components.iter().find(|component| !kinds.insert(&*component.entity_type)) {
+        let message = format!("Entity type {} cannot appear more than once in the filter.", duplicate.entity_type);
+        return Some((ErrorCode::INVALID_REQUEST, message));
     }
     (kinds.contains("ip") && kinds.len() > 1).then(|| {
-        let why = "Invalid entity filter component combination. IP filter component should not be used with user \
+        let message = "Invalid entity filter component combination. IP filter component should not be used with user \
                    or clientId filter component.";
-        (ErrorCode::INVALID_REQUEST, why.to_owned())
+        (ErrorCode::INVALID_REQUEST, message.to_owned())
     })
 }

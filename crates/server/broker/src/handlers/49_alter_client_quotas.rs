@@ -27,11 +27,11 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterClientQuotasRequest<'a>,
 ) -> Result<AlterClientQuotasResponse<'a>, Stop> {
-    let may = incoming.authorize(Operation::AlterConfigs, Resource::Cluster);
+    let is_authorized = incoming.authorize(Operation::AlterConfigs, Resource::Cluster);
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
-        let changed = match changes(&entry) {
-            _ if !may => Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+        let changed = match parse_changes(&entry) {
+            _ if !is_authorized => Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
             Ok(_) if request.validate_only => Ok(()),
             Ok(changes) => {
                 let done = incoming.broker.secure(changes).await.map_err(with_default_message);
@@ -45,7 +45,7 @@ pub(crate) async fn handle<'a>(
         };
         let (error_code, error_message) = match changed {
             Ok(()) => (ErrorCode::NONE, None),
-            Err((code, why)) => (code, Some(why.into())),
+            Err((code, message)) => (code, Some(message.into())),
         };
         let entity = entry.entity.into_iter().map(entity).collect();
         entries.push(ResponseEntryData { error_code, error_message, entity });
@@ -53,20 +53,20 @@ pub(crate) async fn handle<'a>(
     Ok(AlterClientQuotasResponse { entries, ..Default::default() })
 }
 
-fn changes(entry: &RequestEntryData<'_>) -> Result<Vec<SecurityChange>, Refusal> {
-    let owner = owner(&entry.entity)?;
+fn parse_changes(entry: &RequestEntryData<'_>) -> Result<Vec<SecurityChange>, Refusal> {
+    let owner = parse_owner(&entry.entity)?;
     let change = |op: &OpData<'_>| {
-        let (quota, rate) = quota(&owner, op)?;
+        let (quota, rate) = parse_quota(&owner, op)?;
         Ok(SecurityChange::SetQuota { owner: owner.clone(), quota, rate })
     };
     entry.ops.iter().map(change).collect()
 }
 
-fn invalid<T>(why: impl Into<String>) -> Result<T, Refusal> {
-    Err((ErrorCode::INVALID_REQUEST, why.into()))
+fn invalid<T>(message: impl Into<String>) -> Result<T, Refusal> {
+    Err((ErrorCode::INVALID_REQUEST, message.into()))
 }
 
-fn owner(entity: &[RequestEntityData<'_>]) -> Result<QuotaOwner, Refusal> {
+fn parse_owner(entity: &[RequestEntityData<'_>]) -> Result<QuotaOwner, Refusal> {
     let (mut owner, mut kinds) = (QuotaOwner::default(), BTreeSet::new());
     for part in entity {
         let name = match part.entity_name.as_deref() {
@@ -106,7 +106,7 @@ fn owner(entity: &[RequestEntityData<'_>]) -> Result<QuotaOwner, Refusal> {
     }
 }
 
-fn quota(owner: &QuotaOwner, op: &OpData<'_>) -> Result<(Quota, Option<Rate>), Refusal> {
+fn parse_quota(owner: &QuotaOwner, op: &OpData<'_>) -> Result<(Quota, Option<Rate>), Refusal> {
     let Some(quota) = Quota::named(&op.key).filter(|quota| owner.can_have(*quota)) else {
         return invalid(format!("Invalid configuration key {}", op.key.escape_debug()));
     };

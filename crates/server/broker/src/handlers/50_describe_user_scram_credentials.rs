@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials v0 (KIP-554): who can log in, by which mechanisms.
+//! DescribeUserScramCredentials v0 (KIP-554): lists the users that have SCRAM credentials, with their mechanisms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,29 +32,29 @@ pub(crate) async fn handle<'a>(
         });
     }
     let image = incoming.broker.local_shards.image.load();
-    let mut known = BTreeMap::<String, Vec<CredentialInfo>>::new();
+    let mut credentials = BTreeMap::<String, Vec<CredentialInfo>>::new();
     for (user, mechanism, credential) in image.credentials() {
         let iterations = credential.iterations.get() as i32;
-        known
+        credentials
             .entry(user.to_string())
             .or_default()
             .push(CredentialInfo { mechanism: mechanism.code(), iterations });
     }
-    let asked: Vec<String> = match request.users.filter(|users| !users.is_empty()) {
-        None => known.keys().cloned().collect(),
+    let requested: Vec<String> = match request.users.filter(|users| !users.is_empty()) {
+        None => credentials.keys().cloned().collect(),
         Some(users) => users.into_iter().map(|user| user.name.into()).collect(),
     };
-    let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
-    twice.extend(asked.iter().filter(|user| !seen.insert(user.as_str())).cloned());
+    let (mut seen, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
+    duplicates.extend(requested.iter().filter(|user| !seen.insert(user.as_str())).cloned());
     let names: Vec<String> = seen.into_iter().map(str::to_owned).collect();
     let result = |user: String| {
-        let refuse = |error_code, why: String| DescribeUserScramCredentialsResult {
+        let refuse = |error_code, message: String| DescribeUserScramCredentialsResult {
             error_code,
-            error_message: Some(why.into()),
+            error_message: Some(message.into()),
             ..Default::default()
         };
-        let result = match known.remove(&user) {
-            _ if twice.contains(&user) => refuse(
+        let result = match credentials.remove(&user) {
+            _ if duplicates.contains(&user) => refuse(
                 ErrorCode::DUPLICATE_RESOURCE,
                 format!(
                     "Cannot describe SCRAM credentials for the same user twice in a single request: {user}"

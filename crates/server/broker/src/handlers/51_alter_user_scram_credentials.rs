@@ -24,21 +24,21 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterUserScramCredentialsRequest<'a>,
 ) -> Result<AlterUserScramCredentialsResponse<'a>, Stop> {
-    let may = incoming.authorize(Operation::Alter, Resource::Cluster);
+    let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
     let image = incoming.broker.local_shards.image.load();
-    let wanted = request.deletions.iter().map(|gone| (&gone.name, deletion(&image, gone)));
-    let wanted = wanted.chain(request.upsertions.iter().map(|new| (&new.name, upsertion(new))));
-    // All changes of a user are made, or none.
+    let requested = request.deletions.iter().map(|to_delete| (&to_delete.name, parse_deletion(&image, to_delete)));
+    let requested = requested.chain(request.upsertions.iter().map(|to_upsert| (&to_upsert.name, parse_upsertion(to_upsert))));
+    // The changes of one user are atomic: if one is invalid, none is applied.
     let mut users = BTreeMap::<&str, Result<Vec<SecurityChange>, Refusal>>::new();
-    for (user, change) in wanted {
-        let known = users.entry(user).or_insert_with(|| Ok(Vec::new()));
-        let Ok(changes) = known else { continue };
+    for (user, change) in requested {
+        let user_changes = users.entry(user).or_insert_with(|| Ok(Vec::new()));
+        let Ok(changes) = user_changes else { continue };
         match change {
-            _ if !may => *known = Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
-            Err(refusal) => *known = Err(refusal),
+            _ if !is_authorized => *user_changes = Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+            Err(refusal) => *user_changes = Err(refusal),
             Ok(change) if changes.iter().any(|other| mechanism(other) == mechanism(&change)) => {
-                let why = "A user credential cannot be altered twice in the same request";
-                *known = Err((ErrorCode::DUPLICATE_RESOURCE, why.to_owned()));
+                let message = "A user credential cannot be altered twice in the same request";
+                *user_changes = Err((ErrorCode::DUPLICATE_RESOURCE, message.to_owned()));
             }
             Ok(change) => changes.push(change),
         }
@@ -57,7 +57,7 @@ pub(crate) async fn handle<'a>(
         }
         let (error_code, error_message) = match refusal {
             None => (ErrorCode::NONE, None),
-            Some((code, why)) => (code, Some(why.into())),
+            Some((code, message)) => (code, Some(message.into())),
         };
         AlterUserScramCredentialsResult { user: user.to_owned().into(), error_code, error_message }
     };
@@ -73,7 +73,7 @@ fn mechanism(change: &SecurityChange) -> Option<Mechanism> {
     }
 }
 
-fn known_mechanism(user: &str, code: i8) -> Result<Mechanism, Refusal> {
+fn parse_mechanism(user: &str, code: i8) -> Result<Mechanism, Refusal> {
     if user.is_empty() {
         return Err((ErrorCode::UNACCEPTABLE_CREDENTIAL, "Username must not be empty".to_owned()));
     }
@@ -81,27 +81,27 @@ fn known_mechanism(user: &str, code: i8) -> Result<Mechanism, Refusal> {
     Mechanism::of(code).ok_or_else(unknown)
 }
 
-fn deletion(image: &Cluster, gone: &ScramCredentialDeletion<'_>) -> Result<SecurityChange, Refusal> {
-    let mechanism = known_mechanism(&gone.name, gone.mechanism)?;
-    match image.credential(&gone.name, mechanism) {
-        Some(_) => Ok(SecurityChange::RemoveCredential { user: gone.name.as_ref().to_owned(), mechanism }),
+fn parse_deletion(image: &Cluster, to_delete: &ScramCredentialDeletion<'_>) -> Result<SecurityChange, Refusal> {
+    let mechanism = parse_mechanism(&to_delete.name, to_delete.mechanism)?;
+    match image.credential(&to_delete.name, mechanism) {
+        Some(_) => Ok(SecurityChange::RemoveCredential { user: to_delete.name.as_ref().to_owned(), mechanism }),
         None => {
-            let why = "Attempt to delete a user credential that does not exist";
-            Err((ErrorCode::RESOURCE_NOT_FOUND, why.to_owned()))
+            let message = "Attempt to delete a user credential that does not exist";
+            Err((ErrorCode::RESOURCE_NOT_FOUND, message.to_owned()))
         }
     }
 }
 
-fn upsertion(new: &ScramCredentialUpsertion<'_>) -> Result<SecurityChange, Refusal> {
-    let mechanism = known_mechanism(&new.name, new.mechanism)?;
-    let iterations = u32::try_from(new.iterations).ok().and_then(NonZeroU32::new);
-    let refuse = |why: &str| Err((ErrorCode::UNACCEPTABLE_CREDENTIAL, why.to_owned()));
+fn parse_upsertion(to_upsert: &ScramCredentialUpsertion<'_>) -> Result<SecurityChange, Refusal> {
+    let mechanism = parse_mechanism(&to_upsert.name, to_upsert.mechanism)?;
+    let iterations = u32::try_from(to_upsert.iterations).ok().and_then(NonZeroU32::new);
+    let refuse = |message: &str| Err((ErrorCode::UNACCEPTABLE_CREDENTIAL, message.to_owned()));
     let iterations = match iterations {
         Some(count) if count.get() > Credential::ITERATIONS_MAX => return refuse("Too many iterations"),
         Some(count) if count.get() >= Credential::ITERATIONS_MIN => count,
         _ => return refuse("Too few iterations"),
     };
-    let salt = new.salt.as_ref().to_vec();
-    let credential = Credential::from_salted_password(mechanism, &new.salted_password, salt, iterations);
-    Ok(SecurityChange::SetCredential { user: new.name.as_ref().to_owned(), mechanism, credential })
+    let salt = to_upsert.salt.as_ref().to_vec();
+    let credential = Credential::from_salted_password(mechanism, &to_upsert.salted_password, salt, iterations);
+    Ok(SecurityChange::SetCredential { user: to_upsert.name.as_ref().to_owned(), mechanism, credential })
 }

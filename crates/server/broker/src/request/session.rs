@@ -92,7 +92,7 @@ fn forwards(incoming: &Incoming) -> Option<PeerClient> {
         || (incoming.api == ApiKey::Metadata && incoming.auto_creates_topics());
     let is_for_controller = is_for_controller
         && !(incoming.api == ApiKey::IncrementalAlterConfigs
-            && handlers::incremental_alter_configs::is_about_loggers(incoming));
+            && handlers::incremental_alter_configs::alters_loggers(incoming));
     if !is_for_controller || parts.cluster().is_ok() { None } else { parts.peers() }
 }
 
