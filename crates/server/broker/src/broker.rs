@@ -32,7 +32,7 @@ use crate::{
     groups::patterns::PatternResolver,
     mirror,
     observability::{
-        audit_queue::AuditQueue, metrics::Requests, repeats::Repeats, request_log::RequestLog,
+        audit_queue::AuditQueue, metrics::RequestCounters, repeats::AuditDeduplicator, request_log::RequestLog,
         share_counts::ShareCounts, telemetry::Telemetry, traffic::Traffic,
     },
     offsets_topic::{self, partitions::DerivedLogs},
@@ -100,7 +100,7 @@ pub struct Broker {
     pub(crate) freshness: Freshness,
     pub(crate) departed: Departed,
     pub(crate) request_log: RequestLog,
-    pub(crate) requests: Requests,
+    pub(crate) requests: RequestCounters,
     pub(crate) traffic: Traffic,
     pub(crate) accounts: Accounts,
     pub(crate) telemetry: Telemetry,
@@ -126,7 +126,7 @@ pub struct Broker {
     pub(crate) audit: Arc<AuditQueue>,
     pub(crate) sessions: LocalSessions,
     /// The recent logins and denials.
-    pub(crate) audit_repeats: Mutex<Repeats>,
+    pub(crate) audit_repeats: Mutex<AuditDeduplicator>,
     /// Limits the log's lines about offsets of topics in memory that can't be reserved.
     pub(crate) unreserved_lines: LogLimit,
 }
@@ -158,7 +158,7 @@ impl Broker {
             read_replicas: ReadReplicas::default(),
             replica_selector: ReplicaSelector::new(),
             request_log: RequestLog::new(config.slow_request),
-            requests: Requests::new(),
+            requests: RequestCounters::new(),
             traffic: Traffic::default(),
             accounts: Accounts::default(),
             telemetry: Telemetry::default(),

@@ -1,7 +1,9 @@
-//! `__consumer_offsets`, derived from the groups' state for lag monitors (`docs/adr/0039`), and the names that Kafka reserves.
+//! The topic `__consumer_offsets`, which is derived from the groups' state for lag monitors (`docs/adr/0039`), and the topic names that
+//! Kafka reserves.
 //!
-//! The cluster's state does not have the topic; the look-ups here add it. Partition N is the Nth shard of groups. `partitions` keeps a
-//! log for each partition that is read, `log` compacts it, and `codec` has Kafka's record format. `fetch/derived.rs` serves fetches.
+//! The cluster's metadata does not contain this topic; the lookup functions here add it. Partition N corresponds to the Nth group shard.
+//! `partitions` caches a log for each partition that is being read, `log` compacts it, and `codec` encodes Kafka's record format.
+//! `fetch/derived.rs` serves fetches.
 //!
 //! Invariant: a stored topic of the same name, which an earlier release created, hides the derived one.
 
@@ -17,18 +19,18 @@ use klamm_protocol::ErrorCode;
 
 /// The derived topic's name.
 pub(crate) const NAME: &str = "__consumer_offsets";
-/// Its id in every cluster. Committed offsets store it, so it never changes.
+/// The derived topic's id, which is the same in every cluster. Committed offsets store it, so it must never change.
 pub(crate) const ID: TopicId = TopicId(*b"klamm-offsets-v1");
 
-/// Kafka's internal topics.
+/// The names of Kafka's internal topics, which clients can't create.
 const RESERVED: [&str; 4] = [NAME, "__transaction_state", "__share_group_state", "__cluster_metadata"];
 
-/// Whether clients can't create a topic of this name.
+/// Returns true if Kafka reserves this topic name, so that clients can't create the topic.
 pub(crate) fn is_reserved(name: &str) -> bool {
     RESERVED.contains(&name)
 }
 
-/// The derived topic, unless a stored one hides it.
+/// Returns the derived `__consumer_offsets` topic. Returns None if a stored topic has that name, or if there are no group shards.
 pub(crate) fn derived(cluster: &Cluster) -> Option<Arc<Topic>> {
     let partitions: Vec<_> =
         cluster.group_shards().map(|shard| TopicPartition { shard, reserved_end: i64::MAX }).collect();
@@ -55,11 +57,11 @@ pub(crate) fn topic(cluster: &Cluster, id: TopicId) -> Option<Arc<Topic>> {
     if id == ID { derived(cluster) } else { cluster.topic(id).cloned() }
 }
 
-/// Refuses the derived topic for what only a stored one can be: `action` is "deleted", for example.
+/// Returns an error if `id` is the derived topic, for operations that need a stored topic. `action` completes the message, as in "deleted".
 pub(crate) fn require_stored(id: TopicId, action: &str) -> Result<(), (ErrorCode, String)> {
     if id != ID {
         return Ok(());
     }
-    let why = format!("the internal topic {NAME} is derived from the groups' state, and can't be {action}");
-    Err((ErrorCode::INVALID_REQUEST, why))
+    let message = format!("the internal topic {NAME} is derived from the groups' state, and can't be {action}");
+    Err((ErrorCode::INVALID_REQUEST, message))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use klamm_broker::{
-    ClientFigure, GroupMetrics, Operation, Resource, ShareGroupFigures, TopicMetrics, TrafficFigures,
+    ClientMetric, GroupMetrics, Operation, Resource, ShareGroupMetrics, TopicMetrics, TrafficMetrics,
 };
 use prometheus_client::{
     collector::Collector,
@@ -68,7 +68,7 @@ impl Collector for Caller {
         let mut partitions = SeriesBudget::new(watched.metrics_partitions_max);
         visible.retain(|topic| partitions.admits(topic.partitions.len()));
         topics(&mut out, &visible)?;
-        let mut visible = broker.traffic_figures();
+        let mut visible = broker.traffic_metrics();
         visible.retain(|traffic| traffic.is_overflow() || sees(&traffic.topic));
         traffic(&mut out, &visible)?;
         let mut visible = broker.mirror_metrics();
@@ -85,7 +85,7 @@ impl Collector for Caller {
         visible.extend(idle);
         visible.retain(|group| offsets.admits(1 + group.offsets.len()));
         groups(&mut out, &visible)?;
-        let mut shared = broker.share_group_figures();
+        let mut shared = broker.share_group_metrics();
         shared.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
         for group in &mut shared {
             group.partitions.retain(|partition| sees(&partition.topic));
@@ -241,8 +241,8 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Resu
     Ok(())
 }
 
-fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficFigures]) -> fmt::Result {
-    let of = |figure: fn(&TrafficFigures) -> u64| {
+fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficMetrics]) -> fmt::Result {
+    let of = |figure: fn(&TrafficMetrics) -> u64| {
         topics.iter().map(move |one| ([("topic", one.topic.clone())], figure(one)))
     };
     counters(
@@ -307,8 +307,8 @@ fn labelled((label, value): &(String, String)) -> Option<Resource<'_>> {
 fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let help = "Metrics that clients report, named as in their libraries";
     let mut family = out.encode_descriptor("klamm_client_metric", help, None, MetricType::Gauge)?;
-    for (client, instance, figures) in caller.watched.broker.client_figures() {
-        for ClientFigure { name, labels, value } in figures {
+    for (client, instance, figures) in caller.watched.broker.client_metrics() {
+        for ClientMetric { name, labels, value } in figures {
             if !labels.iter().filter_map(labelled).all(|resource| caller.may(Operation::Describe, resource)) {
                 continue;
             }
@@ -330,7 +330,7 @@ fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
 fn states(
     out: &mut DescriptorEncoder<'_>,
     groups: &[GroupMetrics],
-    shared: &[ShareGroupFigures],
+    shared: &[ShareGroupMetrics],
 ) -> fmt::Result {
     let groups = groups.iter().map(|group| (&group.name, group.group_type, group.state));
     let shared = shared.iter().map(|group| (&group.name, group.group_type, group.state));

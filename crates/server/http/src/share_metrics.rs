@@ -2,16 +2,16 @@
 
 use std::fmt;
 
-use klamm_broker::{ShareGroupFigures, ShareMetrics, SharePartitionFigures};
+use klamm_broker::{ShareGroupMetrics, ShareMetrics, SharePartitionMetrics};
 use prometheus_client::encoding::DescriptorEncoder;
 
 use crate::metric_families::{counters, gauges, wide};
 
 /// None leaves the series out.
-type Figure = fn(&SharePartitionFigures) -> Option<i64>;
+type Figure = fn(&SharePartitionMetrics) -> Option<i64>;
 
 /// The groups that this broker coordinates.
-pub(crate) fn groups(out: &mut DescriptorEncoder<'_>, groups: &[ShareGroupFigures]) -> fmt::Result {
+pub(crate) fn groups(out: &mut DescriptorEncoder<'_>, groups: &[ShareGroupMetrics]) -> fmt::Result {
     let members = groups.iter().map(|group| ([("group", group.name.clone())], wide(group.members)));
     gauges(out, "klamm_share_group_members", "Members of a share group", members)?;
     let each: [(&str, &str, Figure); 4] = [

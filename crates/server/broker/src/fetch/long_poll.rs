@@ -87,7 +87,7 @@ fn reject_invalid_filter(
     partitions: usize,
 ) -> Vec<PartitionResult> {
     let (broker, client) = (&incoming.broker, &incoming.client.name);
-    broker.request_log.no_condition(broker.env.clock.monotonic(), error, client, incoming.peer);
+    broker.request_log.log_invalid_filter(broker.env.clock.monotonic(), error, client, incoming.peer);
     (0..partitions).map(|position| PartitionResult::error(position, ErrorCode::INVALID_REQUEST)).collect()
 }
 

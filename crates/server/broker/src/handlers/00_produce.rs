@@ -42,7 +42,7 @@ pub(crate) async fn handle<'a>(
     let responses = append(incoming, plan, enqueue_guard, request.acks, request.timeout_ms).await;
 
     // Log the errors, charge the quota, and respond.
-    incoming.broker.request_log.produced(incoming, &responses);
+    incoming.broker.request_log.log_refused_batches(incoming, &responses);
     incoming.charge(Quota::Produce, incoming.frame.len() as f64);
     if request.acks == 0 {
         return Err(finish_without_response(&responses));

@@ -6,7 +6,7 @@
 use klamm_protocol::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, Uuid};
 
 use crate::{
-    observability::telemetry::{BYTES_MAX, Client, Subscription},
+    observability::telemetry::{PUSH_BYTES_MAX, Client, Subscription},
     request::context::{Incoming, Stop},
 };
 
@@ -30,7 +30,7 @@ pub(crate) async fn handle<'a>(
         subscription_id: subscription.id,
         accepted_compression_types: CODECS.to_vec(),
         push_interval_ms: subscription.interval_ms,
-        telemetry_max_bytes: BYTES_MAX,
+        telemetry_max_bytes: PUSH_BYTES_MAX,
         delta_temporality: false,
         requested_metrics: subscription.metrics.into_iter().map(Into::into).collect(),
         ..Default::default()

@@ -5,7 +5,7 @@ use klamm_records::Codec;
 
 use super::get_telemetry_subscriptions::client;
 use crate::{
-    observability::telemetry::{BYTES_MAX, Subscription},
+    observability::telemetry::{PUSH_BYTES_MAX, Subscription},
     request::context::{Incoming, Stop},
 };
 
@@ -31,7 +31,7 @@ fn push(incoming: &Incoming, request: &PushTelemetryRequest<'_>) -> Result<(), E
         .ok()
         .and_then(|id| Codec::from_id(id).ok())
         .ok_or(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE)?;
-    if request.metrics.len() > BYTES_MAX as usize {
+    if request.metrics.len() > PUSH_BYTES_MAX as usize {
         return Err(ErrorCode::TELEMETRY_TOO_LARGE);
     }
     // What a client tells as it ends stays as long as the rest: many live shorter than the time between two looks.

@@ -115,7 +115,7 @@ impl Broker {
             let expired =
                 shard.shard.submit(vec![Command::ExpireProducers { expiration_ms }], Ack::Durable).await;
             if let Err(error) = expired {
-                tracing::debug!(shard = %id, %error, "silent producers stay until the next round");
+                tracing::debug!(shard = %id, %error, "idle producers can't be expired; trying again in the next round");
             }
         }
     }
@@ -127,7 +127,7 @@ async fn new_log_start(partitions: &Partitions, id: PartitionId, keep: &Keep) ->
     match partitions.kept_from(&view, keep).await {
         Ok(to) => (to > view.watermarks().log_start).then_some(to),
         Err(error) => {
-            tracing::warn!(partition = %id, %error, "retention can't see what is old; trying again in the next round");
+            tracing::warn!(partition = %id, %error, "retention can't determine which records have expired; trying again in the next round");
             None
         }
     }
@@ -163,7 +163,7 @@ impl LogStartMoves<'_> {
             Ok(replies) if replies.iter().any(|reply| matches!(reply, Reply::Full)) => {
                 tracing::warn!(
                     partitions,
-                    "the disk has no space to say that old records go; trying again in the next round"
+                    "the disk is too full to record the deletion of expired records; trying again in the next round"
                 );
             }
             // The replies need no further check: a partition that has been removed meanwhile needs no retention.

@@ -7,7 +7,7 @@ use tracing::field::display;
 
 use crate::{
     Broker, Operation, Principal, Resource,
-    observability::{audit_queue::report, repeats::Count},
+    observability::{audit_queue::report, repeats::SuppressedEvents},
 };
 
 /// Client-chosen names are truncated to this many characters in audit events.
@@ -21,7 +21,7 @@ pub(crate) struct Requester<'a> {
     pub(crate) request: Option<(&'a str, ApiKey)>,
 }
 
-pub(super) fn cut(name: &str) -> &str {
+pub(super) fn truncate_name(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn resource_name(resource: Resource<'_>) -> String {
         Resource::Token(name) => ("delegationtoken", name),
         Resource::User(name) => ("user", name),
     };
-    format!("{kind}:{}", cut(name))
+    format!("{kind}:{}", truncate_name(name))
 }
 
 impl Broker {
@@ -58,7 +58,7 @@ impl Broker {
     pub(crate) fn log_denial(&self, requester: &Requester<'_>, operation: Operation, resource: Resource<'_>) {
         let Requester { principal, address, request } = *requester;
         let (operation, resource) = (operation.name(), resource_name(resource));
-        let (client, api) = request.map(|(client, api)| (cut(client), api.name())).unzip();
+        let (client, api) = request.map(|(client, api)| (truncate_name(client), api.name())).unzip();
         let through =
             client.zip(api).map(|(client, api)| format!(" in {api} of client {client}")).unwrap_or_default();
         let event = format!("{operation} on {resource} denied from {}{through}", address.ip());
@@ -138,8 +138,8 @@ impl Broker {
 
     /// Audits a failed login. `user` is the name that the client claimed, if the login got that far.
     pub(crate) fn log_failed_login(&self, user: Option<&str>, address: SocketAddr, why: &str) {
-        let user = user.map(cut);
-        let event = format!("failed login of {}: {}", user.unwrap_or("an unnamed user"), cut(why));
+        let user = user.map(truncate_name);
+        let event = format!("failed login of {}: {}", user.unwrap_or("an unnamed user"), truncate_name(why));
         if self.is_new_event(&address.ip().to_string(), &event) {
             report!(self.audit, warn, FailedLogin, "login failed", why, user, address = display(&address));
         }
@@ -150,10 +150,10 @@ impl Broker {
         let counts = self.audit_repeats.lock().expire(now);
         for count in counts {
             match count {
-                Count::Repeated { source, event, count } => {
+                SuppressedEvents::Repeated { source, event, count } => {
                     report!(self.audit, info, Count, "audit event repeated", event, source, count);
                 }
-                Count::Omitted { source, count } => {
+                SuppressedEvents::Omitted { source, count } => {
                     report!(self.audit, warn, Count, "audit events omitted", source, count);
                 }
             }

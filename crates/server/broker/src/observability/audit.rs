@@ -18,7 +18,7 @@ use tracing::field::{debug, display};
 
 use crate::{
     Broker, Identity, Principal,
-    observability::{access_log::cut, audit_queue::report, loggers},
+    observability::{access_log::truncate_name, audit_queue::report, loggers},
     request::context::Incoming,
 };
 
@@ -144,7 +144,7 @@ pub(crate) fn outside_commit(incoming: &Incoming, group: &str, results: &[ErrorC
     {
         return;
     }
-    let (group, client) = (cut(group), cut(&incoming.client.name));
+    let (group, client) = (truncate_name(group), truncate_name(&incoming.client.name));
     let event = format!("offsets of group {group} committed by a non-member from {}", peer.ip());
     if broker.is_new_event(principal.as_str(), &event) {
         report!(

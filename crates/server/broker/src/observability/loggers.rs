@@ -46,7 +46,7 @@ const LEVELS: [(&str, &str); 6] = [
 pub struct Loggers {
     /// The filter from the configuration key `klamm.log`.
     configured: Mutex<String>,
-    changed: Mutex<BTreeMap<&'static str, &'static str>>,
+    overrides: Mutex<BTreeMap<&'static str, &'static str>>,
     filter: watch::Sender<String>,
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn change(name: &str, level: Option<&str>) -> Result<Change, Refusal>
 impl Default for Loggers {
     fn default() -> Self {
         let configured = Mutex::new("info".to_owned());
-        Self { configured, changed: Mutex::default(), filter: watch::Sender::new("info".to_owned()) }
+        Self { configured, overrides: Mutex::default(), filter: watch::Sender::new("info".to_owned()) }
     }
 }
 
@@ -106,12 +106,12 @@ impl Loggers {
     /// Sets the configured filter, which is the value of `klamm.log`. The clients' overrides still apply on top of it.
     pub fn configure(&self, filter: &str) {
         filter.clone_into(&mut self.configured.lock());
-        self.tell();
+        self.publish_filter();
     }
 
     pub(crate) fn change(&self, changes: Vec<Change>) {
         {
-            let mut changed = self.changed.lock();
+            let mut changed = self.overrides.lock();
             for (logger, level) in changes {
                 match level {
                     Some(level) => drop(changed.insert(logger, level)),
@@ -119,12 +119,12 @@ impl Loggers {
                 }
             }
         }
-        self.tell();
+        self.publish_filter();
     }
 
-    fn tell(&self) {
+    fn publish_filter(&self) {
         let mut filter = self.configured.lock().clone();
-        for (logger, level) in &*self.changed.lock() {
+        for (logger, level) in &*self.overrides.lock() {
             let directive = if *logger == ROOT { (*level).to_owned() } else { format!("{logger}={level}") };
             filter = format!("{filter},{directive}");
         }

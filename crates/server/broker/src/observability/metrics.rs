@@ -24,7 +24,7 @@ struct ApiCounters {
 }
 
 /// The request counters of each served API, in the order of `served()`.
-pub(crate) struct Requests(Vec<ApiCounters>);
+pub(crate) struct RequestCounters(Vec<ApiCounters>);
 
 /// The metrics of one API's requests since the broker started.
 #[derive(Debug, Clone)]
@@ -37,7 +37,7 @@ pub struct RequestMetrics {
     pub latency: Counted,
 }
 
-impl Requests {
+impl RequestCounters {
     pub(crate) fn new() -> Self {
         Self(served().iter().map(|_| ApiCounters::default()).collect())
     }

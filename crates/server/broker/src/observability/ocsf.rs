@@ -1,4 +1,4 @@
-//! Audit events in the Open Cybersecurity Schema Framework (OCSF) 1.3. Pure.
+//! Converts audit events to the Open Cybersecurity Schema Framework (OCSF) 1.3. This module does no I/O.
 //!
 //! Logins and logouts have the class Authentication, and all other events API Activity. The fields of the log line are in `unmapped`.
 
@@ -11,14 +11,14 @@ use klamm_model::BrokerId;
 use serde_json::{Map, Value, json};
 use tracing::field::{DebugValue, DisplayValue};
 
-const AUTHENTICATION: u32 = 3002;
-const API_ACTIVITY: u32 = 6003;
-/// The activity of an event that is none of those that its class lists.
-const OTHER: u32 = 99;
-/// The fields that name a resource of their own type.
+const CLASS_AUTHENTICATION: u32 = 3002;
+const CLASS_API_ACTIVITY: u32 = 6003;
+/// OCSF's activity id "Other", for an event that matches none of the activities of its class.
+const ACTIVITY_OTHER: u32 = 99;
+/// The log fields whose value is a resource's name. The field's name is the resource's type.
 const RESOURCE_FIELDS: [&str; 6] = ["topic", "group", "subject", "role", "mirror", "transactional_id"];
 
-/// A kind determines the class, the activity and the status of an event.
+/// The kind of an audit event, which determines its OCSF class, activity and status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Login,
@@ -28,7 +28,7 @@ pub(crate) enum Kind {
     Denial,
     /// A request for a change, whose outcome is not known yet.
     Request,
-    /// A count of events that have no record of their own.
+    /// A count of repeated or omitted events that were not recorded individually.
     Count,
 }
 
@@ -40,15 +40,15 @@ pub(crate) struct Event {
 }
 
 impl Event {
-    /// `uid` tells a repeated record from a repeated event.
+    /// Converts the event to OCSF JSON. `uid` is unique per event, so consumers can tell a duplicate record from a repeated event.
     pub(crate) fn to_ocsf(&self, broker: BrokerId, time_ms: i64, uid: &str) -> Value {
         let (class, activity, (status_id, status)) = match self.kind {
-            Kind::Login => (AUTHENTICATION, 1, (1, "Success")),
-            Kind::FailedLogin => (AUTHENTICATION, 1, (2, "Failure")),
-            Kind::Logout => (AUTHENTICATION, 2, (1, "Success")),
-            Kind::Change => (API_ACTIVITY, OTHER, (1, "Success")),
-            Kind::Denial => (API_ACTIVITY, OTHER, (2, "Failure")),
-            Kind::Request | Kind::Count => (API_ACTIVITY, OTHER, (0, "Unknown")),
+            Kind::Login => (CLASS_AUTHENTICATION, 1, (1, "Success")),
+            Kind::FailedLogin => (CLASS_AUTHENTICATION, 1, (2, "Failure")),
+            Kind::Logout => (CLASS_AUTHENTICATION, 2, (1, "Success")),
+            Kind::Change => (CLASS_API_ACTIVITY, ACTIVITY_OTHER, (1, "Success")),
+            Kind::Denial => (CLASS_API_ACTIVITY, ACTIVITY_OTHER, (2, "Failure")),
+            Kind::Request | Kind::Count => (CLASS_API_ACTIVITY, ACTIVITY_OTHER, (0, "Unknown")),
         };
         let mut event = json!({
             "category_uid": class / 1000,
@@ -74,7 +74,7 @@ impl Event {
         if let Some(endpoint) = self.source_endpoint() {
             event["src_endpoint"] = endpoint;
         }
-        if class == AUTHENTICATION {
+        if class == CLASS_AUTHENTICATION {
             event["user"] = self.user().map_or_else(|| json!({"type_id": 0}), |user| json!({"name": user}));
         } else {
             event["activity_name"] = self.message.into();
@@ -103,7 +103,7 @@ impl Event {
         Some(principal.strip_prefix("User:").unwrap_or(principal))
     }
 
-    /// Port 0 stands for a port that is not known.
+    /// Returns the client's address as OCSF's `src_endpoint`. Port 0 means that the port is unknown, and is omitted.
     fn source_endpoint(&self) -> Option<Value> {
         let text = self.text(if self.kind == Kind::Count { "source" } else { "address" })?;
         let address =
@@ -124,7 +124,7 @@ impl Event {
     }
 }
 
-/// The value of a log line's field, as JSON. Null stands for a field that the line leaves out.
+/// Converts the value of a log field to JSON. Null means that the log line omits the field.
 pub(crate) trait Field {
     fn to_json(&self) -> Value;
 }

@@ -1,9 +1,9 @@
-//! Chooses the commits by non-members of a group that are audited. Pure: the caller gives the time.
+//! Decides which offset commits by non-members of a group are audited. The caller passes the time, so this module does no I/O.
 //!
-//! Kafka's protocol has one form for an administrator's offset reset and for the commits of a consumer that uses `assign()`. Such a
-//! consumer commits again and again, so only the start of a series is audited.
+//! In Kafka's protocol, an administrator's offset reset looks the same as a commit by a consumer that uses `assign()`. Such a consumer
+//! commits repeatedly, so only the first commit of a series is audited.
 //!
-//! Invariant: a commit that starts no series follows one of the same connection for the same group within [`IDLE_MAX`].
+//! Invariant: a commit that is not audited follows a commit on the same connection for the same group within [`IDLE_MAX`].
 
 use std::{
     hash::{DefaultHasher, Hasher as _},
@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 
 /// A series ends after this time without a commit.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// The most series of one connection. Each commit for a further group starts a series.
+/// The maximum number of commit series that one connection tracks. Beyond it, every commit for an untracked group is audited.
 const SERIES_MAX: usize = 64;
 
-/// The series of one connection: the hash of each group's id, and the time of its last commit.
+/// One connection's ongoing series of commits by non-members: the hash of each group's id, and the time of its last commit.
 #[derive(Default)]
 pub(crate) struct OutsideCommits(Mutex<Vec<(u64, Duration)>>);
 
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_ends_a_series() {
+    fn series_ends_after_idle_timeout() {
         let commits = OutsideCommits::default();
         let starts = [("a", 0), ("a", 59), ("b", 60), ("a", 118), ("a", 178)]
             .map(|(group, seconds)| commits.starts_series(group, Duration::from_secs(seconds)));

@@ -10,17 +10,17 @@ use tracing::{debug, info, warn};
 
 use crate::request::context::{Answer, Answered, Incoming};
 
-/// Users name it in `klamm.log`.
+/// The `tracing` target of the request log. Users refer to it in `klamm.log` filters.
 const TARGET: &str = "klamm_broker::request_log";
 
-/// Limits the lines that clients cause, for each kind of line apart.
+/// Logs requests, with a separate rate limit for each kind of line that clients can cause.
 pub(crate) struct RequestLog {
-    /// A request that takes longer is slow.
-    slow: Duration,
+    /// A request that takes longer than this is logged as slow.
+    slow_threshold: Duration,
     slow_lines: LogLimit,
-    /// Requests that were answered with an error.
+    /// Limits the lines about requests that got an error response.
     refused_lines: LogLimit,
-    /// Requests that cost their connection: a broken client must not hide what others are refused.
+    /// Limits the lines about requests that closed their connection. It is separate so that a broken client can't hide others' errors.
     closed_lines: LogLimit,
     batch_lines: LogLimit,
     /// Refused EndTxn requests have two limits, so that retries after a change of coordinator cannot hide a fatal error.
@@ -29,9 +29,9 @@ pub(crate) struct RequestLog {
 }
 
 impl RequestLog {
-    pub(crate) const fn new(slow: Duration) -> Self {
+    pub(crate) const fn new(slow_threshold: Duration) -> Self {
         Self {
-            slow,
+            slow_threshold,
             slow_lines: LogLimit::for_client_events(),
             refused_lines: LogLimit::for_client_events(),
             closed_lines: LogLimit::for_client_events(),
@@ -41,63 +41,63 @@ impl RequestLog {
         }
     }
 
-    /// The limit of the lines about EndTxn requests that were refused with this error.
+    /// Returns the rate limit for log lines about EndTxn requests that were refused with `error`.
     pub(crate) fn end_txn_lines(&self, error: ErrorCode) -> &LogLimit {
         if error.is_retriable() { &self.retriable_end_txn_lines } else { &self.fatal_end_txn_lines }
     }
 
-    /// A request has its answer.
-    pub(crate) fn answered(&self, incoming: &Incoming, began: Duration, answered: &Answered) {
+    /// Logs a completed request, and adds it to the request metrics.
+    pub(crate) fn log_completed(&self, incoming: &Incoming, started: Duration, completed: &Answered) {
         let Incoming { api, version, peer: address, .. } = incoming;
         let now = incoming.broker.env.clock.monotonic();
-        let took = now.saturating_sub(began);
+        let took = now.saturating_sub(started);
         debug!(
             target: TARGET,
             %api,
             version,
-            outcome = outcome(answered),
+            outcome = outcome(completed),
             client = &*incoming.client.name,
             %address,
             bytes_in = incoming.frame.len(),
-            bytes_out = bytes_out(answered),
+            bytes_out = bytes_out(completed),
             took_ms = millis(took),
             "request answered"
         );
-        let worked = took.saturating_sub(incoming.waited());
-        incoming.broker.requests.count(*api, worked, answered.error.is_err());
-        if worked > self.slow && self.slow_lines.allows(now) {
-            let (client, took_ms) = (&*incoming.client.name, millis(worked));
+        let processing_time = took.saturating_sub(incoming.waited());
+        incoming.broker.requests.count(*api, processing_time, completed.error.is_err());
+        if processing_time > self.slow_threshold && self.slow_lines.allows(now) {
+            let (client, took_ms) = (&*incoming.client.name, millis(processing_time));
             info!(target: TARGET, %api, client, %address, took_ms, "slow request");
         }
-        if let Answer::Close(why) = &answered.answer {
+        if let Answer::Close(why) = &completed.answer {
             if self.closed_lines.allows(now) {
                 let client = &*incoming.client.name;
                 info!(target: TARGET, %api, version, why, client, %address, "request refused, connection closed");
             }
-        } else if is_refusal(*api, answered.error) && self.refused_lines.allows(now) {
-            let (error, client) = (answered.error.name(), &*incoming.client.name);
+        } else if is_worth_logging(*api, completed.error) && self.refused_lines.allows(now) {
+            let (error, client) = (completed.error.name(), &*incoming.client.name);
             info!(target: TARGET, %api, version, error, client, %address, "request refused");
         }
     }
 
-    /// A request has no handler; its connection is closed.
-    pub(crate) fn unserved(&self, now: Duration, why: &str, client: &str, address: SocketAddr) {
+    /// Logs a request that was rejected before it reached a handler. Its connection is closed.
+    pub(crate) fn log_unhandled(&self, now: Duration, why: &str, client: &str, address: SocketAddr) {
         if self.closed_lines.allows(now) {
             info!(target: TARGET, why, client, %address, "request refused, connection closed");
         }
     }
 
-    /// A client wants records by a condition that is none. All its fetches fail.
-    pub(crate) fn no_condition(&self, now: Duration, error: &FilterError, client: &str, address: SocketAddr) {
+    /// Warns that the record filter in a client id can't be parsed. All fetches of that client fail.
+    pub(crate) fn log_invalid_filter(&self, now: Duration, error: &FilterError, client: &str, address: SocketAddr) {
         if self.refused_lines.allows(now) {
             warn!(target: TARGET, %error, client, %address, "the condition in a client id can't be read");
         }
     }
 
-    /// Batches of a request were appended or refused.
-    pub(crate) fn produced(&self, incoming: &Incoming, topics: &[TopicProduceResponse<'_>]) {
+    /// Logs the batches of a Produce request that were refused, if any.
+    pub(crate) fn log_refused_batches(&self, incoming: &Incoming, topics: &[TopicProduceResponse<'_>]) {
         let partitions =
-            topics.iter().flat_map(|topic| topic.partition_responses.iter().map(move |each| (topic, each)));
+            topics.iter().flat_map(|topic| topic.partition_responses.iter().map(move |partition_response| (topic, partition_response)));
         let mut refused = partitions.filter(|(_, partition)| partition.error_code.is_err()).peekable();
         if refused.peek().is_none() {
             return;
@@ -105,10 +105,10 @@ impl RequestLog {
         let now = incoming.broker.env.clock.monotonic();
         for (topic, partition) in refused.filter(|_| self.batch_lines.allows(now)) {
             // Newer clients name topics by id.
-            let known = incoming.broker.topic(&topic.name, topic.topic_id);
+            let resolved = incoming.broker.topic(&topic.name, topic.topic_id);
             info!(
                 target: TARGET,
-                topic = known.as_ref().map_or(&*topic.name, |topic| topic.name.as_str()),
+                topic = resolved.as_ref().map_or(&*topic.name, |topic| topic.name.as_str()),
                 partition = partition.index,
                 error = partition.error_code.name(),
                 why = partition.error_message.as_deref(),
@@ -119,7 +119,7 @@ impl RequestLog {
         }
     }
 
-    /// Logs how many lines were left out until now, if any.
+    /// Logs how many lines the rate limits have suppressed so far, if any.
     pub(crate) fn log_left_out(&self, now: Duration) {
         if let Some(count) = self.slow_lines.take_suppressed(now) {
             info!(target: TARGET, count, "more requests were slow, not logged one by one");
@@ -136,9 +136,9 @@ impl RequestLog {
     }
 }
 
-/// Whether an administrator wants to know of an error. Most are a part of the protocol, and clients act on them.
-fn is_refusal(api: ApiKey, error: ErrorCode) -> bool {
-    let changes = matches!(
+/// Returns true if an error is worth logging for administrators. Most errors are a normal part of the protocol, and clients handle them.
+fn is_worth_logging(api: ApiKey, error: ErrorCode) -> bool {
+    let is_admin_change = matches!(
         api,
         ApiKey::CreateTopics
             | ApiKey::DeleteTopics
@@ -157,25 +157,25 @@ fn is_refusal(api: ApiKey, error: ErrorCode) -> bool {
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
             | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     );
-    denied || changes && error.is_err()
+    denied || is_admin_change && error.is_err()
 }
 
-/// The first error of the answer, `NONE`, or why the connection is closed.
-fn outcome(answered: &Answered) -> &str {
-    match &answered.answer {
+/// Returns the name of the response's first error, `NONE` if it has none, or the reason why the connection is closed.
+fn outcome(completed: &Answered) -> &str {
+    match &completed.answer {
         Answer::Close(why) => why,
-        Answer::Frame(_) | Answer::Nothing => answered.error.name(),
+        Answer::Frame(_) | Answer::Nothing => completed.error.name(),
     }
 }
 
-fn bytes_out(answered: &Answered) -> usize {
-    match &answered.answer {
+fn bytes_out(completed: &Answered) -> usize {
+    match &completed.answer {
         Answer::Frame(segments) => segments.iter().map(bytes::Bytes::len).sum(),
         Answer::Nothing | Answer::Close(_) => 0,
     }
 }
 
-/// Milliseconds with microseconds behind the point.
+/// Converts a duration to fractional milliseconds, with microsecond precision.
 fn millis(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
 }

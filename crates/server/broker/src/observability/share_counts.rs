@@ -14,18 +14,18 @@ use crate::Broker;
 pub(crate) struct ShareCounts {
     first_deliveries: AtomicU64,
     redeliveries: AtomicU64,
-    /// In the order of [`Acknowledgement::ALL`].
+    /// The number of acknowledged records for each acknowledgement type, in the order of [`Acknowledgement::ALL`].
     acknowledged: [AtomicU64; 5],
 }
 
-/// The records of share groups since the broker started.
+/// Counts of the records that share groups have consumed from this broker since it started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareMetrics {
-    /// Those that were delivered for the first time.
+    /// The number of records that were delivered for the first time.
     pub first_deliveries: u64,
-    /// Those that were delivered again.
+    /// The number of records that were redelivered.
     pub redeliveries: u64,
-    /// Those that were acknowledged, by the type's name.
+    /// The number of acknowledged records, by the name of the acknowledgement type.
     pub acknowledged: [(&'static str, u64); 5],
 }
 
@@ -38,20 +38,20 @@ impl ShareCounts {
     }
 
     pub(crate) fn acknowledged(&self, ranges: &[(Range<Offset>, Acknowledgement)]) {
-        for (offsets, said) in ranges {
-            self.acknowledged[*said as usize].fetch_add(offsets.end.abs_diff(offsets.start), Relaxed);
+        for (offsets, acknowledgement) in ranges {
+            self.acknowledged[*acknowledgement as usize].fetch_add(offsets.end.abs_diff(offsets.start), Relaxed);
         }
     }
 }
 
 impl Broker {
-    /// What share groups did in the partitions that this broker leads.
+    /// Returns the delivery and acknowledgement counts of share groups, for the partitions that this broker leads.
     pub fn share_metrics(&self) -> ShareMetrics {
         let (counts, names) = (&self.share_counts, ["gap", "accept", "release", "reject", "renew"]);
         ShareMetrics {
             first_deliveries: counts.first_deliveries.load(Relaxed),
             redeliveries: counts.redeliveries.load(Relaxed),
-            acknowledged: std::array::from_fn(|at| (names[at], counts.acknowledged[at].load(Relaxed))),
+            acknowledged: std::array::from_fn(|index| (names[index], counts.acknowledged[index].load(Relaxed))),
         }
     }
 }

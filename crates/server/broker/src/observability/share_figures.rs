@@ -1,4 +1,4 @@
-//! Figures about the share groups that this broker coordinates, from their durable state.
+//! Metrics of the share groups that this broker coordinates, computed from their durable state.
 
 use klamm_cluster::Cluster;
 use klamm_group::{GroupType, ShareGroup};
@@ -6,66 +6,66 @@ use klamm_model::{Offset, PartitionId};
 
 use crate::Broker;
 
-/// A share group.
+/// The metrics of a share group.
 #[derive(Debug, Clone)]
-pub struct ShareGroupFigures {
-    /// Its name.
+pub struct ShareGroupMetrics {
+    /// The group id.
     pub name: String,
-    /// Its type, as ListGroups names it.
+    /// The group's type, as ListGroups reports it.
     pub group_type: &'static str,
-    /// Its state, likewise.
+    /// The group's state, as ListGroups reports it.
     pub state: &'static str,
-    /// How many members it has.
+    /// The number of members in the group.
     pub members: usize,
-    /// The partitions in which it has a start offset.
-    pub partitions: Vec<SharePartitionFigures>,
+    /// The metrics of each partition in which the group has a start offset.
+    pub partitions: Vec<SharePartitionMetrics>,
 }
 
-/// How far a share group has come in a partition.
+/// A share group's progress in one partition.
 #[derive(Debug, Clone)]
-pub struct SharePartitionFigures {
+pub struct SharePartitionMetrics {
     /// The topic's name.
     pub topic: String,
     /// The partition's index.
     pub index: i32,
-    /// The start offset: all records below it are done.
+    /// The share-partition start offset. All records below it have completed delivery.
     pub start: Offset,
-    /// How many offsets behind it are done.
+    /// The number of offsets above the start offset that have completed delivery.
     pub done: i64,
-    /// How many records members hold. A lock that has run out counts until the next request for the partition.
+    /// The number of records that members have acquired. An expired lock is still counted until the next request for the partition.
     pub acquired: u64,
-    /// How many offsets of the log are not done, if this broker leads the partition.
+    /// The number of offsets in the log that have not completed delivery. None unless this broker leads the partition.
     pub lag: Option<u64>,
 }
 
 impl Broker {
-    /// The share groups, by shard and name.
-    pub fn share_group_figures(&self) -> Vec<ShareGroupFigures> {
+    /// Returns the metrics of the share groups that this broker coordinates, ordered by shard and name.
+    pub fn share_group_metrics(&self) -> Vec<ShareGroupMetrics> {
         let (cluster, mut all) = (self.local_shards.image.load(), Vec::new());
         for shard in self.local_shards.groups().values() {
             let image = shard.image();
             for (name, group) in image.groups.share_groups() {
-                all.push(ShareGroupFigures {
+                all.push(ShareGroupMetrics {
                     name: name.as_str().to_owned(),
                     group_type: GroupType::Share.name(),
                     state: group.state().name(),
                     members: group.members().len(),
-                    partitions: self.share_partition_figures(&cluster, group),
+                    partitions: self.share_partition_metrics(&cluster, group),
                 });
             }
         }
         all
     }
 
-    fn share_partition_figures(&self, cluster: &Cluster, group: &ShareGroup) -> Vec<SharePartitionFigures> {
+    fn share_partition_metrics(&self, cluster: &Cluster, group: &ShareGroup) -> Vec<SharePartitionMetrics> {
         let mut all = Vec::new();
-        for (topic_id, known) in group.topics() {
+        for (topic_id, share_topic) in group.topics() {
             let Some(topic) = cluster.topic(topic_id) else { continue };
-            for (index, window) in known.windows() {
+            for (index, window) in share_topic.windows() {
                 let id = PartitionId { topic: topic_id, index };
-                let shard = cluster.partition(id).and_then(|place| self.local_shards.shard(place.shard));
+                let shard = cluster.partition(id).and_then(|partition| self.local_shards.shard(partition.shard));
                 let marks = shard.and_then(|shard| shard.view.get(id)).map(|view| view.watermarks());
-                all.push(SharePartitionFigures {
+                all.push(SharePartitionMetrics {
                     topic: topic.name.to_string(),
                     index,
                     start: window.start(),

@@ -1,5 +1,5 @@
-//! What clients tell of themselves (KIP-714). Subscriptions say which clients are asked, for what, and how often; they are configurations
-//! of the kind `client-metrics`. What clients push last stays in memory, for whoever watches the broker.
+//! Client telemetry (KIP-714). Subscriptions, which are configuration resources of the type `client-metrics`, define which clients push
+//! which metrics and how often. Each client's latest push is cached in memory, and exported with the broker's own metrics.
 
 mod otlp;
 mod subscribing;
@@ -12,38 +12,38 @@ use parking_lot::Mutex;
 
 use crate::Broker;
 
-pub(crate) use self::subscribing::{BYTES_MAX, Client, Subscription, check, rows};
+pub(crate) use self::subscribing::{PUSH_BYTES_MAX, Client, Subscription, check, rows};
 
-/// So many clients are remembered, and so many figures of each.
+/// The maximum number of clients whose metrics are cached. `CLIENT_METRICS_MAX` limits the data points of each.
 const CLIENTS_MAX: usize = 1000;
-const FIGURES_MAX: usize = 500;
-/// What a push may have, uncompressed.
+const CLIENT_METRICS_MAX: usize = 500;
+/// The maximum decompressed size of a push.
 const INFLATED_BYTES_MAX: usize = 2 << 20;
 
-/// A figure that a client told.
+/// A data point of a metric that a client pushed.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ClientFigure {
-    /// Its name, such as `org.apache.kafka.producer.record.send.total`.
+pub struct ClientMetric {
+    /// The metric's name, such as `org.apache.kafka.producer.record.send.total`.
     pub name: String,
-    /// What it is about.
+    /// The data point's attributes, as pairs of name and value.
     pub labels: Vec<(String, String)>,
-    /// Its value.
+    /// The value of the gauge or sum.
     pub value: f64,
 }
 
-struct Pushed {
+struct CachedPush {
     client_id: Arc<str>,
-    /// When it is forgotten, by the monotonic clock.
+    /// The monotonic time at which this push is evicted.
     until: Duration,
-    figures: Vec<ClientFigure>,
+    metrics: Vec<ClientMetric>,
 }
 
-/// What clients pushed last, by the ids that they have for this.
+/// The latest push of each client, by client instance id.
 #[derive(Default)]
-pub(crate) struct Telemetry(Mutex<BTreeMap<[u8; 16], Pushed>>);
+pub(crate) struct Telemetry(Mutex<BTreeMap<[u8; 16], CachedPush>>);
 
 impl Telemetry {
-    /// Takes in what a client pushed. It is kept for three times the interval.
+    /// Decodes a client's push, and caches its metrics for three push intervals.
     pub(crate) fn push(
         &self,
         client: &Client<'_>,
@@ -54,26 +54,26 @@ impl Telemetry {
     ) -> Result<(), ErrorCode> {
         let plain = decompress(codec, payload, DecompressCap::of_bytes(INFLATED_BYTES_MAX))
             .map_err(|_| ErrorCode::INVALID_RECORD)?;
-        let figures = otlp::read(&plain, FIGURES_MAX).ok_or(ErrorCode::INVALID_RECORD)?;
+        let metrics = otlp::read(&plain, CLIENT_METRICS_MAX).ok_or(ErrorCode::INVALID_RECORD)?;
         let until = now + 3 * Duration::from_millis(u64::from(interval_ms.unsigned_abs()));
-        let mut known = self.0.lock();
-        known.retain(|_, pushed| pushed.until > now);
-        if known.len() < CLIENTS_MAX || known.contains_key(&client.instance.0) {
-            known.insert(client.instance.0, Pushed { client_id: client.id.into(), until, figures });
+        let mut pushes = self.0.lock();
+        pushes.retain(|_, pushed| pushed.until > now);
+        if pushes.len() < CLIENTS_MAX || pushes.contains_key(&client.instance.0) {
+            pushes.insert(client.instance.0, CachedPush { client_id: client.id.into(), until, metrics });
         }
         Ok(())
     }
 }
 
 impl Broker {
-    /// What clients told last: each with its client id and the id that it has for this.
-    pub fn client_figures(&self) -> Vec<(Arc<str>, String, Vec<ClientFigure>)> {
+    /// Returns the latest metrics of each client, with its client id and client instance id.
+    pub fn client_metrics(&self) -> Vec<(Arc<str>, String, Vec<ClientMetric>)> {
         let now = self.env.clock.monotonic();
-        let mut known = self.telemetry.0.lock();
-        known.retain(|_, pushed| pushed.until > now);
-        let told = |(instance, pushed): (&[u8; 16], &Pushed)| {
-            (Arc::clone(&pushed.client_id), Uuid(*instance).to_string(), pushed.figures.clone())
+        let mut pushes = self.telemetry.0.lock();
+        pushes.retain(|_, pushed| pushed.until > now);
+        let to_row = |(instance, pushed): (&[u8; 16], &CachedPush)| {
+            (Arc::clone(&pushed.client_id), Uuid(*instance).to_string(), pushed.metrics.clone())
         };
-        known.iter().map(told).collect()
+        pushes.iter().map(to_row).collect()
     }
 }

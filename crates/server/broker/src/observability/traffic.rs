@@ -1,6 +1,6 @@
-//! Counts what clients write to and read from each topic.
+//! Counts the bytes and records that clients produce to and fetch from each topic.
 //!
-//! Invariant: at most [`TOPICS_MAX`] topics have counters of their own, and the others share one set. Counting takes no lock.
+//! Invariant: at most [`TOPICS_MAX`] topics have their own counters, and all further topics share one set. Counting takes no lock.
 
 use std::{
     collections::BTreeMap,
@@ -16,47 +16,47 @@ use klamm_model::TopicId;
 use crate::Broker;
 
 const TOPICS_MAX: usize = 1000;
-/// No topic can have this name.
-const OTHERS: &str = "(others)";
+/// The name under which the shared overflow counters are reported. It is not a legal topic name.
+const OVERFLOW_TOPIC: &str = "(others)";
 
 #[derive(Clone, Copy)]
 pub(crate) enum Direction {
     In,
     Out,
-    /// Refused with INVALID_RECORD.
+    /// Produced records that were refused with INVALID_RECORD.
     Invalid,
 }
 
-/// Bytes and records, for each direction.
+/// A byte counter and a record counter for each `Direction`.
 type Counters = [[AtomicU64; 2]; 3];
 
 #[derive(Default)]
 pub(crate) struct Traffic {
     topics: ArcSwap<BTreeMap<TopicId, Arc<Counters>>>,
-    others: Counters,
+    overflow: Counters,
 }
 
-/// What went in and out of a topic at this broker, since it started.
+/// The produce and fetch traffic of a topic on this broker since it started.
 #[derive(Debug, Clone)]
-pub struct TrafficFigures {
-    /// The topic, or `(others)`.
+pub struct TrafficMetrics {
+    /// The topic's name, or `(others)` for the topics that share the overflow counters.
     pub topic: String,
     /// Bytes of the valid batches that producers sent.
     pub bytes_in: u64,
-    /// Their records.
+    /// The number of records in the valid batches that producers sent.
     pub records_in: u64,
     /// Bytes of the batches that were fetched.
     pub bytes_out: u64,
-    /// The offsets that these cover.
+    /// The number of offsets that the fetched batches cover.
     pub records_out: u64,
-    /// Records that were refused with INVALID_RECORD. A batch whose records are not named counts as one.
+    /// The number of records that were refused with INVALID_RECORD. A batch that is refused without per-record errors counts as one.
     pub records_invalid: u64,
 }
 
-impl TrafficFigures {
+impl TrafficMetrics {
     /// Whether this is the sum of the topics that have no counters of their own.
     pub fn is_overflow(&self) -> bool {
-        self.topic == OTHERS
+        self.topic == OVERFLOW_TOPIC
     }
 }
 
@@ -74,15 +74,15 @@ impl Traffic {
             topics = self.topics.load();
         }
         let [all_bytes, all_records] =
-            &topics.get(&topic).map_or(&self.others, |own| own)[direction as usize];
+            &topics.get(&topic).map_or(&self.overflow, |own| own)[direction as usize];
         all_bytes.fetch_add(bytes as u64, Relaxed);
         all_records.fetch_add(records.max(0) as u64, Relaxed);
     }
 }
 
 impl Broker {
-    /// The traffic of the topics that had any. Deleted topics give their counters back here.
-    pub fn traffic_figures(&self) -> Vec<TrafficFigures> {
+    /// Returns the metrics of each topic that has had traffic. Also frees the counters of deleted topics.
+    pub fn traffic_metrics(&self) -> Vec<TrafficMetrics> {
         let image = self.local_shards.image.load();
         let topics = self.traffic.topics.rcu(|topics| {
             let mut topics = BTreeMap::clone(topics);
@@ -91,10 +91,10 @@ impl Broker {
         });
         let named =
             topics.iter().filter_map(|(id, counters)| Some((image.topic(*id)?.name.as_str(), &**counters)));
-        let figures = |(topic, counters): (&str, &Counters)| {
+        let metrics = |(topic, counters): (&str, &Counters)| {
             let [[bytes_in, records_in], [bytes_out, records_out], [_, records_invalid]] =
                 counters.each_ref().map(|pair| pair.each_ref().map(|one| one.load(Relaxed)));
-            TrafficFigures {
+            TrafficMetrics {
                 topic: topic.to_owned(),
                 bytes_in,
                 records_in,
@@ -103,16 +103,16 @@ impl Broker {
                 records_invalid,
             }
         };
-        named.chain([(OTHERS, &self.traffic.others)]).map(figures).collect()
+        named.chain([(OVERFLOW_TOPIC, &self.traffic.overflow)]).map(metrics).collect()
     }
 }
 
 #[cfg(test)]
 #[test]
-fn further_topics_share_their_counters() {
+fn topics_beyond_the_limit_share_counters() {
     let traffic = Traffic::default();
     for number in (0..TOPICS_MAX as u128 + 2).chain([0]) {
         traffic.count(TopicId(number.to_be_bytes()), Direction::In, 10, 1);
     }
-    assert_eq!((traffic.topics.load().len(), traffic.others[0][0].load(Relaxed)), (TOPICS_MAX, 20));
+    assert_eq!((traffic.topics.load().len(), traffic.overflow[0][0].load(Relaxed)), (TOPICS_MAX, 20));
 }

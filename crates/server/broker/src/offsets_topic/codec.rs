@@ -1,5 +1,5 @@
-//! Kafka's records of `__consumer_offsets`: OffsetCommitKey and -Value, GroupMetadataKey and -Value. A key begins with its type, a
-//! value with its version. The values have the last versions without tagged fields, which all lag monitors read.
+//! Encodes Kafka's records of `__consumer_offsets`: OffsetCommitKey, OffsetCommitValue, GroupMetadataKey and GroupMetadataValue. A key
+//! starts with its type, and a value with its version. Values use the last versions without tagged fields, which all lag monitors can read.
 
 use bytes::BufMut as _;
 use klamm_group::{CommittedOffset, Generation, GroupChange};
@@ -9,11 +9,11 @@ use super::log::Record;
 const OFFSET_COMMIT_KEY: i16 = 1;
 const GROUP_METADATA_KEY: i16 = 2;
 const OFFSET_COMMIT_VERSION: i16 = 3;
-/// The only version with a time of expiry. It has no leader epoch.
+/// The only version of OffsetCommitValue with an expiry time. It has no leader epoch.
 const OFFSET_COMMIT_EXPIRING_VERSION: i16 = 1;
 const GROUP_METADATA_VERSION: i16 = 3;
 
-/// The record of a change. Tombstones get the time `now_ms`.
+/// Encodes a change of a group as a record. Tombstones get the timestamp `now_ms`.
 pub(super) fn record(change: GroupChange<'_>, now_ms: i64) -> Record {
     let mut key = Vec::new();
     let value = match change {
@@ -22,12 +22,12 @@ pub(super) fn record(change: GroupChange<'_>, now_ms: i64) -> Record {
             put_string(&mut key, group.as_str());
             put_string(&mut key, topic.as_str());
             key.put_i32(partition);
-            committed.map(offset_commit)
+            committed.map(encode_offset_commit)
         }
         GroupChange::Generation { group, generation, since_ms } => {
             key.put_i16(GROUP_METADATA_KEY);
             put_string(&mut key, group.as_str());
-            Some(group_metadata(generation, since_ms))
+            Some(encode_group_metadata(generation, since_ms))
         }
         GroupChange::Ended { group } => {
             key.put_i16(GROUP_METADATA_KEY);
@@ -42,7 +42,7 @@ pub(super) fn record(change: GroupChange<'_>, now_ms: i64) -> Record {
     }
 }
 
-fn offset_commit(committed: &CommittedOffset) -> Vec<u8> {
+fn encode_offset_commit(committed: &CommittedOffset) -> Vec<u8> {
     let mut out = Vec::with_capacity(32 + committed.metadata.len());
     let expires = committed.expire_ms.is_some();
     out.put_i16(if expires { OFFSET_COMMIT_EXPIRING_VERSION } else { OFFSET_COMMIT_VERSION });
@@ -58,7 +58,7 @@ fn offset_commit(committed: &CommittedOffset) -> Vec<u8> {
     out
 }
 
-fn group_metadata(generation: &Generation, since_ms: i64) -> Vec<u8> {
+fn encode_group_metadata(generation: &Generation, since_ms: i64) -> Vec<u8> {
     let mut out = Vec::new();
     out.put_i16(GROUP_METADATA_VERSION);
     put_string(&mut out, &generation.protocol_type);
@@ -82,7 +82,8 @@ fn group_metadata(generation: &Generation, since_ms: i64) -> Vec<u8> {
     out
 }
 
-/// A member id can be longer than the format allows, because it contains the client's id. It is cut, and the record stays readable.
+/// Writes a string, truncated to the format's limit so that the record stays readable. A member id can exceed the limit, because it
+/// contains the client id.
 fn put_string(out: &mut Vec<u8>, text: &str) {
     let length = text.floor_char_boundary(i16::MAX as usize);
     out.put_u16(length as u16);
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_string_is_cut_between_characters() {
+    fn long_string_is_truncated_at_a_character_boundary() {
         let mut out = Vec::new();
         put_string(&mut out, &"é".repeat(20_000));
         assert_eq!((out[0], out[1], out.len()), (0x7f, 0xfe, 2 + 32_766));

@@ -10,12 +10,12 @@ use std::{
 use klamm_model::{Epoch, Offset};
 use klamm_records::{BatchBuilder, Compression};
 
-/// About what the maps and the allocator take for a record.
+/// The approximate memory that the maps and the allocator use for each record, in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 160;
-/// The most that a batch takes for a record beside its key and value.
+/// An upper bound on the bytes that a record takes in a batch, in addition to its key and value.
 const FRAMING_BYTES_MAX: usize = 32;
 
-/// A record; without a value, a tombstone.
+/// A record of the derived log. A record without a value is a tombstone.
 pub(super) struct Record {
     pub(super) timestamp_ms: i64,
     pub(super) key: Arc<[u8]>,
@@ -32,12 +32,12 @@ impl Record {
     }
 }
 
-/// The log.
+/// An in-memory log that is compacted on each append.
 #[derive(Default)]
 pub(super) struct CompactedLog {
     records: BTreeMap<Offset, Record>,
     end: Offset,
-    /// The offset of each key's value.
+    /// The offset of each key's latest value. Deleted keys have no entry.
     live: HashMap<Arc<[u8]>, Offset>,
     superseded: BTreeSet<Offset>,
     tombstones: VecDeque<Offset>,
@@ -49,12 +49,12 @@ pub(super) struct CompactedLog {
 }
 
 impl CompactedLog {
-    /// An empty log. Superseded values and tombstones may each take `history_bytes_max`.
+    /// Creates an empty log that starts at offset `first`. Superseded values and tombstones may each take `history_bytes_max`.
     pub(super) fn new(first: Offset, history_bytes_max: usize) -> Self {
         Self { end: first, history_bytes_max, ..Self::default() }
     }
 
-    /// The offset of the next record.
+    /// Returns the log end offset, which the next record will get.
     pub(super) fn end(&self) -> Offset {
         self.end
     }
@@ -81,7 +81,7 @@ impl CompactedLog {
 
     fn compact(&mut self) {
         let mut horizon = Offset::MIN;
-        // Tombstones may also take the room of what they deleted, so a mass deletion reaches the readers whole.
+        // Tombstones may also use the memory of the values that they deleted, so readers see all tombstones of a mass deletion.
         while self.live_bytes + self.tombstone_bytes > self.live_bytes_peak + self.history_bytes_max
             && let Some(&oldest) = self.tombstones.front()
             && oldest < self.end - 1
@@ -98,7 +98,7 @@ impl CompactedLog {
         }
     }
 
-    /// The bytes of keys and values from an offset on, up to `enough`.
+    /// Returns the total size of the keys and values at or after offset `from`, capped at `enough`.
     pub(super) fn available_bytes(&self, from: Offset, enough: u64) -> u64 {
         let mut bytes = 0;
         for (_, record) in self.records.range(from..) {
@@ -110,7 +110,7 @@ impl CompactedLog {
         bytes
     }
 
-    /// One batch with the records from an offset on. With `at_least_one`, its first record may exceed `bytes_max`.
+    /// Returns one batch with the records at or after offset `from`. With `at_least_one`, its first record may exceed `bytes_max`.
     pub(super) fn read(
         &self,
         from: Offset,
@@ -124,8 +124,8 @@ impl CompactedLog {
         for (&offset, record) in self.records.range(base..) {
             let Ok(delta) = i32::try_from(offset - base) else { break };
             let fits = batch.bytes() + record.data_bytes() + FRAMING_BYTES_MAX <= bytes_max;
-            let is_owed = at_least_one && offset == base;
-            if !fits && !is_owed {
+            let is_required = at_least_one && offset == base;
+            if !fits && !is_required {
                 break;
             }
             batch.push_at(delta, record.timestamp_ms, Some(&record.key[..]), record.value.as_deref(), &[]);
@@ -133,7 +133,8 @@ impl CompactedLog {
         (batch.record_count() > 0).then_some(batch)
     }
 
-    /// The offset and timestamp of the first record at or after a time; without one, of the first with the largest timestamp.
+    /// Returns the offset and timestamp of the first record at or after `time_ms`. If `time_ms` is None, finds the first record with the
+    /// largest timestamp.
     pub(super) fn find_by_time(&self, time_ms: Option<i64>) -> Option<(Offset, i64)> {
         let time_ms = time_ms.or_else(|| self.records.values().map(|record| record.timestamp_ms).max())?;
         let (&offset, record) = self.records.iter().find(|(_, record)| record.timestamp_ms >= time_ms)?;
@@ -145,10 +146,10 @@ impl CompactedLog {
 mod tests {
     use super::*;
 
-    /// Two values with keys of one byte.
+    /// A history limit that fits two values with one-byte keys.
     const HISTORY_BYTES: usize = 2 * (RECORD_OVERHEAD_BYTES + 2);
 
-    /// `a` is a value of the key `a`, and `A` its tombstone.
+    /// Appends a record for each letter: `a` is a value for the key `a`, and `A` is its tombstone.
     fn append(log: &mut CompactedLog, keys: &str) {
         for key in keys.bytes() {
             let value = key.is_ascii_lowercase().then(|| vec![0u8].into_boxed_slice());
@@ -156,7 +157,7 @@ mod tests {
         }
     }
 
-    fn kept(keys: &str) -> String {
+    fn retained(keys: &str) -> String {
         let mut log = CompactedLog::new(0, HISTORY_BYTES);
         append(&mut log, keys);
         let shown = |(offset, key): (Offset, char)| if log.records.contains_key(&offset) { key } else { '.' };
@@ -165,14 +166,14 @@ mod tests {
 
     #[test]
     fn keeps_the_latest_values_and_a_bounded_history() {
-        assert_eq!(kept("abbbbb"), "a..bbb");
-        assert_eq!(kept("aAbbbbb"), ".A..bbb", "commits don't push tombstones out");
-        assert_eq!(kept("abcdeABCDE"), "...deABCDE", "a mass deletion keeps its tombstones");
-        assert_eq!(kept("aAXYZ"), "..XYZ", "a value goes with its tombstone");
+        assert_eq!(retained("abbbbb"), "a..bbb");
+        assert_eq!(retained("aAbbbbb"), ".A..bbb", "commits don't push tombstones out");
+        assert_eq!(retained("abcdeABCDE"), "...deABCDE", "a mass deletion keeps its tombstones");
+        assert_eq!(retained("aAXYZ"), "..XYZ", "a value goes with its tombstone");
     }
 
     #[test]
-    fn a_batch_keeps_its_limits() {
+    fn read_respects_size_and_offset_delta_limits() {
         let mut log = CompactedLog::new(0, HISTORY_BYTES);
         append(&mut log, "ab");
         log.end = 1 << 32;

@@ -1,8 +1,8 @@
-//! The partitions that this broker leads. A partition's log is built when it is first read, follows each durable record of its shard,
-//! and is dropped when nobody reads it.
+//! The partitions of `__consumer_offsets` that this broker leads. A partition's log is built on the first read, is updated with each
+//! durable record of its shard, and is dropped when it has no readers.
 //!
-//! Invariant: no offset is used twice. Each epoch of a shard has its own range, and within an epoch a log begins where the one
-//! before it ended.
+//! Invariant: no offset is used twice. Each epoch of a shard has its own offset range, and within an epoch, a rebuilt log starts where the
+//! previous one ended.
 
 use std::{
     collections::BTreeMap,
@@ -22,38 +22,38 @@ use parking_lot::Mutex;
 use super::{codec, log::CompactedLog};
 use crate::{Broker, Coordinators, GroupShard};
 
-/// An epoch has 2^40 offsets. Those of the first 8,192 epochs are exact in the floats of JavaScript and Prometheus.
+/// Each epoch has 2^40 offsets. The offsets of the first 8,192 epochs are exact in the 64-bit floats of JavaScript and Prometheus.
 const EPOCH_SHIFT: u32 = 40;
 const EPOCH_MAX: u32 = (1 << (63 - EPOCH_SHIFT)) - 2;
-/// A log is dropped after a whole interval without a reader.
+/// A log is dropped once a full interval of this length has passed without a read.
 const IDLE_INTERVAL: Duration = Duration::from_secs(150);
-/// What a log keeps of superseded records, and as much of tombstones.
+/// The memory that a log may use for superseded records. Tombstones get the same amount again.
 const HISTORY_BYTES_MAX: usize = 8 << 20;
-/// The shard's task may wait while a batch is copied.
+/// The size limit of a fetched batch. It is copied under the log's lock, which the shard's task may be waiting for.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// An empty log gets this group's tombstone. Monitors are ready only when they have read the record before the end offset.
+/// An empty log gets a tombstone for this group, because lag monitors become ready only after reading the record before the end offset.
 const PLACEHOLDER_GROUP: &str = "__placeholder";
 
-/// The first offset of an epoch, which is the end offset of the one before it.
+/// Returns the first offset of a leader epoch, which is also the end offset of the previous epoch.
 pub(crate) fn first_offset(epoch: Epoch) -> Offset {
     i64::from(epoch.0.min(EPOCH_MAX)) << EPOCH_SHIFT
 }
 
-/// The log of a partition that is being read.
+/// The in-memory log of a `__consumer_offsets` partition that is being read.
 pub(crate) struct DerivedLog {
     epoch: Epoch,
     clock: Arc<dyn Clock>,
-    /// The records, and the state that they describe.
+    /// The log, and the state of the groups that it reflects.
     state: Mutex<(CompactedLog, Groups)>,
     appended: watch::Sender<()>,
 }
 
 impl DerivedLog {
-    /// Begins with all of the shard's state, oldest first.
+    /// Builds a log from the shard's complete state, oldest change first, and subscribes it to further changes.
     async fn build(partition: &DerivedPartition, first: Offset, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let (groups, nothing) = (partition.shard.image().groups.clone(), Groups::default());
+        let (groups, empty) = (partition.shard.image().groups.clone(), Groups::default());
         let (mut records, now_ms) = (CompactedLog::new(first, HISTORY_BYTES_MAX), clock.wall_ms());
-        let mut changes = groups.changes_since(&nothing);
+        let mut changes = groups.changes_since(&empty);
         changes.sort_by_key(GroupChange::time_ms);
         for change in changes {
             records.append(codec::record(change, now_ms));
@@ -71,29 +71,30 @@ impl DerivedLog {
         log
     }
 
-    /// The offset of the next record.
+    /// Returns the log end offset, which the next record will get.
     pub(crate) fn end(&self) -> Offset {
         self.state.lock().0.end()
     }
 
-    /// Tells of each append from now on.
+    /// Returns a receiver that is notified of each later append.
     pub(crate) fn appends(&self) -> watch::Receiver<()> {
         self.appended.subscribe()
     }
 
-    /// About how many bytes there are from an offset on, up to `enough`.
+    /// Returns the approximate number of bytes at or after offset `from`, capped at `enough`.
     pub(crate) fn available_bytes(&self, from: Offset, enough: u64) -> u64 {
         self.state.lock().0.available_bytes(from, enough)
     }
 
-    /// One batch with the records from an offset on. With `at_least_one`, its first record may exceed `bytes_max`.
+    /// Returns one batch with the records at or after offset `from`. With `at_least_one`, its first record may exceed `bytes_max`.
     pub(crate) fn read(&self, from: Offset, bytes_max: usize, at_least_one: bool) -> Option<Bytes> {
         let batch =
             self.state.lock().0.read(from, bytes_max.min(BATCH_BYTES_MAX), at_least_one, self.epoch)?;
         Some(batch.build().expect("it has a record, and is no larger than an entry of the journal"))
     }
 
-    /// The offset and timestamp of the first record at or after a time; without one, of the first with the largest timestamp.
+    /// Returns the offset and timestamp of the first record at or after `time_ms`. If `time_ms` is None, finds the first record with the
+    /// largest timestamp.
     pub(crate) fn find_by_time(&self, time_ms: Option<i64>) -> Option<(Offset, i64)> {
         self.state.lock().0.find_by_time(time_ms)
     }
@@ -102,12 +103,12 @@ impl DerivedLog {
 impl Observer<Coordinators> for DerivedLog {
     fn observe(&self, state: &Coordinators) {
         let mut locked = self.state.lock();
-        let (records, described) = &mut *locked;
+        let (records, reflected) = &mut *locked;
         let (end, now_ms) = (records.end(), self.clock.wall_ms());
-        for change in state.groups.changes_since(described) {
+        for change in state.groups.changes_since(reflected) {
             records.append(codec::record(change, now_ms));
         }
-        described.clone_from(&state.groups);
+        reflected.clone_from(&state.groups);
         let has_grown = records.end() > end;
         drop(locked);
         if has_grown {
@@ -116,30 +117,30 @@ impl Observer<Coordinators> for DerivedLog {
     }
 }
 
-/// What is kept of a partition during one epoch.
+/// The cached state of a derived partition for one leader epoch.
 struct CacheEntry {
     log: Option<Arc<DerivedLog>>,
-    /// Where the next log begins.
-    next_first: Offset,
-    is_read: bool,
+    /// The offset at which the log starts when it is next built.
+    next_start_offset: Offset,
+    was_read: bool,
 }
 
-/// The first reader holds the lock while it builds the log.
+/// A cache entry behind an async lock, which the first reader holds while it builds the log.
 type SharedEntry = tokio::sync::Mutex<CacheEntry>;
 
-/// The logs of a broker.
+/// A broker's cache of derived logs, by group shard.
 #[derive(Default)]
 pub(crate) struct DerivedLogs(Mutex<BTreeMap<ShardId, (Epoch, Arc<SharedEntry>)>>);
 
 impl DerivedLogs {
-    /// None if a later epoch was seen meanwhile.
+    /// Returns the cache entry for a shard and epoch, and creates it if needed. Returns None if the cache already has a later epoch.
     fn entry(&self, shard: ShardId, epoch: Epoch) -> Option<Arc<SharedEntry>> {
         let mut entries = self.0.lock();
-        if entries.get(&shard).is_none_or(|(known, _)| *known < epoch) {
-            let entry = CacheEntry { log: None, next_first: first_offset(epoch), is_read: false };
+        if entries.get(&shard).is_none_or(|(cached_epoch, _)| *cached_epoch < epoch) {
+            let entry = CacheEntry { log: None, next_start_offset: first_offset(epoch), was_read: false };
             entries.insert(shard, (epoch, Arc::new(SharedEntry::new(entry))));
         }
-        entries.get(&shard).filter(|(known, _)| *known == epoch).map(|(_, entry)| Arc::clone(entry))
+        entries.get(&shard).filter(|(cached_epoch, _)| *cached_epoch == epoch).map(|(_, entry)| Arc::clone(entry))
     }
 }
 
@@ -148,14 +149,14 @@ async fn drop_when_idle(entry: Weak<SharedEntry>) {
         tokio::time::sleep(IDLE_INTERVAL).await;
         let Some(shared) = entry.upgrade() else { return };
         let mut locked = shared.lock().await;
-        if std::mem::take(&mut locked.is_read) {
+        if std::mem::take(&mut locked.was_read) {
             continue;
         }
         let Some(log) = locked.log.take() else { return };
-        // A log that a waiting fetch still holds goes on, and so its end is not final.
+        // A log that a waiting fetch still holds keeps growing, so its end offset is not final and it must stay cached.
         match Arc::try_unwrap(log) {
             Ok(log) => {
-                locked.next_first = log.end();
+                locked.next_start_offset = log.end();
                 return;
             }
             Err(log) => locked.log = Some(log),
@@ -171,7 +172,7 @@ pub(crate) struct DerivedPartition {
 }
 
 impl Broker {
-    /// A partition of the derived topic, if the client's leader epoch is current or -1.
+    /// Finds a partition of the derived topic that this broker leads. Fails unless the client's leader epoch is current or -1.
     pub(crate) fn locate_derived(
         &self,
         topic: &Topic,
@@ -194,7 +195,7 @@ impl Broker {
         Ok(DerivedPartition { shard_id, shard, epoch })
     }
 
-    /// A partition's log, which is built if there is none.
+    /// Returns a partition's log, and builds it if it is not cached.
     pub(crate) async fn derived_log(
         &self,
         partition: &DerivedPartition,
@@ -202,11 +203,11 @@ impl Broker {
         let shared = self.derived_logs.entry(partition.shard_id, partition.epoch);
         let shared = shared.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let mut entry = shared.lock().await;
-        entry.is_read = true;
+        entry.was_read = true;
         if let Some(log) = &entry.log {
             return Ok(Arc::clone(log));
         }
-        let log = DerivedLog::build(partition, entry.next_first, Arc::clone(&self.env.clock)).await;
+        let log = DerivedLog::build(partition, entry.next_start_offset, Arc::clone(&self.env.clock)).await;
         entry.log = Some(Arc::clone(&log));
         tokio::spawn(drop_when_idle(Arc::downgrade(&shared)));
         Ok(log)

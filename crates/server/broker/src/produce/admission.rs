@@ -36,7 +36,7 @@ use crate::{
     request::{context::Incoming, errors},
 };
 
-/// How long a request waits for this broker to catch up with the registry.
+/// The longest time that a request waits for this broker to catch up with the schema registry.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state that the checks of one request's batches share.
@@ -71,7 +71,7 @@ impl<'r> Admission<'r> {
         Self { incoming, acks, request_error, arrived, budget, catch_up: CatchUp::NotTried }
     }
 
-    /// Checks all batches of the request. The plan has an error response for each refused batch, and an empty one for each other.
+    /// Checks all batches of the request. The plan has an error response for each refused batch, and an empty one for each admitted batch.
     pub(crate) async fn admit_topics<'a>(&mut self, topics: Vec<TopicProduceData<'a>>) -> AppendPlan<'a> {
         let topics = deduplicate(topics);
         let mut plan = AppendPlan::with_topic_capacity(topics.len());
@@ -259,12 +259,12 @@ fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> R
 /// Finds a partition that this broker leads and that accepts writes.
 fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<Located, Refused> {
     let located = broker.locate(Arc::clone(topic), index).map_err(|code| Refused::new(code, ""))?;
-    broker.require_writable(topic).map_err(|(code, why)| Refused::new(code, why))?;
+    broker.require_writable(topic).map_err(|(code, message)| Refused::new(code, message))?;
     // This check can't be left to the shard. By the time it refused the batch, the producer's next batch could be in its queue, behind
     // the partition's creation.
     if located.shard.view.get(located.id).is_none() {
-        let (code, why) = errors::of_produce(ProduceError::UnknownPartition);
-        return Err(Refused::new(code, why));
+        let (code, message) = errors::of_produce(ProduceError::UnknownPartition);
+        return Err(Refused::new(code, message));
     }
     Ok(located)
 }

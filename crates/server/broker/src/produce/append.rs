@@ -1,7 +1,7 @@
 //! Submits the admitted batches of a Produce request to their shards, and turns the replies into partition responses.
 //!
-//! Invariant: the enqueue lock is released only after each submission was polled once. That poll puts the batches into the shard's
-//! queue, or into the line of those who wait for a full queue, so the connection's next request can't overtake them.
+//! Invariant: the enqueue lock is released only after each submission was polled once. That poll puts the batches into the shard's queue,
+//! or among the waiters of a full queue, so the connection's next request can't overtake them.
 
 use std::{collections::BTreeMap, future::poll_fn, pin::pin, task::Poll, time::Duration};
 
@@ -128,7 +128,7 @@ fn expedite_stalled_shards(incoming: &Incoming, in_flight: &InFlight<'_>) {
 
 /// Submits the batches of one shard, and waits for its replies and the required replicas.
 fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output = ShardResult> {
-    // The future does not keep the shard's view alive.
+    // Drop the shard's view here, so that the future does not keep it alive.
     let ShardBatches {
         shard: PartitionShard { shard, replication, .. },
         commands,
@@ -183,9 +183,9 @@ fn apply_reply(
                 // An earlier reservation failed or has not finished.
                 reserve_in_background(&incoming.broker, partition);
             }
-            let (error_code, why) = errors::of_produce(error);
+            let (error_code, message) = errors::of_produce(error);
             response.error_code = error_code;
-            response.error_message = Some(why.into());
+            response.error_message = Some(message.into());
         }
         _ => response.error_code = ErrorCode::KAFKA_STORAGE_ERROR,
     }

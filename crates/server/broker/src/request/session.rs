@@ -153,7 +153,7 @@ async fn answer(incoming: Incoming) -> Answer {
             }
         },
     };
-    broker.request_log.answered(&incoming, began, &answered);
+    broker.request_log.log_completed(&incoming, began, &answered);
     if answered.error != ErrorCode::NONE {
         Span::current().record("otel.status_code", "ERROR").record("error", answered.error.name());
     }
@@ -347,7 +347,7 @@ impl Session {
 
     /// Closes the connection for a request that has no handler.
     fn refuse(&self, why: String) -> Answer {
-        self.broker.request_log.unserved(
+        self.broker.request_log.log_unhandled(
             self.broker.env.clock.monotonic(),
             &why,
             &self.client.name,

@@ -67,7 +67,7 @@ impl Broker {
             lost_records,
             ..Snapshot::default()
         };
-        for traffic in self.traffic_figures() {
+        for traffic in self.traffic_metrics() {
             if traffic.is_overflow() || can_describe(Resource::Topic(&traffic.topic)) {
                 snapshot.produced_bytes += traffic.bytes_in;
                 snapshot.produced_records += traffic.records_in;
@@ -162,7 +162,7 @@ impl Broker {
             });
             add(group.name, group.members, &mut positions);
         }
-        for group in self.share_group_figures() {
+        for group in self.share_group_metrics() {
             let mut positions = group.partitions.into_iter().map(|one| {
                 (
                     Position { topic: one.topic, index: one.index, offset: one.start, done: Some(one.done) },

@@ -1,9 +1,9 @@
-//! The part of OpenTelemetry's protocol that clients use: gauges and sums. The numbers of the fields are those of
+//! Decodes the subset of OpenTelemetry's protocol (OTLP) that clients use: gauges and sums. The Protobuf field numbers come from
 //! `opentelemetry/proto/metrics/v1/metrics.proto`.
 
 use prost::{Message, Oneof};
 
-use super::ClientFigure;
+use super::ClientMetric;
 
 #[derive(Message)]
 struct MetricsData {
@@ -75,17 +75,17 @@ struct AnyValue {
     text: Option<String>,
 }
 
-/// A figure with longer names, or with more labels, is left out.
+/// A data point is skipped if its name or one of its labels is longer than this, or if it has more than `LABELS_MAX` labels.
 const NAME_BYTES_MAX: usize = 1000;
 const LABELS_MAX: usize = 20;
-/// The memory of one client's figures. Further ones are left out.
-const KEPT_BYTES_MAX: usize = 256 << 10;
+/// The memory limit for one client's data points. Further data points are dropped.
+const RETAINED_BYTES_MAX: usize = 256 << 10;
 
-/// The first figures in a message; None if it is none.
-pub(super) fn read(bytes: &[u8], count_max: usize) -> Option<Vec<ClientFigure>> {
+/// Decodes up to `count_max` data points from an OTLP `MetricsData` message. Returns None if the message is malformed.
+pub(super) fn read(bytes: &[u8], count_max: usize) -> Option<Vec<ClientMetric>> {
     let data = MetricsData::decode(bytes).ok()?;
     let scopes = data.resources.into_iter().flat_map(|resource| resource.scopes);
-    let (mut figures, mut kept_bytes) = (Vec::new(), 0);
+    let (mut samples, mut retained_bytes) = (Vec::new(), 0);
     for metric in scopes.flat_map(|scope| scope.metrics) {
         let Some(Data::Gauge(Points { points }) | Data::Sum(Points { points })) = metric.data else {
             continue;
@@ -94,35 +94,35 @@ pub(super) fn read(bytes: &[u8], count_max: usize) -> Option<Vec<ClientFigure>> 
             continue;
         }
         for point in points {
-            if figures.len() == count_max {
-                return Some(figures);
+            if samples.len() == count_max {
+                return Some(samples);
             }
             let value = match point.value {
                 Some(Number::Double(value)) => value,
                 Some(Number::Int(value)) => value as f64,
                 None => continue,
             };
-            let label = |one: KeyValue| Some((one.key, one.value?.text?));
+            let label = |attribute: KeyValue| Some((attribute.key, attribute.value?.text?));
             let mut labels: Vec<_> = point.attributes.into_iter().filter_map(label).collect();
             let is_short = |(name, value): &(String, String)| name.len() + value.len() <= NAME_BYTES_MAX;
             if labels.len() <= LABELS_MAX && labels.iter().all(is_short) {
-                // The vector may reuse the allocation of all attributes, including those without a text.
+                // `collect` may reuse the allocation of all attributes, including the non-string ones that were filtered out.
                 labels.shrink_to_fit();
                 let text_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
-                kept_bytes +=
-                    size_of::<ClientFigure>() + metric.name.len() + size_of_val(&*labels) + text_bytes;
-                if kept_bytes > KEPT_BYTES_MAX {
-                    return Some(figures);
+                retained_bytes +=
+                    size_of::<ClientMetric>() + metric.name.len() + size_of_val(&*labels) + text_bytes;
+                if retained_bytes > RETAINED_BYTES_MAX {
+                    return Some(samples);
                 }
-                figures.push(ClientFigure { name: metric.name.clone(), labels, value });
+                samples.push(ClientMetric { name: metric.name.clone(), labels, value });
             }
         }
     }
-    Some(figures)
+    Some(samples)
 }
 
 #[test]
-fn figures_are_read() {
+fn decodes_gauges_and_sums() {
     let points = |value| {
         let topic = AnyValue { text: Some("orders".to_owned()) };
         Points {
@@ -140,13 +140,13 @@ fn figures_are_read() {
     let data = MetricsData { resources: vec![ResourceMetrics { scopes: vec![ScopeMetrics { metrics }] }] };
     assert_eq!(read(&data.encode_to_vec(), 1).map(|some| some.len()), Some(1));
     let read = read(&data.encode_to_vec(), 9).expect("it is one");
-    let told: Vec<_> = read.iter().map(|one| (one.name.as_str(), one.labels.len(), one.value)).collect();
-    assert_eq!(told, [("a", 1, 1.5), ("b", 1, 7.0)]);
+    let decoded: Vec<_> = read.iter().map(|one| (one.name.as_str(), one.labels.len(), one.value)).collect();
+    assert_eq!(decoded, [("a", 1, 1.5), ("b", 1, 7.0)]);
     assert!(super::otlp::read(b"nothing", 9).is_none());
 }
 
 #[test]
-fn kept_figures_are_bounded_in_bytes() {
+fn retained_metrics_are_bounded_in_bytes() {
     let point = |_| {
         let long = KeyValue { key: "k".repeat(999), value: Some(AnyValue { text: Some("v".to_owned()) }) };
         let attributes = (0..100).map(|_| KeyValue::default()).chain([long]).collect();
@@ -155,7 +155,7 @@ fn kept_figures_are_bounded_in_bytes() {
     let points = Points { points: (0..500).map(point).collect() };
     let metrics = vec![Metric { name: "n".repeat(1000), data: Some(Data::Gauge(points)) }];
     let data = MetricsData { resources: vec![ResourceMetrics { scopes: vec![ScopeMetrics { metrics }] }] };
-    let figures = read(&data.encode_to_vec(), 500).expect("the message is valid");
-    assert!((100..=KEPT_BYTES_MAX / 2000).contains(&figures.len()), "{}", figures.len());
-    assert!(figures.iter().all(|figure| figure.labels.capacity() == 1));
+    let samples = read(&data.encode_to_vec(), 500).expect("the message is valid");
+    assert!((100..=RETAINED_BYTES_MAX / 2000).contains(&samples.len()), "{}", samples.len());
+    assert!(samples.iter().all(|sample| sample.labels.capacity() == 1));
 }

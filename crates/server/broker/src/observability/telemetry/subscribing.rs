@@ -1,4 +1,4 @@
-//! Which clients are asked for which figures.
+//! Telemetry subscriptions: their configuration, and which metrics each client is asked to push.
 
 use klamm_cluster::{Cluster, ConfigOwner, topic_config::Configs};
 use klamm_protocol::{ErrorCode, Uuid};
@@ -7,24 +7,24 @@ use regex::{Regex, RegexBuilder};
 use crate::config::entries::{ConfigType, Refusal, Row, SOURCE_DEFAULT};
 
 /// The largest push, in bytes (Kafka's `telemetry.max.bytes`).
-pub(crate) const BYTES_MAX: i32 = 1 << 20;
-/// Kafka's number of the source of what was set for a subscription.
+pub(crate) const PUSH_BYTES_MAX: i32 = 1 << 20;
+/// Kafka's `ConfigSource` id for a value that is set on a client metrics subscription.
 const SOURCE_METRICS: i8 = 7;
-const INTERVAL_MS: i32 = 300_000;
-/// What a compiled pattern may take: each request of a client compiles them.
+const DEFAULT_INTERVAL_MS: i32 = 300_000;
+/// The size limit of a compiled selector pattern. It is small because each telemetry request compiles the patterns again.
 const PATTERN_BYTES_MAX: usize = 64 << 10;
 const METRICS: &str = "metrics";
 const INTERVAL: &str = "interval.ms";
 const MATCH: &str = "match";
 
-/// The configurations of a subscription: name, default, kind, and what it is.
+/// The configuration keys of a subscription, each with its name, default, type and documentation.
 const CONFIGS: [(&str, &str, ConfigType, &str); 3] = [
     (INTERVAL, "300000", ConfigType::Int, "The push interval of clients, in milliseconds."),
     (MATCH, "", ConfigType::List, "Client selectors, such as client_id=PATTERN; all must match."),
     (METRICS, "", ConfigType::List, "Metric name prefixes; * for all."),
 ];
 
-/// What clients are told apart by.
+/// The client properties that a subscription's `match` selectors can refer to.
 const SELECTORS: [&str; 6] = [
     "client_instance_id",
     "client_id",
@@ -34,41 +34,41 @@ const SELECTORS: [&str; 6] = [
     "client_source_port",
 ];
 
-/// A client.
+/// The properties of a client that subscriptions are matched against.
 pub(crate) struct Client<'a> {
-    /// The id that it has for telemetry.
+    /// The client instance id, which identifies the client for telemetry.
     pub(crate) instance: Uuid,
-    /// What it calls itself.
+    /// The client id from the request header.
     pub(crate) id: &'a str,
-    /// Its library's name and version.
+    /// The name and version of the client's library.
     pub(crate) software: (String, String),
-    /// Where it is.
+    /// The client's source address and port.
     pub(crate) address: std::net::SocketAddr,
 }
 
-/// What a client is asked for.
+/// The metrics that a client must push, and how often, merged from all subscriptions that match it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
-    /// Changes with the rest.
+    /// A hash of the interval and the metrics, so that the id changes when they do.
     pub(crate) id: i32,
     pub(crate) interval_ms: i32,
     pub(crate) metrics: Vec<String>,
 }
 
-fn list(text: &str) -> impl Iterator<Item = &str> {
+fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-fn selector(text: &str) -> Option<(&str, Regex)> {
+fn parse_selector(text: &str) -> Option<(&str, Regex)> {
     let (name, pattern) = text.split_once('=')?;
     let pattern =
         RegexBuilder::new(&format!("^(?:{})$", pattern.trim())).size_limit(PATTERN_BYTES_MAX).build().ok()?;
     SELECTORS.contains(&name.trim()).then_some((name.trim(), pattern))
 }
 
-/// Why a configuration of a subscription is refused, in Kafka's words.
+/// Validates one configuration entry of a subscription. The error messages are Kafka's.
 pub(crate) fn check(name: &str, value: &str) -> Result<(), Refusal> {
-    let refused = |code, why| Err((code, why));
+    let refused = |code, message| Err((code, message));
     match name {
         INTERVAL => match value.trim().parse::<i32>() {
             Ok(100..=3_600_000) => Ok(()),
@@ -79,7 +79,7 @@ pub(crate) fn check(name: &str, value: &str) -> Result<(), Refusal> {
                 ),
             ),
         },
-        MATCH => match list(value).find(|item| selector(item).is_none()) {
+        MATCH => match split_list(value).find(|item| parse_selector(item).is_none()) {
             Some(bad) => {
                 refused(ErrorCode::INVALID_CONFIG, format!("Illegal client matching pattern: {bad}"))
             }
@@ -93,7 +93,7 @@ pub(crate) fn check(name: &str, value: &str) -> Result<(), Refusal> {
 }
 
 impl Client<'_> {
-    fn fits(&self, configs: &Configs) -> bool {
+    fn matches(&self, configs: &Configs) -> bool {
         let value = |name: &str| match name {
             "client_instance_id" => self.instance.to_string(),
             "client_id" => self.id.to_owned(),
@@ -102,33 +102,33 @@ impl Client<'_> {
             "client_source_address" => self.address.ip().to_canonical().to_string(),
             _ => self.address.port().to_string(),
         };
-        let wanted = configs.get(MATCH).map_or("", String::as_str);
-        list(wanted).all(|item| selector(item).is_some_and(|(name, pattern)| pattern.is_match(&value(name))))
+        let selectors = configs.get(MATCH).map_or("", String::as_str);
+        split_list(selectors).all(|item| parse_selector(item).is_some_and(|(name, pattern)| pattern.is_match(&value(name))))
     }
 }
 
 impl Subscription {
-    /// What a client is asked for now.
+    /// Merges the subscriptions that match the client: the union of their metric prefixes, at the shortest of their intervals.
     pub(crate) fn of(image: &Cluster, client: &Client<'_>) -> Self {
         let (mut metrics, mut interval_ms) = (Vec::new(), None::<i32>);
         for (owner, configs) in image.config_owners() {
-            if !matches!(owner, ConfigOwner::ClientMetrics(_)) || !client.fits(configs) {
+            if !matches!(owner, ConfigOwner::ClientMetrics(_)) || !client.matches(configs) {
                 continue;
             }
-            let asked = list(configs.get(METRICS).map_or("", String::as_str)).map(str::to_owned);
-            metrics.extend(asked);
-            let own =
-                configs.get(INTERVAL).and_then(|value| value.trim().parse().ok()).unwrap_or(INTERVAL_MS);
-            interval_ms = Some(interval_ms.map_or(own, |known| known.min(own)));
+            let prefixes = split_list(configs.get(METRICS).map_or("", String::as_str)).map(str::to_owned);
+            metrics.extend(prefixes);
+            let subscription_interval_ms =
+                configs.get(INTERVAL).and_then(|value| value.trim().parse().ok()).unwrap_or(DEFAULT_INTERVAL_MS);
+            interval_ms = Some(interval_ms.map_or(subscription_interval_ms, |shortest| shortest.min(subscription_interval_ms)));
         }
         if metrics.iter().any(|name| name == "*") {
-            // Every name begins so.
+            // The empty prefix matches every metric name.
             metrics = vec![String::new()];
         }
         metrics.sort_unstable();
         metrics.dedup();
-        let interval_ms = interval_ms.unwrap_or(INTERVAL_MS);
-        // FNV-1a: the id only has to change.
+        let interval_ms = interval_ms.unwrap_or(DEFAULT_INTERVAL_MS);
+        // FNV-1a is enough, because the id only has to change when the subscription does.
         let text = format!("{interval_ms} {}", metrics.join(","));
         let id =
             text.bytes().fold(0x811c_9dc5_u32, |id, byte| (id ^ u32::from(byte)).wrapping_mul(0x0100_0193));
@@ -136,10 +136,10 @@ impl Subscription {
     }
 }
 
-/// The configurations of a subscription, as DescribeConfigs tells them.
-pub(crate) fn rows(own: &Configs) -> Vec<Row> {
+/// Returns a subscription's configuration, including defaults, as rows for DescribeConfigs.
+pub(crate) fn rows(configs: &Configs) -> Vec<Row> {
     let row = |(name, default, kind, doc): (&'static str, &str, ConfigType, &'static str)| {
-        let set = own.get(name).cloned();
+        let set = configs.get(name).cloned();
         let source = if set.is_some() { SOURCE_METRICS } else { SOURCE_DEFAULT };
         let value = Some(set.unwrap_or_else(|| default.to_owned()));
         Row { name, value, source, read_only: false, sensitive: false, synonyms: Vec::new(), kind, doc }
@@ -149,21 +149,21 @@ pub(crate) fn rows(own: &Configs) -> Vec<Row> {
 
 #[cfg(test)]
 #[test]
-fn clients_are_told_apart() {
+fn selectors_match_client_properties() {
     let client = Client {
         instance: Uuid([1; 16]),
         id: "billing-1",
         software: ("apache-kafka-java".to_owned(), "4.2.0".to_owned()),
         address: "10.0.0.1:5".parse().unwrap(),
     };
-    for (wanted, fits) in [
+    for (selectors, fits) in [
         ("", true),
         ("client_id=billing-.*", true),
         ("client_id=billing", false),
         ("client_software_name=apache.*, client_source_address=10\\.0\\.0\\.1", true),
         ("client_id=.*,client_source_port=6", false),
     ] {
-        assert_eq!(client.fits(&[(MATCH.to_owned(), wanted.to_owned())].into()), fits, "{wanted}");
+        assert_eq!(client.matches(&[(MATCH.to_owned(), selectors.to_owned())].into()), fits, "{selectors}");
     }
     assert!(
         check(MATCH, "client_id=[").is_err()

@@ -69,7 +69,7 @@ impl<'a> Summaries<'a> {
                 self.insert(group.name, Some(group.members), offsets.collect());
             }
         }
-        for group in caller.watched.broker.share_group_figures() {
+        for group in caller.watched.broker.share_group_metrics() {
             // Only a partition's leader can count a share group's lag.
             let is_counted = group.partitions.iter().all(|one| one.lag.is_some());
             if is_counted && missing.remove(group.name.as_str()).is_some() {
