@@ -82,7 +82,7 @@ impl Partition {
 }
 
 impl Partitions {
-    pub(crate) fn end(
+    pub(crate) fn end_transaction(
         &self,
         id: PartitionId,
         ending: TransactionEnd,

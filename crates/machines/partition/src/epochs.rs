@@ -36,16 +36,16 @@ pub fn record_batch(epochs: &mut Vec<EpochStart>, epoch: Epoch, offset: Offset) 
 /// Looks up the end offset of leader epoch `requested` by Kafka's rules, for a leader in epoch `current` whose log ends at `end`. Returns
 /// the latest epoch up to `requested` that has records, and the offset after its last record. Returns None if `requested` is above
 /// `current`.
-pub fn end_offset_for(epochs: &[EpochStart], wanted: Epoch, current: Epoch, end: Offset) -> Option<(Epoch, Offset)> {
-    if wanted == current {
-        return Some((wanted, end));
+pub fn end_offset_for(epochs: &[EpochStart], requested: Epoch, current: Epoch, end: Offset) -> Option<(Epoch, Offset)> {
+    if requested == current {
+        return Some((requested, end));
     }
-    if wanted > current {
+    if requested > current {
         return None;
     }
-    let after = epochs.partition_point(|epoch| epoch.epoch <= wanted);
+    let after = epochs.partition_point(|epoch| epoch.epoch <= requested);
     // A leader's epoch starts at the log end offset at the time of the takeover, even if the leader has not written yet.
     let next = epochs.get(after).map_or(end, |epoch| epoch.start_offset);
-    let floor = after.checked_sub(1).map_or(wanted, |at| epochs[at].epoch);
+    let floor = after.checked_sub(1).map_or(requested, |at| epochs[at].epoch);
     Some((floor, next))
 }

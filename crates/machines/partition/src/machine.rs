@@ -51,7 +51,7 @@ impl Partitions {
     /// Adds a partition. Panics if it already exists.
     pub(crate) fn insert(&mut self, id: PartitionId, partition: Partition) {
         let old = self.partitions.insert(id, Arc::new(partition));
-        assert!(old.is_none(), "a partition begins once");
+        assert!(old.is_none(), "a partition is created only once");
     }
 
     fn produce(&self, produce: Produce, now: DecideContext) -> Decision<PartitionRecord, Reply> {
@@ -145,7 +145,7 @@ impl Partitions {
         let slot = self
             .partitions
             .get_mut(&batch.partition)
-            .expect("a batch is decided for a partition that is there");
+            .expect("a batch is only decided for an existing partition");
         let partition = Arc::make_mut(slot);
         // Compaction leaves offset gaps, so a moved or mirrored copy of a log can have them too.
         let fits = match partition.phase == MovePhase::Arriving || batch.is_mirrored {

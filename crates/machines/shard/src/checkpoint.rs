@@ -1,14 +1,12 @@
-//! Checkpoints. A checkpoint is a snapshot plus the journal entry that makes the snapshot valid. The snapshot has the
-//! machine's state as sorted pairs, in chunks. The hash of a key decides whether a chunk ends there, so a change to one
-//! pair changes only one chunk.
+//! Checkpoints. A checkpoint is a snapshot plus the journal entry that makes the snapshot valid. The snapshot contains the machine's state
+//! as sorted key-value pairs, divided into chunks. The hash of a key decides whether a chunk ends there, so a change to one pair changes
+//! only one chunk.
 //!
-//! A chunk's name consists of its owner's epoch, the slot of the checkpoint for which it was saved, and a hash of its
-//! content. The next checkpoints name it as long as it does not change. A name that is deleted is never used again: a
-//! deletion that lands late does no harm.
+//! A chunk's name consists of its owner's epoch, the slot of the checkpoint for which it was saved, and a hash of its content. Later
+//! checkpoints reuse the chunk as long as it does not change. A deleted name is never used again, so a delayed deletion does no harm.
 //!
-//! Invariant: an owner deletes only chunks of its own epoch and earlier ones, and its checkpoints name only chunks of
-//! its own epoch. So an owner that was replaced, and does not know it yet, deletes nothing that its successor's
-//! checkpoints need.
+//! Invariant: an owner deletes only chunks of its own epoch and earlier ones, and its checkpoints refer only to chunks of its own epoch. So
+//! an owner that was replaced, and does not know it yet, deletes nothing that its successor's checkpoints need.
 
 mod manifest;
 mod offline;
@@ -21,59 +19,59 @@ use klamm_machine::{Corrupt, Machine, PayloadReader, PayloadWriter, SnapshotPair
 use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, SnapshotError, Snapshots};
 
-use self::manifest::Target;
+use self::manifest::SaveTarget;
 pub(crate) use self::manifest::{ChunkHashes, LoadedChunks, Manifest};
 
-/// The largest chunk, but for a single larger pair.
+/// The maximum size of a chunk, unless it consists of a single larger pair.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
-/// The lengths of a key and of its value.
+/// The size of the two length prefixes of a key-value pair.
 const PAIR_FRAME_BYTES: usize = 8;
-/// How many chunks are saved or deleted at a time: a store can be far away.
-const CALLS_MAX: usize = 8;
-/// One key in so many ends a chunk.
+/// The maximum number of concurrent store calls for chunks, which hide the latency of a remote store.
+const CONCURRENT_CALLS_MAX: usize = 8;
+/// The mean number of pairs in a chunk: a chunk ends at each key whose hash is a multiple of this.
 const CHUNK_PAIRS_MEAN: u64 = 256;
-/// Its chunks' names have a slot.
+/// Checkpoint version 4 adds a slot to each chunk's name.
 const VERSION_4: u8 = 4;
-/// With a list of segments.
+/// Checkpoint version 3 adds the list of segments.
 const VERSION_3: u8 = 3;
 const VERSION_2: u8 = 2;
-/// Its chunks' names had no epoch.
+/// In checkpoint version 1, chunk names have no epoch.
 const VERSION_1: u8 = 1;
 
 /// The payload of a Checkpoint entry: the snapshot that covers all slots below `slot`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
     pub(crate) slot: Slot,
-    /// The epoch of the owner that saved it; zero in version 1, which no owner has.
+    /// The epoch of the owner that saved the checkpoint. It is zero in version 1; no owner has that epoch.
     pub(crate) epoch: Epoch,
     /// The chunks of the machine's state.
     pub(crate) chunks: Vec<Chunk>,
-    /// The chunks of the list of segments. Empty where the store finds its segments by itself.
+    /// The chunks of the manifest, which is the list of segments. Empty if the store can list its segments without one.
     pub(crate) segments: Vec<Chunk>,
 }
 
-/// A chunk that a checkpoint names.
+/// A checkpoint's reference to one chunk of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Chunk {
-    /// Of its bytes.
+    /// The hash of the chunk's bytes.
     pub(crate) hash: u128,
-    /// The slot of the checkpoint for which it was saved; zero up to version 3.
-    pub(crate) saved: Slot,
+    /// The slot of the checkpoint for which the chunk was first saved; zero up to version 3.
+    pub(crate) saved_at: Slot,
 }
 
-/// A place in the journal where a new file begins: what is below can be sealed and covered by a snapshot.
+/// A point where the journal rolled to a new file. The slots below it can be sealed and covered by a snapshot.
 pub(crate) struct Boundary<M> {
-    /// The file before it.
+    /// The slots of the file that ends at the boundary.
     pub(crate) slots: std::ops::Range<Slot>,
-    /// It is a segment already, and only the checkpoint is missing.
+    /// True if the file is already sealed as a segment, and only its checkpoint is missing.
     pub(crate) sealed: bool,
-    /// The state before it.
+    /// The machine's state at the boundary.
     pub(crate) machine: M,
-    /// The entry at the boundary, once there is one: its key-epoch and hash.
+    /// The key epoch and hash of the first entry after the boundary; None until that entry is appended.
     pub(crate) entry: Option<(Epoch, EntryHash)>,
 }
 
-/// Why a snapshot could not be loaded.
+/// The reason that a snapshot could not be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error(transparent)]
@@ -82,15 +80,15 @@ pub(crate) enum LoadError {
     Corrupt(#[from] Corrupt),
 }
 
-fn name(epoch: Epoch, Chunk { hash, saved }: Chunk) -> String {
-    match (epoch, saved) {
+fn name(epoch: Epoch, Chunk { hash, saved_at }: Chunk) -> String {
+    match (epoch, saved_at) {
         (Epoch(0), _) => format!("{hash:032x}"),
         (Epoch(epoch), Slot(0)) => format!("{epoch:08x}-{hash:032x}"),
-        (Epoch(epoch), Slot(saved)) => format!("{epoch:08x}-{saved:016x}-{hash:032x}"),
+        (Epoch(epoch), Slot(saved_at)) => format!("{epoch:08x}-{saved_at:016x}-{hash:032x}"),
     }
 }
 
-/// The epoch in a chunk's name; None for names that [`name`] does not give.
+/// Parses the epoch from a chunk's name. Returns None for a name that [`name`] can't have produced.
 fn epoch_of(name: &str) -> Option<Epoch> {
     match name.split_once('-') {
         None => Some(Epoch(0)),
@@ -102,18 +100,18 @@ fn hash(bytes: &[u8]) -> u128 {
     twox_hash::XxHash3_128::oneshot(bytes)
 }
 
-/// Whether a chunk of a snapshot has the hash that its name ends with.
+/// Returns true if a snapshot chunk's bytes match the hash at the end of its name.
 pub fn is_chunk_intact(name: &str, chunk: &[u8]) -> bool {
     name.ends_with(&format!("{:032x}", hash(chunk)))
 }
 
-/// The pairs of a chunk.
+/// Decodes the key-value pairs of a chunk.
 fn pairs(chunk: Bytes) -> impl Iterator<Item = Result<SnapshotPair, Corrupt>> {
     let mut input = PayloadReader::new(chunk);
     std::iter::from_fn(move || (input.remaining() > 0).then(|| Ok((input.bytes()?, input.bytes()?))))
 }
 
-/// Takes the pairs of a chunk into a machine.
+/// Restores the key-value pairs of a snapshot chunk into a state machine.
 pub fn restore_chunk<M: Machine>(machine: &mut M, chunk: Bytes) -> Result<(), Corrupt> {
     pairs(chunk).try_for_each(|pair| pair.and_then(|(key, value)| machine.restore(key, value)))
 }
@@ -129,31 +127,31 @@ fn ends_chunk(key: &[u8]) -> bool {
     twox_hash::XxHash3_64::oneshot(key).is_multiple_of(CHUNK_PAIRS_MEAN)
 }
 
-/// Sorted pairs in chunks.
+/// Encodes sorted key-value pairs, and divides them into chunks.
 fn chunks(pairs: Vec<SnapshotPair>) -> Vec<Bytes> {
-    let (mut chunks, mut open) = (Vec::new(), BytesMut::new());
+    let (mut chunks, mut current) = (Vec::new(), BytesMut::new());
     for (key, value) in pairs {
-        if !open.is_empty() && open.len() + key.len() + value.len() + PAIR_FRAME_BYTES > CHUNK_BYTES_MAX {
-            chunks.push(open.split().freeze());
+        if !current.is_empty() && current.len() + key.len() + value.len() + PAIR_FRAME_BYTES > CHUNK_BYTES_MAX {
+            chunks.push(current.split().freeze());
         }
-        put_pair(&mut open, &key, &value);
+        put_pair(&mut current, &key, &value);
         if ends_chunk(&key) {
-            chunks.push(open.split().freeze());
+            chunks.push(current.split().freeze());
         }
     }
-    if !open.is_empty() {
-        chunks.push(open.freeze());
+    if !current.is_empty() {
+        chunks.push(current.freeze());
     }
     chunks
 }
 
 impl Checkpoint {
-    /// The persisted form: the lowest version that can hold it.
+    /// Encodes the checkpoint, in the lowest version that can represent it.
     pub fn encode(&self) -> Bytes {
         let mut out = PayloadWriter::default();
         let version = match (self.epoch, &self.segments[..]) {
             (Epoch(0), _) => VERSION_1,
-            _ if self.all().any(|chunk| chunk.saved > Slot(0)) => VERSION_4,
+            _ if self.all_chunks().any(|chunk| chunk.saved_at > Slot(0)) => VERSION_4,
             (_, []) => VERSION_2,
             _ => VERSION_3,
         };
@@ -165,17 +163,17 @@ impl Checkpoint {
         let lists = [&self.chunks, &self.segments];
         for list in &lists[..if version >= VERSION_3 { 2 } else { 1 }] {
             out.u32(list.len() as u32);
-            for Chunk { hash, saved } in list.iter() {
+            for Chunk { hash, saved_at } in list.iter() {
                 out.raw(&hash.to_be_bytes());
                 if version >= VERSION_4 {
-                    out.u64(saved.0);
+                    out.u64(saved_at.0);
                 }
             }
         }
         Bytes::from(out.finish().concat())
     }
 
-    /// Reads what [`Checkpoint::encode`] wrote.
+    /// Decodes a checkpoint that [`Checkpoint::encode`] wrote.
     pub fn decode(bytes: Bytes) -> Result<Self, Corrupt> {
         let mut input = PayloadReader::new(bytes);
         let version = input.u8()?;
@@ -192,7 +190,7 @@ impl Checkpoint {
             let count = input.count(if has_slots { 24 } else { 16 })?;
             let mut chunk = || {
                 let hash = u128::from_be_bytes(input.array()?);
-                Ok(Chunk { hash, saved: Slot(if has_slots { input.u64()? } else { 0 }) })
+                Ok(Chunk { hash, saved_at: Slot(if has_slots { input.u64()? } else { 0 }) })
             };
             (0..count).map(|_| chunk()).collect::<Result<Vec<_>, _>>()
         };
@@ -203,57 +201,57 @@ impl Checkpoint {
         }
         input.finish()?;
         let checkpoint = Self { slot, epoch, chunks, segments };
-        let saved = checkpoint.all().map(|chunk| chunk.saved).min();
+        let saved = checkpoint.all_chunks().map(|chunk| chunk.saved_at).min();
         if version == VERSION_4 && saved.unwrap_or_default() == Slot(0) {
             return Err(Corrupt::Malformed("a checkpoint of version 4 with a chunk of no checkpoint"));
         }
         Ok(checkpoint)
     }
 
-    fn all(&self) -> impl Iterator<Item = Chunk> {
+    fn all_chunks(&self) -> impl Iterator<Item = Chunk> {
         self.chunks.iter().chain(&self.segments).copied()
     }
 
-    /// The chunks' names in the store.
+    /// Returns the names under which the checkpoint's chunks are stored.
     pub(crate) fn names(&self) -> impl Iterator<Item = String> {
-        self.all().map(|chunk| name(self.epoch, chunk))
+        self.all_chunks().map(|chunk| name(self.epoch, chunk))
     }
 
-    /// Whether it is of this state.
-    pub(crate) fn is_of<M: Machine>(&self, machine: &M) -> bool {
+    /// Returns true if the checkpoint's chunk hashes match this machine's state.
+    pub(crate) fn matches_state<M: Machine>(&self, machine: &M) -> bool {
         chunks(machine.snapshot())
             .iter()
             .map(|chunk| hash(chunk))
             .eq(self.chunks.iter().map(|chunk| chunk.hash))
     }
 
-    /// Saves a state and what the store wants to remember of its segments, but for what the owner's checkpoint before it
-    /// has. It counts once an entry with the returned checkpoint is durable.
+    /// Saves the machine's state and the manifest, except for the chunks that the owner's `previous` checkpoint already has. The returned
+    /// checkpoint is valid only once a journal entry that contains it is durable.
     pub(crate) async fn save<M: Machine>(
         machine: &M,
         manifest: Manifest,
         slot: Slot,
         epoch: Epoch,
-        before: Option<&Self>,
+        previous: Option<&Self>,
         store: &dyn Snapshots,
     ) -> Result<Self, SnapshotError> {
         let known: BTreeSet<String> = store.list().await?.into_iter().collect();
         let kept =
-            before.into_iter().flat_map(Self::all).filter(|chunk| known.contains(&name(epoch, *chunk)));
-        let kept: BTreeMap<u128, Slot> = kept.map(|chunk| (chunk.hash, chunk.saved)).collect();
+            previous.into_iter().flat_map(Self::all_chunks).filter(|chunk| known.contains(&name(epoch, *chunk)));
+        let kept: BTreeMap<u128, Slot> = kept.map(|chunk| (chunk.hash, chunk.saved_at)).collect();
         let state = chunks(machine.snapshot());
         let hashes = state.iter().map(|chunk| hash(chunk));
         let chunks =
-            hashes.map(|hash| Chunk { hash, saved: kept.get(&hash).copied().unwrap_or(slot) }).collect();
+            hashes.map(|hash| Chunk { hash, saved_at: kept.get(&hash).copied().unwrap_or(slot) }).collect();
         let checkpoint = Self { slot, epoch, chunks, segments: Vec::new() };
         let new: Vec<(String, Bytes)> =
             checkpoint.names().zip(state).filter(|(name, _)| !known.contains(name)).collect();
-        let target = Target { store, epoch, slot, known: &known, kept: &kept };
+        let target = SaveTarget { store, epoch, slot, stored_names: &known, previous_chunks: &kept };
         let ((), segments) = try_join(put_all(store, new), manifest.save(&target)).await?;
         Ok(Self { segments, ..checkpoint })
     }
 
-    async fn chunk(&self, expected: Chunk, store: &dyn Snapshots) -> Result<Bytes, LoadError> {
+    async fn load_chunk(&self, expected: Chunk, store: &dyn Snapshots) -> Result<Bytes, LoadError> {
         let name = name(self.epoch, expected);
         let mut chunk = store.get(&name).await?;
         if hash(&chunk) != expected.hash && store.heal(&name).await? {
@@ -265,16 +263,16 @@ impl Checkpoint {
         Ok(chunk)
     }
 
-    /// Loads the state.
+    /// Loads the machine's state from the checkpoint's chunks.
     pub(crate) async fn load<M: Machine>(&self, store: &dyn Snapshots) -> Result<M, LoadError> {
         let mut machine = M::default();
         for expected in &self.chunks {
-            restore_chunk(&mut machine, self.chunk(*expected, store).await?)?;
+            restore_chunk(&mut machine, self.load_chunk(*expected, store).await?)?;
         }
         Ok(machine)
     }
 
-    /// Deletes all other chunks that its owner or an earlier one saved.
+    /// Deletes the chunks of this and earlier epochs that this checkpoint does not refer to.
     pub(crate) async fn sweep(&self, store: &dyn Snapshots) -> Result<(), SnapshotError> {
         sweep(store, |epoch| epoch <= self.epoch, &self.names().collect()).await
     }
@@ -282,28 +280,28 @@ impl Checkpoint {
 
 async fn put_all(store: &dyn Snapshots, chunks: Vec<(String, Bytes)>) -> Result<(), SnapshotError> {
     let puts = stream::iter(chunks).map(|(name, chunk)| async move { store.put(&name, chunk).await });
-    puts.buffer_unordered(CALLS_MAX).try_collect().await
+    puts.buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await
 }
 
-/// Deletes what owners before `epoch` saved, but for what the checkpoints name that its owner found: on the chain, from the
-/// head on. An earlier owner that does not know yet that it was replaced may still make one of these the head, and no other.
-pub(crate) async fn sweep_left_over(
+/// Deletes the chunks of epochs before `epoch`, except the `referenced` ones: those of the checkpoints that the new owner found in the
+/// journal, from the head on. A replaced owner that does not know it yet may still make one of these checkpoints the head, but no other.
+pub(crate) async fn sweep_earlier_epochs(
     store: &dyn Snapshots,
     epoch: Epoch,
-    named: &BTreeSet<String>,
+    referenced: &BTreeSet<String>,
 ) -> Result<(), SnapshotError> {
-    sweep(store, |other| other < epoch, named).await
+    sweep(store, |other| other < epoch, referenced).await
 }
 
 async fn sweep(
     store: &dyn Snapshots,
-    of: impl Fn(Epoch) -> bool,
-    kept: &BTreeSet<String>,
+    includes_epoch: impl Fn(Epoch) -> bool,
+    referenced: &BTreeSet<String>,
 ) -> Result<(), SnapshotError> {
     let mut names = store.list().await?;
-    names.retain(|name| epoch_of(name).is_some_and(&of) && !kept.contains(name));
+    names.retain(|name| epoch_of(name).is_some_and(&includes_epoch) && !referenced.contains(name));
     let deletions = stream::iter(names).map(|name| async move { store.delete(&name).await });
-    deletions.buffer_unordered(CALLS_MAX).try_collect().await
+    deletions.buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await
 }
 
 #[cfg(test)]
@@ -330,10 +328,10 @@ mod tests {
         topics: u8,
         slot: u64,
         epoch: u32,
-        before: Option<&Checkpoint>,
+        previous: Option<&Checkpoint>,
     ) -> Checkpoint {
         let (machine, slot, epoch) = (state(topics), Slot(slot), Epoch(epoch));
-        Checkpoint::save(&machine, Manifest::default(), slot, epoch, before, store).await.unwrap()
+        Checkpoint::save(&machine, Manifest::default(), slot, epoch, previous, store).await.unwrap()
     }
 
     #[test]
@@ -346,7 +344,7 @@ mod tests {
             (VERSION_4, 7, 2, vec![3, 4, 5]),
         ] {
             let all = |hashes: Vec<u128>| {
-                hashes.into_iter().map(|hash| Chunk { hash, saved: Slot(saved) }).collect::<Vec<_>>()
+                hashes.into_iter().map(|hash| Chunk { hash, saved_at: Slot(saved) }).collect::<Vec<_>>()
             };
             let (chunks, segments) = (all(vec![1, 2]), all(segments));
             let checkpoint = Checkpoint { slot: Slot(3), epoch: Epoch(epoch), chunks, segments };
@@ -356,7 +354,7 @@ mod tests {
         let none = Checkpoint { slot: Slot(3), epoch: Epoch(1), chunks: Vec::new(), segments: Vec::new() };
         let mut none = none.encode().to_vec();
         none[12] = 0;
-        assert!(Checkpoint::decode(none.into()).is_err(), "there is one form");
+        assert!(Checkpoint::decode(none.into()).is_err(), "epoch 0 is valid only in version 1");
     }
 
     #[tokio::test]
@@ -371,13 +369,13 @@ mod tests {
         }
         new.sweep(&store).await.unwrap();
         assert_eq!(new.load::<Partitions>(&store).await.unwrap(), state(2));
-        assert!(old.load::<Partitions>(&store).await.is_err(), "what is replaced goes");
+        assert!(old.load::<Partitions>(&store).await.is_err(), "superseded chunks are deleted");
         assert!(same.load::<Partitions>(&store).await.is_err());
     }
 
-    /// A deletion that got no answer is made again, and the first one may land at any later time.
+    /// A deletion that timed out is retried, and the first attempt may still take effect at any later time.
     #[tokio::test]
-    async fn a_late_deletion_takes_nothing_that_was_saved_again() {
+    async fn delayed_deletion_spares_a_chunk_that_was_saved_again() {
         let store = MemoryStore::default();
         let first = save(&store, 1, 5, 1, None).await;
         let second = save(&store, 2, 7, 1, Some(&first)).await;
@@ -388,11 +386,11 @@ mod tests {
         }
         assert_eq!(third.load::<Partitions>(&store).await.unwrap(), state(1));
         let fourth = save(&store, 1, 11, 1, Some(&third)).await;
-        assert!(fourth.names().eq(third.names()), "what did not change is not saved again");
+        assert!(fourth.names().eq(third.names()), "unchanged chunks are not saved again");
     }
 
     #[tokio::test]
-    async fn chunks_without_an_epoch_are_read_and_go() {
+    async fn chunks_without_an_epoch_are_read_and_swept() {
         let store = MemoryStore::default();
         let old = save(&store, 2, 5, 0, None).await;
         let old = Checkpoint::decode(old.encode()).unwrap();

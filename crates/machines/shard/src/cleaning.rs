@@ -1,6 +1,5 @@
-//! Cleans up old segments. Segments without live data are deleted, and segments with little live data are merged. A large
-//! remote shard's segments are combined. The cleaner does one thing at a time; it runs beside sealing and never delays it. After a failure it pauses and then
-//! tries again.
+//! The segment cleaner. It deletes segments without live data, merges segments with little live data, and combines the segments of a large
+//! remote shard. It runs one job at a time, concurrently with sealing, which it never delays. A failed job is retried after a backoff.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -19,8 +18,8 @@ use crate::{Progress, View};
 /// The delay after a failed deletion, merge or sweep.
 const CLEANER_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 
-/// What came of a piece of work.
-pub(crate) enum Cleaned {
+/// The result of a cleaner job.
+pub(crate) enum CleanerOutcome {
     Deleted(Result<(), SegmentError>),
     Merged(Merge, Result<Option<SegmentInfo>, SegmentError>),
     Combined(Merge, Option<SegmentInfo>),
@@ -28,11 +27,11 @@ pub(crate) enum Cleaned {
     BackoffElapsed,
 }
 
-/// What earlier owners left unfinished goes once, after the first checkpoint of this owner.
+/// The state of the sweep that deletes the unfinished files of earlier owners. It runs once, after this owner's first checkpoint.
 #[derive(PartialEq, Eq)]
-enum Sweeps {
-    NotYet,
-    Now,
+enum SweepState {
+    AwaitingCheckpoint,
+    Due,
     Done,
 }
 
@@ -40,57 +39,58 @@ enum Sweeps {
 pub(crate) struct Cleaner {
     shard: ShardId,
     segments: Arc<dyn Segments>,
-    /// Where to request checkpoints, in a store that deletes the inputs of a merge only after one.
+    /// The shard's progress, through which checkpoints are requested. It is set only for a store that needs a checkpoint before it can
+    /// delete the inputs of a merge.
     checkpoints: Option<Arc<Progress>>,
     /// Whether segments were merged since the cleaner last requested a checkpoint.
     has_merged: bool,
-    /// Segments to delete.
-    doomed: Vec<SegmentId>,
-    /// There may be segments that a merge replaced.
-    any_replaced: bool,
-    /// Whether earlier owners may have left something unfinished, and it may go.
-    sweeps: Sweeps,
-    work: Option<BoxFuture<'static, Cleaned>>,
-    merged_lines: LogLimit,
-    combined_lines: LogLimit,
-    failed_lines: LogLimit,
+    /// The segments that are waiting to be deleted.
+    to_delete: Vec<SegmentId>,
+    /// True if the store may have segments that a merge replaced, and that are not queued for deletion yet.
+    may_have_replaced: bool,
+    /// Whether the sweep for the unfinished files of earlier owners is still waiting, due or done.
+    sweep_state: SweepState,
+    job: Option<BoxFuture<'static, CleanerOutcome>>,
+    merge_log_limit: LogLimit,
+    combine_log_limit: LogLimit,
+    failure_log_limit: LogLimit,
 }
 
 impl Cleaner {
-    /// Nothing is known to be dead; but an earlier owner may have been stopped after a merge.
+    /// Creates an idle cleaner. It assumes that there are replaced segments, because an earlier owner may have stopped just after a merge.
     pub(crate) fn new(shard: ShardId, store: &ShardStore, progress: &Arc<Progress>) -> Self {
         Self {
             shard,
             segments: Arc::clone(&store.segments),
             checkpoints: store.is_shared.then(|| Arc::clone(progress)),
             has_merged: false,
-            doomed: Vec::new(),
-            any_replaced: true,
-            sweeps: Sweeps::NotYet,
-            work: None,
-            merged_lines: LogLimit::once_per_minute(),
-            combined_lines: LogLimit::once_per_minute(),
-            failed_lines: LogLimit::once_per_minute(),
+            to_delete: Vec::new(),
+            may_have_replaced: true,
+            sweep_state: SweepState::AwaitingCheckpoint,
+            job: None,
+            merge_log_limit: LogLimit::once_per_minute(),
+            combine_log_limit: LogLimit::once_per_minute(),
+            failure_log_limit: LogLimit::once_per_minute(),
         }
     }
 
-    /// Begins what is due, if nothing is under way. Cheap when nothing changed.
+    /// Starts the next job that is due, unless one is running. The call is cheap if nothing has changed.
     pub(crate) fn start<M: Machine>(&mut self, view: &mut impl View<M>, trimmed: Slot, file_bytes: u64) {
-        if self.work.is_some() {
+        if self.job.is_some() {
             return;
         }
         let pressure = self.segments.pressure();
         view.adapt(pressure);
-        // A local store streams the result of a merge to its file. Others hold it in memory.
+        // A local store streams the result of a merge to a file. A remote store builds it in memory.
         let is_in_memory = self.checkpoints.is_some();
         let merged_bytes = if is_in_memory { file_bytes.min(view.unsealed_bytes_max()) } else { file_bytes };
-        self.doomed.extend(view.take_dead(trimmed));
-        if std::mem::take(&mut self.any_replaced) {
-            self.doomed.extend(self.segments.replaced());
+        self.to_delete.extend(view.take_dead(trimmed));
+        if std::mem::take(&mut self.may_have_replaced) {
+            self.to_delete.extend(self.segments.replaced());
         }
         let segments = Arc::clone(&self.segments);
-        if !self.doomed.is_empty() {
-            let doomed = self.doomed.clone();
+        if !self.to_delete.is_empty() {
+            let doomed = self.to_delete.clone();
             let delete = async move {
                 let mut result = Ok(());
                 for id in doomed {
@@ -98,25 +98,25 @@ impl Cleaner {
                 }
                 result
             };
-            self.work = Some(delete.map(Cleaned::Deleted).boxed());
-        } else if self.sweeps == Sweeps::Now {
-            self.work = Some(async move { Cleaned::Swept(segments.sweep().await) }.boxed());
+            self.job = Some(delete.map(CleanerOutcome::Deleted).boxed());
+        } else if self.sweep_state == SweepState::Due {
+            self.job = Some(async move { CleanerOutcome::Swept(segments.sweep().await) }.boxed());
         } else if let Some(progress) = &self.checkpoints
             && self.has_merged
             && pressure.is_some()
         {
-            // The space of one merge's inputs is needed for the next merge.
+            // Request a checkpoint to free the last merge's inputs, because the next merge needs their space.
             self.has_merged = false;
             let (request, done) = oneshot::channel();
             progress.checkpoint_requests.lock().push(request);
-            self.work = Some(done.map(|_| Cleaned::BackoffElapsed).boxed());
+            self.job = Some(done.map(|_| CleanerOutcome::BackoffElapsed).boxed());
         } else if let Some(merge) = view.plan_merge(trimmed, merged_bytes) {
             let permits = view.merge_permits().filter(|_| is_in_memory);
-            self.work = Some(
+            self.job = Some(
                 async move {
                     let _permit = OptionFuture::from(permits.map(Semaphore::acquire_owned)).await;
                     let result = segments.merge(&merge).await;
-                    Cleaned::Merged(merge, result)
+                    CleanerOutcome::Merged(merge, result)
                 }
                 .boxed(),
             );
@@ -125,78 +125,78 @@ impl Cleaner {
         {
             let combine = async move {
                 match segments.combine(&merge).await {
-                    Ok(info) => Cleaned::Combined(merge, info),
-                    failed => Cleaned::Merged(merge, failed),
+                    Ok(info) => CleanerOutcome::Combined(merge, info),
+                    failed => CleanerOutcome::Merged(merge, failed),
                 }
             };
-            self.work = Some(combine.boxed());
+            self.job = Some(combine.boxed());
         }
     }
 
-    /// A checkpoint of this owner is the head.
+    /// Notifies the cleaner that a checkpoint of this owner has become the journal's head.
     pub(crate) fn head_moved(&mut self) {
-        self.any_replaced = true;
-        if self.sweeps == Sweeps::NotYet {
-            self.sweeps = Sweeps::Now;
+        self.may_have_replaced = true;
+        if self.sweep_state == SweepState::AwaitingCheckpoint {
+            self.sweep_state = SweepState::Due;
         }
     }
 
-    /// Waits for the end of what is under way.
-    pub(crate) async fn step(&mut self) -> Cleaned {
-        let Some(work) = &mut self.work else { return pending().await };
-        let cleaned = work.await;
-        self.work = None;
-        cleaned
+    /// Waits for the running job to finish. Stays pending if no job is running.
+    pub(crate) async fn wait_for_job(&mut self) -> CleanerOutcome {
+        let Some(work) = &mut self.job else { return pending().await };
+        let outcome = work.await;
+        self.job = None;
+        outcome
     }
 
-    /// Takes in what came of it.
-    pub(crate) fn done<M: Machine>(&mut self, cleaned: Cleaned, view: &mut impl View<M>, now: Duration) {
-        match cleaned {
-            Cleaned::BackoffElapsed => {}
-            Cleaned::Deleted(Ok(())) => self.doomed.clear(),
-            Cleaned::Deleted(Err(error)) => self.failed("can't delete segments; trying again", &error, now),
-            Cleaned::Swept(Ok(())) => self.sweeps = Sweeps::Done,
-            Cleaned::Swept(Err(error)) => {
-                self.failed("can't remove what earlier owners left; trying again", &error, now);
+    /// Applies a finished job's result to the view, or starts a backoff if the job failed.
+    pub(crate) fn on_job_finished<M: Machine>(&mut self, outcome: CleanerOutcome, view: &mut impl View<M>, now: Duration) {
+        match outcome {
+            CleanerOutcome::BackoffElapsed => {}
+            CleanerOutcome::Deleted(Ok(())) => self.to_delete.clear(),
+            CleanerOutcome::Deleted(Err(error)) => self.log_and_back_off("can't delete segments; trying again", &error, now),
+            CleanerOutcome::Swept(Ok(())) => self.sweep_state = SweepState::Done,
+            CleanerOutcome::Swept(Err(error)) => {
+                self.log_and_back_off("can't remove what earlier owners left; trying again", &error, now);
             }
-            Cleaned::Combined(merge, info) => {
+            CleanerOutcome::Combined(merge, info) => {
                 view.combined(&merge, info.as_ref());
-                (self.any_replaced, self.has_merged) = (true, true);
-                if let Some(combinations) = self.combined_lines.count(now) {
+                (self.may_have_replaced, self.has_merged) = (true, true);
+                if let Some(combinations) = self.combine_log_limit.count(now) {
                     let (segments, bytes) = (merge.inputs.len(), info.map_or(0, |info| info.bytes));
                     tracing::info!(shard = self.shard.0, segments, bytes, combinations, "segments combined");
                 }
             }
-            Cleaned::Merged(merge, Ok(info)) => {
+            CleanerOutcome::Merged(merge, Ok(info)) => {
                 view.merged(&merge, info.as_ref());
-                (self.any_replaced, self.has_merged) = (true, true);
-                if let Some(merges) = self.merged_lines.count(now) {
+                (self.may_have_replaced, self.has_merged) = (true, true);
+                if let Some(merges) = self.merge_log_limit.count(now) {
                     let (segments, bytes) = (merge.inputs.len(), info.map_or(0, |info| info.bytes));
                     tracing::info!(shard = self.shard.0, segments, bytes, merges, "segments merged");
                 }
             }
-            Cleaned::Merged(_, Err(SegmentError::Damaged { id, what })) if self.segments.is_newer(id) => {
+            CleanerOutcome::Merged(_, Err(SegmentError::Damaged { id, what })) if self.segments.is_newer(id) => {
                 tracing::error!(shard = self.shard.0, segment = %id, "{what}; the segment is not merged");
                 view.merge_failed(Some(id));
             }
-            Cleaned::Merged(_, Err(SegmentError::Damaged { id, what })) => {
+            CleanerOutcome::Merged(_, Err(SegmentError::Damaged { id, what })) => {
                 tracing::error!(shard = self.shard.0, segment = %id,
                     "{what}; the segment is not merged until the next start. Its other batches can be read. Restore it from a \
                      backup, or delete the partition's records up to there (kafka-delete-records)");
                 view.merge_failed(Some(id));
             }
-            Cleaned::Merged(_, Err(error)) => {
+            CleanerOutcome::Merged(_, Err(error)) => {
                 view.merge_failed(None);
-                self.failed("can't merge segments; trying again", &error, now);
+                self.log_and_back_off("can't merge segments; trying again", &error, now);
             }
         }
     }
 
-    fn failed(&mut self, what: &str, error: &SegmentError, now: Duration) {
-        if self.failed_lines.allows(now) {
-            tracing::warn!(shard = self.shard.0, %error, "{what}");
+    fn log_and_back_off(&mut self, message: &str, error: &SegmentError, now: Duration) {
+        if self.failure_log_limit.allows(now) {
+            tracing::warn!(shard = self.shard.0, %error, "{message}");
         }
-        self.work =
-            Some(tokio::time::sleep(CLEANER_BACKOFF.initial()).map(|()| Cleaned::BackoffElapsed).boxed());
+        self.job =
+            Some(tokio::time::sleep(CLEANER_BACKOFF.initial()).map(|()| CleanerOutcome::BackoffElapsed).boxed());
     }
 }

@@ -1,4 +1,4 @@
-//! Reads a shard that another broker owns, and keeps up with it. The owner is not disturbed.
+//! Follows a shard that another broker owns, by replaying its journal from the store. The owner is not affected.
 
 use klamm_machine::{Machine, PayloadReader, Record, ReplayContext};
 use klamm_model::{Bug, Epoch, Slot, planted};
@@ -9,14 +9,14 @@ use crate::{
     recovery::{READ_BYTES, RecoverError},
 };
 
-/// A shard's state, up to a slot of its journal.
+/// A read-only copy of the state of another broker's shard, as of a slot of its journal.
 pub struct Follower<M> {
     store: ShardStore,
     machine: M,
     next: Slot,
 }
 
-/// Why a shard can't be read; the error that its owner would report while it loads.
+/// The reason that a shard can't be read. It is the error that the shard's owner would report while loading it.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
 pub struct FollowError {
@@ -32,34 +32,35 @@ impl FollowError {
         Self { is_transient: error.is_transient(), is_newer: error.is_newer(store), error }
     }
 
-    /// True if a later release wrote the shard. The state that was read so far can't become current any more.
+    /// Returns true if a later release wrote the shard. In that case, the state that was read so far can never catch up.
     pub fn is_newer(&self) -> bool {
         self.is_newer
     }
 }
 
 impl<M: Machine> Follower<M> {
-    /// Reads the shard from its newest checkpoint on.
+    /// Loads the shard from its newest checkpoint, and replays the journal after it.
     ///
     /// # Errors
-    /// If the store does not answer, or what it has can't be read.
+    /// If the store does not respond, or its data can't be decoded.
     pub async fn load(store: ShardStore) -> Result<Self, FollowError> {
         let mut follower = Self { store, machine: M::default(), next: Slot(0) };
         follower.reload().await.map_err(|error| FollowError::new(error, &follower.store))?;
         Ok(follower)
     }
 
-    /// The state.
+    /// Returns the state as of the last replayed entry.
     pub fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// The state has all entries below this slot.
+    /// Returns the next slot to replay. The state includes all entries below it.
     pub fn next(&self) -> Slot {
         self.next
     }
 
-    /// Takes in what was written since. Dropping the future is safe: the state is then one between the old and the new.
+    /// Replays the entries that were written since the last call. It is cancel safe: if the future is dropped, the state is a valid one
+    /// between the old and the new.
     ///
     /// # Errors
     /// As [`Self::load`].
@@ -72,7 +73,7 @@ impl<M: Machine> Follower<M> {
         let is_trimmed = match self.read().await {
             // The owner made a checkpoint, and trimmed its journal.
             Err(RecoverError::Read(ReadError::Trimmed { .. })) => true,
-            // Perhaps before the next entry was ever seen here: then the journal looks as if it ended.
+            // The owner may have trimmed the next entry before this follower saw it, which looks like the end of the journal.
             Ok(()) if self.next == before => {
                 self.store.journal.head().await?.is_some_and(|head| head.slot > before)
             }
@@ -84,13 +85,13 @@ impl<M: Machine> Follower<M> {
         Ok(())
     }
 
-    /// Takes in the entries below `end`, which the owner has reported as durable. It spares the reads that find the journal's end.
+    /// Replays the entries below `end`, which the owner has reported as durable. This saves the reads that would find the journal's end.
     ///
     /// # Errors
     /// As [`Self::load`].
     pub async fn advance_to(&mut self, end: Slot) -> Result<(), FollowError> {
         while self.next < end {
-            match self.read_some(1).await {
+            match self.replay_next_entries(1).await {
                 Ok(Some(_)) => {}
                 Ok(None) | Err(RecoverError::Read(ReadError::Trimmed { .. })) => {
                     return self.advance().await;
@@ -106,7 +107,8 @@ impl<M: Machine> Follower<M> {
             let Tail { head, next, .. } = self.store.journal.tail().await?;
             let slot = head.as_ref().map(|head| head.slot);
             let loaded = self.load_from(head, next.slot).await;
-            // The owner removes what an older checkpoint names, and trims its journal, while this broker reads.
+            // Retry a failed load if the head has moved: the owner may have deleted the older checkpoint's chunks and entries during the
+            // load.
             if loaded.is_ok() || self.store.journal.tail().await?.head.map(|head| head.slot) == slot {
                 return loaded;
             }
@@ -118,26 +120,26 @@ impl<M: Machine> Follower<M> {
             self.next = head.map_or(Slot(0), |head| head.slot);
             return self.read().await;
         }
-        // Whoever gives up meanwhile keeps the old state.
+        // Load into a new follower, so that the old state survives an error or a cancellation.
         let mut new = Self { store: self.store.clone(), machine: M::default(), next: Slot(0) };
         if let Some(head) = head {
             let checkpoint = Checkpoint::decode(head.checkpoint).map_err(LoadError::from)?;
             new.machine = checkpoint.load(&*self.store.snapshots).await?;
             new.next = head.slot;
         }
-        while new.next < end && new.read_some(READ_BYTES).await?.is_some() {}
+        while new.next < end && new.replay_next_entries(READ_BYTES).await?.is_some() {}
         *self = new;
         Ok(())
     }
 
     async fn read(&mut self) -> Result<(), RecoverError> {
-        // A short read has met the end. On a slow store, a busy owner would always be an entry ahead of the next one.
-        while self.read_some(READ_BYTES).await?.is_some_and(|bytes| bytes >= READ_BYTES) {}
+        // Stop after a short read, which has reached the end. On a slow store, a busy owner could keep a read from ever being empty.
+        while self.replay_next_entries(READ_BYTES).await?.is_some_and(|bytes| bytes >= READ_BYTES) {}
         Ok(())
     }
 
-    /// Takes in the next entries, and returns their size; None if there are none.
-    async fn read_some(&mut self, bytes_max: usize) -> Result<Option<usize>, RecoverError> {
+    /// Replays the next entries and returns their size in bytes, or None if there are none.
+    async fn replay_next_entries(&mut self, bytes_max: usize) -> Result<Option<usize>, RecoverError> {
         let entries = self.store.journal.read(self.next, bytes_max).await?;
         if entries.is_empty() {
             return Ok(None);
@@ -147,14 +149,14 @@ impl<M: Machine> Follower<M> {
             replay(&mut self.machine, entry)?;
             self.next = self.next.next();
         }
-        // Nobody reads these entries again: a store need not keep them in memory.
+        // These entries are never read again, so let the store release them from memory.
         let read = self.store.segments.begin(Epoch(0), self.next, Vec::new()).await;
         read.map_err(|error| ReadError::Io(error.to_string()))?;
         Ok(Some(bytes))
     }
 }
 
-/// Takes an entry of the journal into a machine.
+/// Replays the records of one journal entry into a state machine.
 pub(crate) fn replay<M: Machine>(
     machine: &mut M,
     Entry { header, payload }: Entry,
@@ -163,7 +165,7 @@ pub(crate) fn replay<M: Machine>(
     let mut input = PayloadReader::new(flatten(payload));
     while header.kind == EntryKind::Records && input.remaining() > 0 {
         let record = M::Record::decode(&mut input);
-        machine.replay(&record.map_err(|why| RecoverError::Record(header.key.slot, why))?, at);
+        machine.replay(&record.map_err(|reason| RecoverError::Record(header.key.slot, reason))?, at);
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Why a shard has halted. A halted shard serves nothing, and does not retry.
+//! The error that halts a shard. A halted shard serves nothing, and does not retry.
 
 use std::{fmt, sync::Arc};
 
@@ -21,7 +21,7 @@ pub enum HaltCause {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Halt {
     cause: HaltCause,
-    /// None after a panic.
+    /// The error from loading the shard; None after a panic.
     load_error: Option<Arc<RecoverError>>,
 }
 
@@ -36,7 +36,7 @@ impl Halt {
         Self { cause, load_error: Some(Arc::new(error)) }
     }
 
-    /// The class of the error.
+    /// Returns the class of the error.
     pub fn cause(&self) -> HaltCause {
         self.cause
     }

@@ -1,4 +1,4 @@
-//! The handle of a shard. Requests are taken up in the order in which their `submit` was first polled.
+//! The handle through which requests reach a shard. Requests are processed in the order in which their `submit` futures were first polled.
 
 use std::{
     sync::{
@@ -20,48 +20,48 @@ use tokio::sync::{
 
 use crate::halt::Halt;
 
-/// Requests that may wait in the queue.
+/// The capacity of a shard's request queue.
 pub(crate) const QUEUE_MAX: usize = 1024;
 
-/// When a reply is released.
+/// The acknowledgment level of a request, which determines when its reply is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ack {
-    /// When the entry was handed to the device (Kafka's `acks=1`).
+    /// Reply once the entry is written to the device, before it is synced (Kafka's `acks=1`).
     Written,
-    /// When the entry is durable (Kafka's `acks=all`).
+    /// Reply once the entry is durable (Kafka's `acks=all`).
     Durable,
-    /// When an entry is durable that was written for it, if another owner could have the shard: one that was replaced does not
-    /// answer.
+    /// Like `Durable`, but also prove ownership: if another broker could take the shard over, an entry is appended even if the request has
+    /// no records. So an owner that was replaced never replies.
     Proven,
 }
 
-/// What a shard is doing.
+/// The lifecycle state of a shard on this broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardState {
-    /// Taking over and replaying.
+    /// The broker is taking the shard over and replaying its journal.
     Loading,
-    /// Answering, in this epoch.
+    /// The shard serves requests, in this epoch.
     Serving(Epoch),
     /// The shard failed permanently, and serves nothing.
     Halted(Halt),
-    /// Another broker took it over. It serves nothing more here.
+    /// Another broker took the shard over, so this broker no longer serves it.
     Replaced,
-    /// Stopped in good order.
+    /// The shard was shut down cleanly.
     Stopped,
 }
 
-/// Why a request got no answer.
+/// The reason that a request to a shard got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShardError {
-    /// The shard is not serving, or stopped serving with the request under way: it may have taken effect.
+    /// The shard is not serving, or stopped serving while the request was in progress. The request may have taken effect.
     #[error("the shard is not serving")]
     NotServing,
-    /// The shard did not take the request up in time; it has no effect.
+    /// The request timed out while it waited for space in the shard's queue. It has no effect.
     #[error("the shard's queue is full")]
     Busy,
 }
 
-/// Why a shard will never serve.
+/// The reason that a shard will never start serving.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadyError {
     /// The shard failed permanently.
@@ -74,12 +74,12 @@ pub enum ReadyError {
 
 pub(crate) struct Request<M: Machine> {
     pub(crate) commands: Vec<M::Command>,
-    /// Has the commands instead until they are decided, if the caller may withdraw them.
+    /// Holds the commands instead of `commands` until they are decided, if the caller may withdraw them.
     pub(crate) revocable: Option<Revocable<M>>,
-    /// See [`Shard::submit_shared`].
+    /// The size of the frame that the commands' bytes keep in memory. See [`Shard::submit_shared`].
     pub(crate) pinned_bytes: usize,
     pub(crate) ack: Ack,
-    /// See [`Shard::expedite`].
+    /// True if the request only ends the linger of the pending batch. See [`Shard::expedite`].
     pub(crate) expedites: bool,
     pub(crate) reply: oneshot::Sender<Vec<M::Reply>>,
 }
@@ -87,7 +87,7 @@ pub(crate) struct Request<M: Machine> {
 type Revocable<M> = Arc<Mutex<Vec<<M as Machine>::Command>>>;
 
 impl<M: Machine> Request<M> {
-    /// Makes the commands final. A request that was withdrawn has none.
+    /// Takes the revocable commands, so that the caller can no longer withdraw them. A request that was already withdrawn stays empty.
     pub(crate) fn claim(&mut self) {
         if let Some(revocable) = self.revocable.take() {
             self.commands = std::mem::take(&mut revocable.lock());
@@ -104,20 +104,20 @@ impl<M: Machine> Drop for RevokeOnDrop<M> {
     }
 }
 
-/// What others see of a shard's work.
+/// A shard's write progress and metrics, which its task updates and its handles read.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// All slots below are durable.
+    /// All slots below this one are durable.
     durable: AtomicU64,
     /// Wakes the callers of [`Shard::durable_beyond`].
     advanced: Notify,
-    /// Since when the store does not answer, in microseconds and one more; 0 if nothing is asked of it.
+    /// The monotonic time since which the shard has been waiting for the store, in microseconds plus one; 0 if it is not waiting.
     waits_since: AtomicU64,
-    /// When the last checkpoint was made, as `waits_since`.
+    /// The monotonic time of the last checkpoint, in microseconds plus one; 0 if there was none.
     checkpointed: AtomicU64,
     appended_bytes: AtomicU64,
     appends: LatencyHistogram,
-    /// Callers of [`Shard::checkpoint`] for whom the journal has not rolled yet.
+    /// The callers of [`Shard::checkpoint`] whose checkpoint has not been started by rolling the journal yet.
     pub(crate) checkpoint_requests: Mutex<Vec<oneshot::Sender<()>>>,
 }
 
@@ -127,13 +127,13 @@ impl Progress {
         self.advanced.notify_waiters();
     }
 
-    /// By the monotonic clock.
+    /// Sets the monotonic time since which the shard has been waiting for the store; None if it is not waiting.
     pub(crate) fn set_waits_since(&self, since: Option<Duration>) {
         let micros = since.map_or(0, |since| since.as_micros() as u64 + 1);
         self.waits_since.store(micros, Ordering::Relaxed);
     }
 
-    /// An entry was made durable.
+    /// Records the latency and size of an entry that has become durable.
     pub(crate) fn count_append(&self, took: Duration, bytes: u32) {
         self.appends.count(took);
         self.appended_bytes.fetch_add(bytes.into(), Ordering::Relaxed);
@@ -143,17 +143,17 @@ impl Progress {
         self.checkpointed.store(now.as_micros() as u64 + 1, Ordering::Relaxed);
     }
 
-    /// How long entries took until they were durable.
+    /// Returns the histogram of the time from an entry's append until it was durable.
     pub fn appends(&self) -> Counted {
         self.appends.read()
     }
 
-    /// The bytes of these entries.
+    /// Returns the total payload size of the entries that have become durable, in bytes.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)
     }
 
-    /// When the last checkpoint was made, by the monotonic clock; None if there was none since the shard was taken over.
+    /// Returns the monotonic time of the last checkpoint, or None if there was none since the shard was taken over.
     pub fn checkpointed(&self) -> Option<Duration> {
         self.checkpointed.load(Ordering::Relaxed).checked_sub(1).map(Duration::from_micros)
     }
@@ -163,11 +163,12 @@ impl Progress {
     }
 }
 
-/// The handle of a shard. Cheap to clone; the shard stops when [`Shard::stop`] was called or all handles are gone.
+/// The handle of a shard. It is cheap to clone. The shard stops when [`Shard::stop`] is called or all handles are dropped.
 pub struct Shard<M: Machine> {
     pub(crate) queue: mpsc::Sender<Request<M>>,
-    /// Locked by the first of those who wait for a place in the queue. Nobody passes them.
-    pub(crate) line: Arc<RwLock<()>>,
+    /// Keeps requests in order while the queue is full: a sender that waits for capacity holds the write lock, so no later sender overtakes
+    /// it.
+    pub(crate) enqueue_lock: Arc<RwLock<()>>,
     pub(crate) state: watch::Receiver<ShardState>,
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) progress: Arc<Progress>,
@@ -178,7 +179,7 @@ impl<M: Machine> Clone for Shard<M> {
     fn clone(&self) -> Self {
         Self {
             queue: self.queue.clone(),
-            line: Arc::clone(&self.line),
+            enqueue_lock: Arc::clone(&self.enqueue_lock),
             state: self.state.clone(),
             stop: self.stop.clone(),
             progress: Arc::clone(&self.progress),
@@ -188,52 +189,52 @@ impl<M: Machine> Clone for Shard<M> {
 }
 
 impl<M: Machine> Shard<M> {
-    /// A handle without a task: it has a state, and refuses every request.
+    /// Creates a handle without a task. It reports `state`, and rejects every request.
     pub(crate) fn read_only(state: watch::Receiver<ShardState>) -> Self {
         let (queue, _) = mpsc::channel(1);
         let stop = watch::Sender::new(false);
-        Self { queue, line: Arc::default(), state, stop, progress: Arc::default(), is_remote: true }
+        Self { queue, enqueue_lock: Arc::default(), state, stop, progress: Arc::default(), is_remote: true }
     }
 
-    /// Asks for commands to be carried out together, in order, and gives their replies.
+    /// Submits commands that are executed together and in order, and returns their replies.
     pub async fn submit(&self, commands: Vec<M::Command>, ack: Ack) -> Result<Vec<M::Reply>, ShardError> {
         self.submit_shared(commands, ack, 0).await
     }
 
-    /// [`Self::submit`] of commands whose bytes are parts of a frame. Sharing them keeps `pinned_bytes` in memory; where what
-    /// is appended in the end is less than half of that, it is copied instead.
+    /// Like [`Self::submit`], for commands whose bytes are slices of a request frame. Retaining the slices keeps `pinned_bytes` in memory,
+    /// so they are copied instead if the appended records are less than half of that size.
     pub async fn submit_shared(
         &self,
         commands: Vec<M::Command>,
         ack: Ack,
         pinned_bytes: usize,
     ) -> Result<Vec<M::Reply>, ShardError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, replies_received) = oneshot::channel();
         self.enqueue(Request { commands, revocable: None, pinned_bytes, ack, expedites: false, reply })
             .await?;
-        answer.await.map_err(|_| ShardError::NotServing)
+        replies_received.await.map_err(|_| ShardError::NotServing)
     }
 
-    /// [`Self::submit_shared`] for a caller that may go away. If the future is dropped before the commands are decided, they have no
-    /// effect, and their memory is freed at once.
+    /// Like [`Self::submit_shared`], for a caller that may be canceled. If the future is dropped before the commands are decided, they have
+    /// no effect, and their memory is freed at once.
     pub async fn submit_revocable(
         &self,
         commands: Vec<M::Command>,
         ack: Ack,
         pinned_bytes: usize,
     ) -> Result<Vec<M::Reply>, ShardError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, replies_received) = oneshot::channel();
         let guard = RevokeOnDrop::<M>(Arc::new(Mutex::new(commands)));
         let revocable = Some(Arc::clone(&guard.0));
         self.enqueue(Request { commands: Vec::new(), revocable, pinned_bytes, ack, expedites: false, reply })
             .await?;
-        answer.await.map_err(|_| ShardError::NotServing)
+        replies_received.await.map_err(|_| ShardError::NotServing)
     }
 
     async fn enqueue(&self, request: Request<M>) -> Result<(), ShardError> {
         const QUEUE_WAIT: Duration = Duration::from_secs(30);
-        let sent = match self.line.try_read() {
-            Ok(_nobody_waits) => self.queue.try_send(request),
+        let sent = match self.enqueue_lock.try_read() {
+            Ok(_no_sender_waits) => self.queue.try_send(request),
             Err(_) => Err(TrySendError::Full(request)),
         };
         match sent {
@@ -241,7 +242,7 @@ impl<M: Machine> Shard<M> {
             Err(TrySendError::Closed(_)) => return Err(ShardError::NotServing),
             Err(TrySendError::Full(request)) => {
                 let waiting = async {
-                    let _first = self.line.write().await;
+                    let _first = self.enqueue_lock.write().await;
                     self.queue.send(request).await
                 };
                 match tokio::time::timeout(QUEUE_WAIT, waiting).await {
@@ -254,7 +255,7 @@ impl<M: Machine> Shard<M> {
         Ok(())
     }
 
-    /// Has what was submitted before written as soon as no entry is in flight, without gathering more.
+    /// Makes the shard write the requests submitted so far as soon as no entry is in flight, without lingering for more.
     pub fn expedite(&self) {
         let (reply, _) = oneshot::channel();
         let request = Request {
@@ -265,28 +266,28 @@ impl<M: Machine> Shard<M> {
             expedites: true,
             reply,
         };
-        // A shard whose queue is full has a full entry to write.
+        // A full queue needs no hint, because the shard already has enough requests to fill an entry.
         let _ = self.queue.try_send(request);
     }
 
-    /// One command.
+    /// Submits one command, and returns its reply once it is durable.
     pub async fn ask(&self, command: M::Command) -> Result<M::Reply, ShardError> {
         let mut replies = self.submit(vec![command], Ack::Durable).await?;
-        Ok(replies.pop().expect("one reply a command"))
+        Ok(replies.pop().expect("each command has one reply"))
     }
 
-    /// Waits until everything that was answered before this call is durable, so that readers see it: an [`Ack::Written`]
-    /// answer comes ahead of the device.
+    /// Waits until everything that was acknowledged before this call is durable, and so visible to readers. An [`Ack::Written`] reply alone
+    /// does not guarantee that.
     pub async fn settled(&self) -> Result<(), ShardError> {
         self.submit(Vec::new(), Ack::Durable).await.map(drop)
     }
 
-    /// [`Self::settled`], by an owner that was not replaced meanwhile.
+    /// Like [`Self::settled`], but also proves that this broker is still the owner. It fails if another broker has taken the shard over.
     pub async fn proven(&self) -> Result<(), ShardError> {
         self.submit(Vec::new(), Ack::Proven).await.map(drop)
     }
 
-    /// Seals the active journal file, and trims the journal to a checkpoint that is begun after this call. False if the disk is full,
+    /// Seals the active journal file, and trims the journal to a checkpoint that starts after this call. Returns false if the disk is full,
     /// the shard lost its journal, or the store took too long.
     pub async fn checkpoint(&self) -> bool {
         const CHECKPOINT_WAIT: Duration = Duration::from_secs(30);
@@ -297,15 +298,15 @@ impl<M: Machine> Shard<M> {
             requests.push(request);
         }
         // The empty request wakes an idle shard.
-        let made = async { self.settled().await.is_ok() && done.await.is_ok() };
+        let succeeded = async { self.settled().await.is_ok() && done.await.is_ok() };
         tokio::select! { biased;
-            made = made => made,
+            succeeded = succeeded => succeeded,
             () = self.ended() => false,
             () = tokio::time::sleep(CHECKPOINT_WAIT) => false,
         }
     }
 
-    /// All slots of the journal below this one are durable, as far as this owner knows.
+    /// Returns the slot below which all journal entries are durable, as far as this owner knows.
     pub fn durable(&self) -> Slot {
         Slot(self.progress.durable.load(Ordering::Acquire))
     }
@@ -321,33 +322,33 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Since when (by the monotonic clock) the shard waits for its store, without an answer to any entry. One that has ended
-    /// waits for nothing.
+    /// Returns the monotonic time since which the shard has been waiting for its store without any response. Returns None if the shard is
+    /// not waiting, or has stopped.
     pub fn waits_since(&self) -> Option<Duration> {
-        let is_at_work = matches!(*self.state.borrow(), ShardState::Loading | ShardState::Serving(_));
-        self.progress.waits_since().filter(|_| is_at_work)
+        let is_running = matches!(*self.state.borrow(), ShardState::Loading | ShardState::Serving(_));
+        self.progress.waits_since().filter(|_| is_running)
     }
 
-    /// Whether its segments count only once a checkpoint names them (`docs/adr/0012`).
+    /// Returns true if the shard's store is remote, so that a segment is valid only once a checkpoint lists it (`docs/adr/0012`).
     pub fn is_remote(&self) -> bool {
         self.is_remote
     }
 
-    /// How it writes.
+    /// Returns the shard's write progress and metrics.
     pub fn progress(&self) -> Arc<Progress> {
         Arc::clone(&self.progress)
     }
 
-    /// What the shard is doing.
+    /// Returns the shard's current lifecycle state.
     pub fn state(&self) -> ShardState {
         self.state.borrow().clone()
     }
 
-    /// Waits until the shard serves; the error says why it does not.
+    /// Waits until the shard is serving, and returns its epoch. Fails if the shard halts, stops or is replaced instead.
     pub async fn ready(&self) -> Result<Epoch, ReadyError> {
         let mut state = self.state.clone();
-        let settled = state.wait_for(|state| !matches!(state, ShardState::Loading)).await;
-        match settled.as_deref() {
+        let loaded = state.wait_for(|state| !matches!(state, ShardState::Loading)).await;
+        match loaded.as_deref() {
             Ok(ShardState::Serving(epoch)) => Ok(*epoch),
             Ok(ShardState::Halted(halt)) => Err(ReadyError::Halted(halt.clone())),
             _ => Err(ReadyError::Stopped),
@@ -364,14 +365,14 @@ impl<M: Machine> Shard<M> {
         std::future::pending().await
     }
 
-    /// Waits until the shard serves no more, for whatever reason.
+    /// Waits until the shard has halted, stopped or been replaced.
     pub async fn ended(&self) {
         let mut state = self.state.clone();
         let _ = state.wait_for(|state| !matches!(state, ShardState::Loading | ShardState::Serving(_))).await;
     }
 
-    /// Stops taking requests up, lets what is in flight become durable, and waits for the end. A shared store that does not
-    /// answer is not waited for: what is in flight may become durable or not.
+    /// Stops accepting requests, lets the entries in flight become durable, and waits until the shard has stopped. It gives up on a shared
+    /// store that does not respond, in which case the entries in flight may or may not become durable.
     pub async fn stop(&self) {
         self.stop.send_replace(true);
         self.ended().await;

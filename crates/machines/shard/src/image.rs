@@ -1,5 +1,5 @@
-//! An image: the machine's state as of the last durable entry, shared with readers as an immutable value. Invariant:
-//! an image never goes back to an earlier state. While a shard loads again, readers keep the image that they had.
+//! An image is the machine's state as of the last durable entry, shared with readers as an immutable value. Invariant: an image never goes
+//! back to an earlier state. While a shard reloads, readers keep the previous image.
 
 use std::{
     ops::Range,
@@ -15,23 +15,23 @@ use parking_lot::Mutex;
 
 use crate::{Published, View};
 
-/// Sees each state of an image, also those between the records of one entry.
+/// Receives every state of an image, including the intermediate states between the records of one entry.
 pub trait Observer<M>: Send + Sync {
-    /// Called by the shard's task after each durable record, before the record's reply is released. Records that are replayed while
-    /// the shard loads are left out.
+    /// Called by the shard's task after each durable record, before the record's reply is released. It is not called for records that are
+    /// replayed while the shard loads.
     fn observe(&self, state: &M);
 }
 
-/// The readers' side.
+/// The latest durable state of a machine, which readers load without locking.
 pub struct Image<M> {
     state: ArcSwap<M>,
     changes: watch::Sender<()>,
-    /// Locked while an entry is published, so that a new observer begins between two entries.
+    /// Locked while an entry is published, so that a new observer starts between two entries.
     observers: Mutex<Vec<Weak<dyn Observer<M>>>>,
 }
 
 impl<M: Machine> Image<M> {
-    /// An empty image and the view that fills it.
+    /// Creates an empty image, and the view through which a shard updates it.
     pub fn new() -> (Arc<Self>, ImageView<M>) {
         let image = Arc::new(Self {
             state: ArcSwap::from_pointee(M::default()),
@@ -42,23 +42,23 @@ impl<M: Machine> Image<M> {
         (image, view)
     }
 
-    /// A view that fills the image: that of an owner, or of the next one.
+    /// Creates a view through which a shard updates this image. Each new owner of the shard on this broker needs one.
     pub fn view(self: &Arc<Self>) -> ImageView<M> {
         ImageView { image: Arc::clone(self), state: M::default(), loading: true, segments: Vec::new() }
     }
 
-    /// Shows a state that was read without owning the shard.
+    /// Replaces the image's state and notifies subscribers. A follower uses this to publish a state that it read without owning the shard.
     pub fn publish(&self, state: Arc<M>) {
         self.state.store(state);
         self.changes.send_replace(());
     }
 
-    /// Tells of every change from now on.
+    /// Subscribes to all future changes of the image.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// Shows an observer the present state, and each later one until the observer is dropped.
+    /// Passes the current state to an observer, and then each later state until the observer is dropped.
     pub fn add_observer<O: Observer<M> + 'static>(&self, observer: &Arc<O>) {
         let mut observers = self.observers.lock();
         observers.retain(|known| known.strong_count() > 0);
@@ -67,19 +67,19 @@ impl<M: Machine> Image<M> {
         observers.push(weak);
     }
 
-    /// The state as of the last durable entry.
+    /// Returns the state as of the last durable entry.
     pub fn load(&self) -> Arc<M> {
         self.state.load_full()
     }
 }
 
-/// The shard's side.
+/// The view through which a shard's task updates an `Image`.
 pub struct ImageView<M> {
     image: Arc<Image<M>>,
     state: M,
-    /// The state is on its way to what readers have already.
+    /// True while the shard loads. The state is not published then, because it may be older than the one that readers have.
     loading: bool,
-    /// Sealed files; they hold no batches, so all are dead once the head has passed them.
+    /// The sealed files and their end slots. They contain no batches, so each is dead once the journal's head has passed it.
     segments: Vec<(SegmentId, Slot)>,
 }
 

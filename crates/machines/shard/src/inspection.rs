@@ -1,4 +1,4 @@
-//! Reads a shard from its stores without taking it over. Its owner may trim, merge and delete meanwhile.
+//! Reads a shard from its stores without taking it over. The owner may trim, merge and delete concurrently.
 
 use klamm_machine::Machine;
 use klamm_model::Slot;
@@ -12,20 +12,20 @@ use crate::{
     recovery::{READ_BYTES, RecoverError},
 };
 
-/// How often a shard is read again because its owner changed it meanwhile.
+/// The maximum number of times that a shard is read again because its owner changed it during the read.
 const RETRIES_MAX: usize = 5;
 
-/// A shard as its stores have it.
+/// The result of inspecting a shard in its stores.
 pub struct Inspected<M> {
     /// The state at the end of the journal.
     pub machine: M,
-    /// How many entries the journal has behind the newest checkpoint.
+    /// The number of journal entries after the newest checkpoint.
     pub entries: u64,
-    /// What its segments take, and whether all of them are there.
+    /// The space that the shard's segments use, and the ones that are missing.
     pub storage: StorageCheck,
 }
 
-/// Reads a shard without partitions.
+/// Inspects a shard that holds no partitions.
 ///
 /// # Errors
 /// The error that [`crate::Shard`] would report while it loads.
@@ -33,7 +33,8 @@ pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, Fol
     read_stable(store, |_| None).await
 }
 
-/// Reads a shard of partitions. A segment without live records may be gone although the last checkpoint names it.
+/// Inspects a partition shard. A segment without live records is not reported as missing, because the owner may have deleted it although
+/// the last checkpoint lists it.
 ///
 /// # Errors
 /// Those of [`inspect`].
@@ -49,7 +50,7 @@ pub async fn inspect_partitions(store: &ShardStore) -> Result<Inspected<Partitio
     .await
 }
 
-/// Reports a finding only if the next read has it, too.
+/// Reads the shard until two consecutive reads report the same error or missing segments, because a concurrent owner can cause either.
 async fn read_stable<M: Machine>(
     store: &ShardStore,
     live: fn(&M) -> Option<LiveOffsets>,
@@ -84,10 +85,10 @@ async fn read<M: Machine>(
     }
     let entries = tail.next.slot.0.saturating_sub(slot.0);
     while slot < tail.next.slot {
-        let some = store.journal.read(slot, READ_BYTES).await?;
-        let Some(last) = some.last() else { break };
+        let batch = store.journal.read(slot, READ_BYTES).await?;
+        let Some(last) = batch.last() else { break };
         slot = last.header.key.slot.next();
-        some.into_iter().try_for_each(|entry| following::replay(&mut machine, entry))?;
+        batch.into_iter().try_for_each(|entry| following::replay(&mut machine, entry))?;
     }
     let (live, segments) = (live(&machine), store.segments.list_compressed().await?);
     let is_dead = |info: &&CompressedSegment| live.as_ref().is_some_and(|live| !live.needs(info));

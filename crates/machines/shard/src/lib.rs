@@ -1,15 +1,13 @@
 //! The shard runtime: queue -> decide -> replay -> append (pipelined) -> release once durable.
 //!
-//! Code map: [`Shard`] is the handle that requests go through, and `runtime` is the task behind it. Its `background`
-//! seals files and trims the journal. `pipeline` has the entries in flight, `room` limits what may be written to a
-//! full disk, `recovery` loads a shard, `following` and `read_replica` read one of another broker,
-//! `checkpoint` saves snapshots and manifests, and `cleaning` deletes and merges old segments.
-//! [`View`] is what readers see; it never has anything that is not durable. The cluster's view is an [`Image`]. The
-//! view of partitions is [`Partitions`], which fetches read without entering the queue.
+//! Code map: [`Shard`] is the handle that requests go through, and `runtime` is the task behind it. Its `background` module seals files and
+//! trims the journal. `pipeline` tracks the entries in flight, `room` limits writes to a full disk, and `recovery` loads a shard.
+//! `following` and `read_replica` read a shard that another broker owns, `checkpoint` saves snapshots and manifests, and `cleaning` deletes
+//! and merges old segments. A [`View`] is the state that readers see, and contains only durable data. The cluster's view is an [`Image`].
+//! The view of partitions is [`Partitions`], which fetches read without entering the queue.
 //!
-//! Invariant: every reply waits until the last entry that had been appended when the request was decided is durable.
-//! This holds for replies to reads and duplicates, too. When an append fails, the whole state is dropped and loaded
-//! again; nothing is undone in place.
+//! Invariant: every reply waits until the last entry that had been appended when the request was decided is durable. This also holds for
+//! replies to reads and duplicates. When an append fails, the whole state is dropped and reloaded; nothing is undone in place.
 
 mod checkpoint;
 mod cleaning;

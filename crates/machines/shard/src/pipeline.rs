@@ -1,4 +1,4 @@
-//! Entries in flight. Decided records become an entry; once the entry is durable, its replies are released.
+//! Journal entries that are being built or are in flight. Decided records become an entry, whose replies are released once it is durable.
 
 use std::{
     collections::VecDeque,
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::{Placed, Served, checkpoint::Checkpoint, handle::Ack};
 
-/// A reply that waits.
+/// The replies to one request, held back until their entry is written or durable.
 pub(crate) struct Waiting<M: Machine> {
     pub(crate) reply: oneshot::Sender<Vec<M::Reply>>,
     pub(crate) replies: Vec<M::Reply>,
@@ -23,24 +23,24 @@ pub(crate) struct Waiting<M: Machine> {
 
 impl<M: Machine> Waiting<M> {
     pub(crate) fn release(self) {
-        // The asker may be gone; that is its own affair.
+        // The caller may have dropped its receiver, which is not an error.
         let _ = self.reply.send(self.replies);
     }
 }
 
-/// What an entry in flight will do once it is durable.
-pub(crate) enum Content<M: Machine> {
+/// The content of an entry in flight, which is applied once the entry is durable.
+pub(crate) enum EntryContent<M: Machine> {
     Records(Vec<Placed<M::Record>>),
     Checkpoint(Checkpoint),
 }
 
-/// An entry in flight.
+/// A journal entry that was appended, but is not durable yet.
 pub(crate) struct InFlight<M: Machine> {
     pub(crate) key: Key,
     pub(crate) time_ms: i64,
-    /// When it was appended, by the monotonic clock, and its bytes.
+    /// The monotonic time of the append, and the size of the payload in bytes.
     pub(crate) appended: (Duration, u32),
-    pub(crate) content: Content<M>,
+    pub(crate) content: EntryContent<M>,
     pub(crate) waiting: Vec<Waiting<M>>,
     pub(crate) write_notice: WriteNotice,
 }
@@ -56,14 +56,14 @@ pub(crate) enum WriteNotice {
 
 impl<M: Machine> InFlight<M> {
     /// Releases the `acks=1` replies once the entry is written. Returns true if those of later entries may be released too.
-    fn poll_written(&mut self, cx: &mut Context<'_>, any: &mut bool) -> bool {
+    fn poll_written(&mut self, cx: &mut Context<'_>, has_released: &mut bool) -> bool {
         if let WriteNotice::Waiting(write_notice) = &mut self.write_notice {
             match Pin::new(write_notice).poll(cx) {
                 Poll::Pending => return false,
                 Poll::Ready(Err(_)) => self.write_notice = WriteNotice::Never,
                 Poll::Ready(Ok(())) => {
                     self.write_notice = WriteNotice::Done;
-                    *any = true;
+                    *has_released = true;
                     for waiting in self.waiting.extract_if(.., |waiting| waiting.ack == Ack::Written) {
                         waiting.release();
                     }
@@ -74,38 +74,38 @@ impl<M: Machine> InFlight<M> {
     }
 }
 
-/// Releases, in the order of slots, the replies that wait for no more than a write. Ready if there were any.
+/// Releases the `acks=1` replies of written entries, in slot order. Returns `Ready` if it released any.
 pub(crate) fn poll_written<M: Machine>(
     in_flight: &mut VecDeque<InFlight<M>>,
     cx: &mut Context<'_>,
 ) -> Poll<()> {
-    let mut any = false;
-    let _ = in_flight.iter_mut().all(|entry| entry.poll_written(cx, &mut any));
-    if any { Poll::Ready(()) } else { Poll::Pending }
+    let mut has_released = false;
+    let _ = in_flight.iter_mut().all(|entry| entry.poll_written(cx, &mut has_released));
+    if has_released { Poll::Ready(()) } else { Poll::Pending }
 }
 
-/// The records of an entry in the making.
+/// The records of a journal entry that is still being built.
 pub(crate) struct Draft<M: Machine> {
     payload: PayloadWriter,
     records: Vec<(M::Record, usize)>,
-    /// Where the records of the request begin that is being decided.
+    /// The position in the payload where the current request's records start.
     request: Mark,
-    /// It is written even without records: an answer needs the proof that this owner was not replaced.
-    pub(crate) is_proof: bool,
+    /// True if the entry must be appended even without records, because a reply needs proof that this broker still owns the shard.
+    pub(crate) proves_ownership: bool,
 }
 
 impl<M: Machine> Draft<M> {
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         let payload = PayloadWriter::with_capacity(bytes);
-        Self { payload, records: Vec::new(), request: Mark::default(), is_proof: false }
+        Self { payload, records: Vec::new(), request: Mark::default(), proves_ownership: false }
     }
 
-    /// What is pushed from now on is of another request.
+    /// Marks the start of the next request's records.
     pub(crate) fn begin_request(&mut self) {
         self.request = self.payload.mark();
     }
 
-    /// Adds a record, unless it takes more than so many bytes. Gives it, and its bytes.
+    /// Adds a record, and returns it with its encoded size. Returns None, and adds nothing, if that size exceeds `bytes_max`.
     pub(crate) fn push(&mut self, record: M::Record, bytes_max: usize) -> Option<(&M::Record, usize)> {
         let (mark, at) = (self.payload.mark(), self.payload.len());
         record.encode(&mut self.payload);
@@ -118,8 +118,8 @@ impl<M: Machine> Draft<M> {
         self.records.last().map(|(record, _)| (record, bytes))
     }
 
-    /// Copies what the records of the request that is being decided share with others.
-    pub(crate) fn copy_out(&mut self) {
+    /// Copies the shared bytes of the current request's records, so that they no longer keep the request's frame in memory.
+    pub(crate) fn unshare_request(&mut self) {
         self.payload.unshare_since(self.request);
     }
 
@@ -128,10 +128,10 @@ impl<M: Machine> Draft<M> {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.records.is_empty() && !self.is_proof
+        self.records.is_empty() && !self.proves_ownership
     }
 
-    /// The payload, and each record with its served bytes, which share the payload's.
+    /// Returns the payload, and each record with its served bytes, which are slices of the payload.
     pub(crate) fn finish(self) -> (Vec<Bytes>, Vec<Placed<M::Record>>) {
         let pieces = self.payload.finish();
         let mut cursor = Cursor { pieces: &pieces, piece: 0, start: 0 };
@@ -147,7 +147,7 @@ impl<M: Machine> Draft<M> {
     }
 }
 
-/// Slices pieces at rising positions.
+/// Extracts byte ranges, at increasing positions, from a payload that consists of several pieces.
 struct Cursor<'a> {
     pieces: &'a [Bytes],
     piece: usize,

@@ -1,8 +1,8 @@
-//! A read replica: the view of a partition shard that another broker owns, filled from the shard's store (`docs/adr/0031`).
+//! A read replica: the view of a partition shard that another broker owns, built from the shard's store (`docs/adr/0031`).
 //!
-//! Invariants: It appends, seals and deletes nothing. Each entry follows the one before it by its hash. Its segments are those of the
-//! newest checkpoint that it has replayed. An owner records a compaction after the checkpoint that names the rewritten segments, so a
-//! replica never forgets an aborted transaction whose records it can still read.
+//! Invariants: A replica appends, seals and deletes nothing. Each replayed entry is linked to the previous one by its hash. The replica's
+//! segments are those of the newest checkpoint that it has replayed. An owner records a compaction only after the checkpoint that lists the
+//! rewritten segments, so a replica never drops an aborted transaction whose records it can still read.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,10 +18,10 @@ use crate::{
     recovery::{RecoverError, replay},
 };
 
-/// How many entries are read at the same time.
-const READS_MAX: u64 = 8;
+/// The maximum number of journal entries that are read concurrently.
+const CONCURRENT_READS_MAX: u64 = 8;
 
-/// The partitions of a shard as of a slot of its journal. Dropping it wakes the fetches that wait for them.
+/// A read-only copy of another broker's partition shard, as of a slot of its journal. Dropping it wakes the fetches that wait on it.
 pub struct ReadReplica {
     store: ShardStore,
     machine: Machine,
@@ -33,16 +33,16 @@ pub struct ReadReplica {
     hash: Option<EntryHash>,
     /// Batches below this slot are read from segments.
     sealed: Slot,
-    /// Of the manifest that the store has.
+    /// The chunks of the manifest that the segment store has loaded.
     chunks: LoadedChunks,
 }
 
 impl ReadReplica {
-    /// Reads a shard from its head to the end of its journal. `store` is a remote one, and has no other user. `tail_bytes` of the
-    /// newest batches stay in memory.
+    /// Loads a shard from its head to the end of its journal. `store` must be remote, and must have no other user. Up to `tail_bytes` of
+    /// the newest batches stay in memory.
     ///
     /// # Errors
-    /// If the store fails, or the owner trimmed the journal meanwhile.
+    /// If the store fails, or the owner trims the journal during the load.
     pub async fn load(store: ShardStore, tail_bytes: usize) -> Result<Self, FollowError> {
         let tail = store.journal.tail().await;
         let Tail { head, next, .. } = tail.map_err(|error| FollowError::new(error.into(), &store))?;
@@ -65,25 +65,25 @@ impl ReadReplica {
         Ok(replica)
     }
 
-    /// The readers' side.
+    /// Returns the partitions, for fetches to read.
     pub fn partitions(&self) -> Arc<Partitions> {
         Arc::clone(&self.partitions)
     }
 
-    /// A handle that refuses all commands. Its state is [`ShardState::Serving`] in the epoch of the newest entry.
+    /// Returns a handle that rejects all commands. Its state is [`ShardState::Serving`], with the epoch of the newest entry.
     pub fn handle(&self) -> Shard<Machine> {
         Shard::read_only(self.state.subscribe())
     }
 
-    /// The view has all entries below this slot.
+    /// Returns the next slot to replay. The view includes all entries below it.
     pub fn next(&self) -> Slot {
         self.next
     }
 
-    /// Publishes the entries below `end`, which are durable. It makes no request if it has them all.
+    /// Publishes the entries below `end`, which must be durable. It does not call the store if it already has them all.
     ///
     /// # Errors
-    /// As [`Self::load`]. The view stays correct as of an earlier slot; load another replica to go on.
+    /// As [`Self::load`]. The view stays correct as of an earlier slot. To continue, load a new replica.
     pub async fn advance_to(&mut self, end: Slot) -> Result<(), FollowError> {
         self.publish_below(end).await.map_err(|error| FollowError::new(error, &self.store))
     }
@@ -91,7 +91,7 @@ impl ReadReplica {
     async fn publish_below(&mut self, end: Slot) -> Result<(), RecoverError> {
         let journal = Arc::clone(&self.store.journal);
         while self.next < end {
-            let slots = self.next.0..end.0.min(self.next.0 + READS_MAX);
+            let slots = self.next.0..end.0.min(self.next.0 + CONCURRENT_READS_MAX);
             let reads: Vec<_> = slots.map(|slot| journal.read(Slot(slot), 1)).collect();
             for read in join_all(reads).await {
                 let entry = read?.into_iter().next();
@@ -136,12 +136,12 @@ impl ReadReplica {
         Ok(())
     }
 
-    /// Has the store read from the segments that a checkpoint names, and lists them.
+    /// Initializes the segment store with a checkpoint's manifest, and returns the segments.
     async fn open_segments(
         &mut self,
         checkpoint: &Checkpoint,
     ) -> Result<Vec<CompressedSegment>, RecoverError> {
-        // No owner has epoch 0, so the store reports a deleted segment as gone, and not as lost.
+        // No owner has epoch 0, so the store reports a deleted segment as `Gone` rather than as data loss.
         self.chunks = checkpoint.begin_segments(&self.store, Epoch(0)).await??;
         Ok(self.store.segments.list_compressed().await?)
     }

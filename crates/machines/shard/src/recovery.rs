@@ -1,7 +1,7 @@
-//! Loads a shard: takes it over, restores the snapshot, replays the rest of the journal.
+//! Loads a shard: takes it over, restores the snapshot, and replays the rest of the journal.
 //!
-//! Invariant: the snapshot plus the rest of the journal equals the whole journal. A Checkpoint entry that is replayed
-//! must name the state that the replay itself has reached.
+//! Invariant: the snapshot plus the rest of the journal equals the whole journal. A replayed Checkpoint entry must match the state that the
+//! replay has reached at the checkpoint's slot.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ use crate::{
     checkpoint::{Boundary, Checkpoint, LoadError},
 };
 
-/// How much of the journal is read at a time.
+/// The number of bytes of the journal that one read requests.
 pub(crate) const READ_BYTES: usize = 4 << 20;
 
-/// A shard that may serve.
+/// The state of a shard that has been taken over and loaded, and is ready to serve.
 pub(crate) struct Loaded<M> {
     pub(crate) machine: M,
     pub(crate) ownership: Ownership,
@@ -28,17 +28,17 @@ pub(crate) struct Loaded<M> {
     pub(crate) boundaries: Vec<Boundary<M>>,
     /// The first slot of the active file.
     pub(crate) file_start: Slot,
-    /// The chunks of all checkpoints on the chain, from the head on.
-    pub(crate) named: BTreeSet<String>,
-    /// Where the checkpoint ends that it was loaded from.
+    /// The names of the chunks that any checkpoint in the journal refers to, from the head on.
+    pub(crate) referenced_chunks: BTreeSet<String>,
+    /// The slot of the checkpoint from which the shard was loaded.
     pub(crate) trimmed: Slot,
-    /// How many entries of the journal were replayed.
+    /// The number of journal entries that were replayed.
     pub(crate) replayed: u64,
-    /// The wall time of the last of them that is no Takeover, in milliseconds.
+    /// The wall time of the last replayed entry other than a Takeover, in milliseconds.
     pub(crate) last_time_ms: i64,
 }
 
-/// Why a shard could not be loaded.
+/// The reason that a shard could not be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecoverError {
     #[error(transparent)]
@@ -54,7 +54,7 @@ pub(crate) enum RecoverError {
     /// An earlier owner, which did not know yet that it was replaced, made its newest checkpoint the head.
     #[error("the head that was loaded from, slot {0}, was replaced meanwhile")]
     HeadReplaced(Slot),
-    /// Another owner wrote behind the own Takeover, and sealed what it wrote.
+    /// Another broker took the shard over after this broker's Takeover entry, and has already sealed its own entries.
     #[error("another owner took the shard over meanwhile; it has the slots below {0} in a segment already")]
     Replaced(Slot),
     #[error("slot {0}: the checkpoint differs from the state that replaying came to")]
@@ -65,7 +65,7 @@ pub(crate) enum RecoverError {
 }
 
 impl RecoverError {
-    /// Whether trying again can help.
+    /// Returns true if a retry can succeed.
     pub(crate) fn is_transient(&self) -> bool {
         use klamm_store::ReadError;
         match self {
@@ -96,7 +96,7 @@ impl RecoverError {
     }
 }
 
-/// Takes the shard over and loads it, through the view, so that readers see all that is durable.
+/// Takes the shard over and loads it. All durable entries are published to `view`, so that readers see them.
 pub(crate) async fn recover<M: Machine, V: View<M>>(
     store: &ShardStore,
     claim: Claim,
@@ -114,40 +114,39 @@ pub(crate) async fn recover<M: Machine, V: View<M>>(
         }
         start = Some(checkpoint);
     }
-    let mut named = BTreeSet::new();
+    let mut referenced_chunks = BTreeSet::new();
     loop {
-        match load(store, &ownership, start, &mut named, view).await? {
-            Pass::Loaded(loaded) => return Ok(Loaded { named, ..loaded }),
-            Pass::Newer(checkpoint) => start = Some(checkpoint),
+        match load(store, &ownership, start, &mut referenced_chunks, view).await? {
+            LoadAttempt::Loaded(loaded) => return Ok(Loaded { referenced_chunks, ..loaded }),
+            LoadAttempt::NewerCheckpoint(checkpoint) => start = Some(checkpoint),
         }
     }
 }
 
-/// What came of loading from a checkpoint.
-enum Pass<M> {
+/// The result of one attempt to load a shard from a checkpoint.
+enum LoadAttempt<M> {
     Loaded(Loaded<M>),
-    /// The journal has a newer checkpoint, which has a list of its segments. Its owner may not know yet that it was
-    /// replaced. That owner may still make this checkpoint the head, and then delete the entries and segments that
-    /// only earlier checkpoints need. So loading must start from this checkpoint. There is no later one, because no
-    /// entry of that owner follows the Takeover.
-    Newer(Checkpoint),
+    /// The journal has a newer checkpoint with a manifest, so loading must restart from that one. Its owner may not know yet that it was
+    /// replaced, and may still make the checkpoint the head and delete the entries and segments that only earlier checkpoints need. There
+    /// can be no later checkpoint, because no entry of that owner follows the Takeover.
+    NewerCheckpoint(Checkpoint),
 }
 
-/// Loads from a checkpoint, or from the beginning of the journal.
+/// Loads the shard from the checkpoint `start`, or from the start of the journal if there is none.
 async fn load<M: Machine, V: View<M>>(
     store: &ShardStore,
     ownership: &Ownership,
     start: Option<Checkpoint>,
-    named: &mut BTreeSet<String>,
+    referenced_chunks: &mut BTreeSet<String>,
     view: &mut V,
-) -> Result<Pass<M>, RecoverError> {
+) -> Result<LoadAttempt<M>, RecoverError> {
     let (mut machine, mut slot) = (M::default(), Slot(0));
     if let Some(checkpoint) = &start {
         let loaded = async {
             let machine: M = checkpoint.load(&*store.snapshots).await?;
             Ok::<_, LoadError>((machine, checkpoint.begin_segments(store, ownership.epoch).await?))
         };
-        let (restored, begun) = match loaded.await {
+        let (restored, segments_result) = match loaded.await {
             Err(LoadError::Store(SnapshotError::Missing(_)))
                 if store.journal.head().await? != ownership.head =>
             {
@@ -155,9 +154,9 @@ async fn load<M: Machine, V: View<M>>(
             }
             loaded => loaded?,
         };
-        begun?;
+        segments_result?;
         (machine, slot) = (restored, checkpoint.slot);
-        named.extend(checkpoint.names());
+        referenced_chunks.extend(checkpoint.names());
     } else {
         store.segments.begin(ownership.epoch, slot, Vec::new()).await?;
     }
@@ -171,8 +170,8 @@ async fn load<M: Machine, V: View<M>>(
     view.restore(&machine, &below);
     drop(below);
 
-    // A crash between sealing and the head leaves sealed files above it. The last of them gets its checkpoint now: what
-    // a later file's would do may be far off on a full disk.
+    // A crash between sealing and moving the head leaves sealed files above the head. The last of them gets its checkpoint now, because on
+    // a full disk the next file's checkpoint may be far off.
     let sealed = above.last().map(|info| (info.slots.clone(), true));
     let unsealed = store.segments.unsealed().into_iter().map(|slots| (slots, false));
     let mut ends: BTreeMap<Slot, _> =
@@ -188,14 +187,14 @@ async fn load<M: Machine, V: View<M>>(
             let what = "it was there when the journal was scanned, and is gone".to_owned();
             return Err(klamm_store::ReadError::Damaged { slot, what }.into());
         }
-        // What follows the own Takeover is a successor's; this owner is replaced, and finds out when it appends.
+        // Entries after this owner's Takeover belong to a successor. This owner notices that it was replaced when it appends.
         for entry in entries.into_iter().take_while(|entry| entry.header.key.slot <= ownership.takeover) {
             if file_starts.contains(&entry.header.key.slot) {
                 states.insert(entry.header.key.slot, machine.clone());
             }
             if let Some((slots, sealed)) = ends.remove(&entry.header.key.slot) {
-                let place = Some((entry.header.key.epoch, entry.header.hash()));
-                boundaries.push(Boundary { slots, sealed, machine: machine.clone(), entry: place });
+                let boundary_entry = Some((entry.header.key.epoch, entry.header.hash()));
+                boundaries.push(Boundary { slots, sealed, machine: machine.clone(), entry: boundary_entry });
             }
             slot = entry.header.key.slot.next();
             replayed += 1;
@@ -203,7 +202,7 @@ async fn load<M: Machine, V: View<M>>(
                 last_time_ms = entry.header.time_ms;
             }
             if let Some(checkpoint) = replay(entry, &mut machine, view, &states)? {
-                named.extend(checkpoint.names());
+                referenced_chunks.extend(checkpoint.names());
                 if checkpoint.slot > trimmed && !checkpoint.segments.is_empty() {
                     newer = Some(checkpoint);
                 }
@@ -211,25 +210,25 @@ async fn load<M: Machine, V: View<M>>(
         }
     }
     if let Some(checkpoint) = newer {
-        return Ok(Pass::Newer(checkpoint));
+        return Ok(LoadAttempt::NewerCheckpoint(checkpoint));
     }
     above.iter().for_each(|info| view.sealed(&info.decompress()));
     view.loaded();
-    let (ownership, named) = (ownership.clone(), BTreeSet::new());
-    Ok(Pass::Loaded(Loaded {
+    let (ownership, referenced_chunks) = (ownership.clone(), BTreeSet::new());
+    Ok(LoadAttempt::Loaded(Loaded {
         machine,
         ownership,
         boundaries,
         file_start,
-        named,
+        referenced_chunks,
         trimmed,
         replayed,
         last_time_ms,
     }))
 }
 
-/// Whether the segments are those of the head that was loaded from, and of the journal up to the own Takeover. If not,
-/// another owner was faster, or they are damaged.
+/// Checks that the segments are consistent with the loaded head, and with the journal up to this owner's Takeover. If they are not, either
+/// another owner has changed them concurrently, or they are damaged.
 async fn check_segments(
     journal: &dyn Journal,
     ownership: &Ownership,
@@ -237,7 +236,7 @@ async fn check_segments(
     segments: &[CompressedSegment],
 ) -> Result<(), RecoverError> {
     let damaged = |info: &CompressedSegment, what| Err(SegmentError::Damaged { id: info.id, what }.into());
-    // A checkpoint is made where a segment ends: this segment is of another one.
+    // A checkpoint is always at the end of a segment, so a segment that spans the head belongs to another checkpoint.
     if let Some(info) = segments.iter().find(|info| info.slots.start < head && head < info.slots.end) {
         if journal.head().await? != ownership.head {
             return Err(RecoverError::HeadReplaced(head));
@@ -245,7 +244,7 @@ async fn check_segments(
         let what = format!("it ends at slot {}, over the head marker of slot {head}", info.slots.end);
         return damaged(info, what);
     }
-    // What is replayed ends at the own Takeover, and only what is durable is sealed.
+    // Replay ends at this owner's Takeover, and only durable entries are sealed, so no segment may extend past it.
     let (Key { slot: next, .. }, last) = (ownership.next, segments.iter().max_by_key(|info| info.slots.end));
     if let Some(info) = last.filter(|info| info.slots.end > next) {
         let end = info.slots.end;
@@ -257,7 +256,7 @@ async fn check_segments(
     Ok(())
 }
 
-/// Takes an entry in; gives the checkpoint that it is.
+/// Replays one entry into the machine and the view. If it is a Checkpoint entry, verifies it against `states` and returns the checkpoint.
 pub(crate) fn replay<M: Machine, V: View<M>>(
     entry: Entry,
     machine: &mut M,
@@ -271,9 +270,9 @@ pub(crate) fn replay<M: Machine, V: View<M>>(
         EntryKind::Takeover => {}
         EntryKind::Checkpoint => {
             let checkpoint = Checkpoint::decode(flatten(payload)).map_err(corrupt)?;
-            // What made version 1 may have cut or written its chunks otherwise.
+            // The release that wrote version 1 may have split or encoded its chunks differently, so their hashes can't be compared.
             let state = states.get(&checkpoint.slot).filter(|_| checkpoint.epoch != Epoch(0));
-            if state.is_some_and(|state| !checkpoint.is_of(state)) {
+            if state.is_some_and(|state| !checkpoint.matches_state(state)) {
                 return Err(RecoverError::Diverged(slot));
             }
             return Ok(Some(checkpoint));

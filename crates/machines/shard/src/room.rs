@@ -1,67 +1,69 @@
-//! Limits what the records of one drain of the queue may take of a full disk.
+//! Limits the space that the records of one batch of requests may use on a nearly full disk.
 
 use klamm_machine::{PayloadWriter, Record, SPACE_AS_ENCODED};
 use klamm_store::{Segments, entry::HEADER_BYTES};
 
-/// What to make room for, before a command is decided. One of unknown size mostly needs far less than this.
+/// Returns the bytes to reserve for a command before it is decided. A command of unknown size usually needs far less than the estimate.
 pub(crate) fn estimate(space: u64) -> u64 {
     if space == SPACE_AS_ENCODED { 16 << 10 } else { space }
 }
 
-/// Counted down as records are taken.
-pub(crate) struct Room {
-    /// For what takes space for good.
-    any: u64,
-    /// For what frees space, or is owed: never less.
-    owed: u64,
+/// The disk space that one batch of requests may still use. It decreases as records are accepted.
+pub(crate) struct SpaceBudget {
+    /// The bytes left for records that consume space permanently.
+    ordinary: u64,
+    /// The bytes left for records that free space or complete promised work, and so may use the disk's reserve. It is never below
+    /// `ordinary`.
+    with_reserve: u64,
 }
 
-impl Room {
-    /// At the begin of an entry.
-    pub(crate) fn of(segments: &dyn Segments) -> Self {
-        let mut room = Self { any: segments.room(), owed: segments.room_owed() };
-        room.next_entry();
-        room
+impl SpaceBudget {
+    /// Creates the budget from the store's free space, and charges the header of the first entry.
+    pub(crate) fn new(segments: &dyn Segments) -> Self {
+        let mut budget = Self { ordinary: segments.room(), with_reserve: segments.room_owed() };
+        budget.charge_entry_header();
+        budget
     }
 
-    /// Leaves room only for records that free space, or are owed.
-    pub(crate) fn only_owed(&mut self) {
-        self.any = 0;
+    /// Restricts the budget to records that free space or complete promised work.
+    pub(crate) fn restrict_to_reserve(&mut self) {
+        self.ordinary = 0;
     }
 
-    /// One more entry is begun.
-    pub(crate) fn next_entry(&mut self) {
+    /// Charges the header of one more entry.
+    pub(crate) fn charge_entry_header(&mut self) {
         self.spend(HEADER_BYTES as u64);
     }
 
-    /// Takes room for a record, if there is enough. `space` is what its command says ([`klamm_machine::Machine::space_bytes`]).
-    pub(crate) fn take<R: Record>(&mut self, space: Option<u64>, record: &R) -> bool {
+    /// Charges a record to the budget, or returns false if it does not fit. `space` is the command's
+    /// [`klamm_machine::Machine::space_bytes`].
+    pub(crate) fn try_charge<R: Record>(&mut self, space: Option<u64>, record: &R) -> bool {
         debug_assert!(
             space.is_none_or(|bytes| encoded_bytes(record) <= bytes),
-            "a command says what it needs"
+            "space_bytes is an upper bound of the record's size"
         );
-        let (bytes, room) = match space {
-            Some(SPACE_AS_ENCODED) => (encoded_bytes(record), self.any),
-            Some(bytes) => (bytes, self.any),
-            None if self.owed == u64::MAX => return true,
-            None => (encoded_bytes(record), self.owed),
+        let (bytes, budget) = match space {
+            Some(SPACE_AS_ENCODED) => (encoded_bytes(record), self.ordinary),
+            Some(bytes) => (bytes, self.ordinary),
+            None if self.with_reserve == u64::MAX => return true,
+            None => (encoded_bytes(record), self.with_reserve),
         };
-        if bytes <= room {
+        if bytes <= budget {
             self.spend(bytes);
             return true;
         }
-        // What comes after it may build on it: a producer's next batch, which is smaller, must not be taken.
-        self.any = 0;
+        // Reject the rest of the batch too, because it may depend on this record. A producer's next, smaller batch must not be accepted.
+        self.ordinary = 0;
         if space.is_none() {
-            self.owed = 0;
+            self.with_reserve = 0;
         }
         false
     }
 
     fn spend(&mut self, bytes: u64) {
-        for room in [&mut self.any, &mut self.owed] {
-            if *room < u64::MAX {
-                *room = room.saturating_sub(bytes);
+        for budget in [&mut self.ordinary, &mut self.with_reserve] {
+            if *budget < u64::MAX {
+                *budget = budget.saturating_sub(bytes);
             }
         }
     }

@@ -87,7 +87,7 @@ impl<M: Machine> Shard<M> {
         let context =
             Context { env, store, config, state: state_sender, stop_signal, progress: Arc::clone(&progress) };
         tokio::spawn(run(context, requests, view));
-        Self { queue, line: Arc::default(), state, stop, progress, is_remote }
+        Self { queue, enqueue_lock: Arc::default(), state, stop, progress, is_remote }
     }
 }
 
@@ -275,9 +275,9 @@ struct Schedule {
 
 impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
     fn new(context: &'a Context, loaded: Loaded<M>, view: &'a mut V) -> Self {
-        let Loaded { machine, ownership, boundaries, file_start, named, trimmed, replayed: _, last_time_ms } =
+        let Loaded { machine, ownership, boundaries, file_start, referenced_chunks, trimmed, replayed: _, last_time_ms } =
             loaded;
-        let sweep = sweep_snapshots(context.config.shard, ownership.epoch, named, context.store.clone());
+        let sweep = sweep_snapshots(context.config.shard, ownership.epoch, referenced_chunks, context.store.clone());
         Self {
             context,
             view,
@@ -346,8 +346,8 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                     self.background_job = None;
                     self.on_job_finished(output).await;
                 }
-                cleaned = self.cleaner.step() => {
-                    self.cleaner.done(cleaned, self.view, self.context.env.clock.monotonic());
+                outcome = self.cleaner.wait_for_job() => {
+                    self.cleaner.on_job_finished(outcome, self.view, self.context.env.clock.monotonic());
                 }
                 () = stop_requested(&mut stop_signal), if !is_stopping => is_stopping = true,
                 () = sleep_unless_zero(abandon_in.unwrap_or_default()), if abandon_in.is_some() => return Ok(()),

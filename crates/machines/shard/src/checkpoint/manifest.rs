@@ -1,6 +1,5 @@
-//! Saves and loads the manifest, which is a checkpoint's list of segments, chunk by chunk (`docs/adr/0033`). A chunk whose entries
-//! are those of a chunk of the owner's last checkpoint is neither encoded nor hashed again. A read replica loads only the chunks that it
-//! does not have.
+//! Saves and loads the manifest, which is a checkpoint's list of segments, chunk by chunk (`docs/adr/0033`). A chunk whose entries are
+//! unchanged since the owner's last checkpoint is neither encoded nor hashed again. A read replica loads only the chunks that it lacks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,58 +15,58 @@ use klamm_store::{ManifestEntry, SegmentError, ShardStore, SnapshotError, Snapsh
 use parking_lot::Mutex;
 
 use super::{
-    CALLS_MAX, CHUNK_BYTES_MAX, Checkpoint, Chunk, LoadError, PAIR_FRAME_BYTES, ends_chunk, hash, name,
+    CONCURRENT_CALLS_MAX, CHUNK_BYTES_MAX, Checkpoint, Chunk, LoadError, PAIR_FRAME_BYTES, ends_chunk, hash, name,
     pairs, put_pair,
 };
 
-/// The new chunks of an update are in memory together. If there are more than these, the whole manifest is streamed.
+/// The maximum number of new chunks in an incremental update, which holds them all in memory. Above it, the whole manifest is streamed.
 const UPDATE_CHUNKS_MAX: usize = 128;
 
-/// The hashes of the manifest's chunks that an owner saved last, by [`Part::fingerprint`]. Clones share them.
+/// A cache of the content hashes of the manifest chunks that the owner saved last, keyed by [`ManifestChunk::fingerprint`]. Clones share the cache.
 #[derive(Clone, Default)]
 pub(crate) struct ChunkHashes(Arc<Mutex<BTreeMap<u128, u128>>>);
 
-/// The chunks of the manifest that a store has begun with: the first and the last key of each, by its hash.
+/// The manifest chunks that a store has loaded: the key range of each, keyed by the chunk's hash.
 #[derive(Default)]
 pub(crate) struct LoadedChunks(BTreeMap<u128, RangeInclusive<Bytes>>);
 
 impl LoadedChunks {
     fn insert(&mut self, chunk: Chunk, pairs: &[SnapshotPair]) {
         if let Some((first, last)) = pairs.first().zip(pairs.last()) {
-            // Copies, because a slice would keep the whole chunk in memory.
+            // Copy the keys, because a slice would keep the whole chunk in memory.
             self.0.insert(chunk.hash, Bytes::copy_from_slice(&first.0)..=Bytes::copy_from_slice(&last.0));
         }
     }
 }
 
-/// A manifest to save.
+/// A checkpoint's list of segments, divided into chunks and ready to be saved.
 #[derive(Default)]
 pub(crate) struct Manifest {
-    parts: Vec<Part>,
+    parts: Vec<ManifestChunk>,
     hashes: ChunkHashes,
 }
 
-/// The entries of one chunk.
+/// The manifest entries that make up one chunk.
 #[derive(Default)]
-struct Part {
+struct ManifestChunk {
     entries: Vec<Arc<dyn ManifestEntry>>,
-    /// The size of the chunk.
+    /// The encoded size of the chunk.
     bytes: usize,
 }
 
-/// Where the chunks of a checkpoint go, and which are there already.
-pub(super) struct Target<'a> {
+/// The destination of a checkpoint's chunks, and the chunks that it already has.
+pub(super) struct SaveTarget<'a> {
     pub(super) store: &'a dyn Snapshots,
     pub(super) epoch: Epoch,
     pub(super) slot: Slot,
-    /// All names in the store.
-    pub(super) known: &'a BTreeSet<String>,
-    /// [`Chunk::saved`] of the chunks of the owner's last checkpoint, by their hashes.
-    pub(super) kept: &'a BTreeMap<u128, Slot>,
+    /// The names of all chunks in the store.
+    pub(super) stored_names: &'a BTreeSet<String>,
+    /// The chunks of the owner's last checkpoint: a map from each chunk's hash to its [`Chunk::saved_at`] slot.
+    pub(super) previous_chunks: &'a BTreeMap<u128, Slot>,
 }
 
-impl Part {
-    /// A hash of its entries' keys and versions; None if one has no version.
+impl ManifestChunk {
+    /// Returns a hash of the entries' keys and versions, or None if an entry has no version.
     fn fingerprint(&self) -> Option<u128> {
         let mut identity = BytesMut::new();
         for entry in &self.entries {
@@ -86,31 +85,31 @@ impl Part {
 }
 
 impl Manifest {
-    /// Divides sorted entries as [`super::chunks`] divides pairs.
+    /// Divides sorted entries into chunks, by the same rule as [`super::chunks`].
     pub(crate) fn new(entries: Vec<Arc<dyn ManifestEntry>>, hashes: ChunkHashes) -> Self {
-        let (mut parts, mut open) = (Vec::new(), Part::default());
+        let (mut parts, mut current) = (Vec::new(), ManifestChunk::default());
         for entry in entries {
             let bytes = entry.key().len() + entry.value_bytes() + PAIR_FRAME_BYTES;
-            if open.bytes > 0 && open.bytes + bytes > CHUNK_BYTES_MAX {
-                parts.push(std::mem::take(&mut open));
+            if current.bytes > 0 && current.bytes + bytes > CHUNK_BYTES_MAX {
+                parts.push(std::mem::take(&mut current));
             }
             let is_last = ends_chunk(entry.key());
-            open.entries.push(entry);
-            open.bytes += bytes;
+            current.entries.push(entry);
+            current.bytes += bytes;
             if is_last {
-                parts.push(std::mem::take(&mut open));
+                parts.push(std::mem::take(&mut current));
             }
         }
-        if open.bytes > 0 {
-            parts.push(open);
+        if current.bytes > 0 {
+            parts.push(current);
         }
         Self { parts, hashes }
     }
 
-    /// Saves the chunks that the store lacks, and gives all of them. At most [`CALLS_MAX`] are in memory at a time.
-    pub(super) async fn save(&self, target: &Target<'_>) -> Result<Vec<Chunk>, SnapshotError> {
+    /// Saves the chunks that the store lacks, and returns references to all chunks. At most [`CONCURRENT_CALLS_MAX`] are in memory at a time.
+    pub(super) async fn save(&self, target: &SaveTarget<'_>) -> Result<Vec<Chunk>, SnapshotError> {
         let saves: Vec<_> = self.parts.iter().map(|part| self.save_part(part, target)).collect();
-        let saved: Vec<(Option<u128>, Chunk)> = stream::iter(saves).buffered(CALLS_MAX).try_collect().await?;
+        let saved: Vec<(Option<u128>, Chunk)> = stream::iter(saves).buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
         let hashes = saved.iter().filter_map(|(fingerprint, chunk)| Some(((*fingerprint)?, chunk.hash)));
         *self.hashes.0.lock() = hashes.collect();
         Ok(saved.into_iter().map(|(_, chunk)| chunk).collect())
@@ -118,21 +117,21 @@ impl Manifest {
 
     async fn save_part(
         &self,
-        part: &Part,
-        target: &Target<'_>,
+        part: &ManifestChunk,
+        target: &SaveTarget<'_>,
     ) -> Result<(Option<u128>, Chunk), SnapshotError> {
         let fingerprint = part.fingerprint();
         let cached = fingerprint.and_then(|fingerprint| self.hashes.0.lock().get(&fingerprint).copied());
         if let Some(hash) = cached
-            && let Some(saved) = target.kept.get(&hash).copied()
+            && let Some(saved_at) = target.previous_chunks.get(&hash).copied()
         {
-            return Ok((fingerprint, Chunk { hash, saved }));
+            return Ok((fingerprint, Chunk { hash, saved_at }));
         }
         let bytes = part.encode();
         let hash = hash(&bytes);
-        let chunk = Chunk { hash, saved: target.kept.get(&hash).copied().unwrap_or(target.slot) };
+        let chunk = Chunk { hash, saved_at: target.previous_chunks.get(&hash).copied().unwrap_or(target.slot) };
         let name = name(target.epoch, chunk);
-        if !target.known.contains(&name) {
+        if !target.stored_names.contains(&name) {
             target.store.put(&name, bytes).await?;
         }
         Ok((fingerprint, chunk))
@@ -140,24 +139,25 @@ impl Manifest {
 }
 
 impl Checkpoint {
-    /// Has the store begin in an epoch with this checkpoint's manifest. The outer error says that a chunk was not loaded, and the
-    /// inner one is the store's.
+    /// Initializes the segment store for `epoch` with this checkpoint's manifest. The outer error means that a chunk could not be loaded.
+    /// The inner error comes from the segment store.
     pub(crate) async fn begin_segments(
         &self,
         store: &ShardStore,
         epoch: Epoch,
     ) -> Result<Result<LoadedChunks, SegmentError>, LoadError> {
-        let progress = Mutex::new(Progress::default());
+        let progress = Mutex::new(LoadProgress::default());
         let loads: Vec<_> =
             self.segments.iter().map(|chunk| self.stream_part(*chunk, store, &progress)).collect();
-        let manifest = stream::iter(loads).buffered(CALLS_MAX).boxed();
-        let begun = store.segments.begin_streamed(epoch, self.slot, manifest).await;
-        let Progress { loaded, failure } = std::mem::take(&mut *progress.lock());
-        failure.map_or(Ok(begun.map(|()| loaded)), Err)
+        let manifest = stream::iter(loads).buffered(CONCURRENT_CALLS_MAX).boxed();
+        let result = store.segments.begin_streamed(epoch, self.slot, manifest).await;
+        let LoadProgress { loaded, failure } = std::mem::take(&mut *progress.lock());
+        failure.map_or(Ok(result.map(|()| loaded)), Err)
     }
 
-    /// Brings a reader's store from the manifest of `loaded` to this checkpoint's, and loads only the chunks that differ. False if
-    /// it needs [`Checkpoint::begin_segments`]. Otherwise `loaded` is this checkpoint's now. The errors are the same.
+    /// Updates a read replica's segment store from the manifest of `loaded` to this checkpoint's, loading only the chunks that differ. On
+    /// success, `loaded` is updated too. Returns false if the caller must use [`Checkpoint::begin_segments`] instead, which has the same
+    /// errors.
     pub(crate) async fn update_segments(
         &self,
         store: &ShardStore,
@@ -169,15 +169,15 @@ impl Checkpoint {
             return Ok(Ok(false));
         }
         let loads: Vec<_> = new.iter().map(|chunk| self.load_part(*chunk, store)).collect();
-        let parts: Vec<Vec<SnapshotPair>> = stream::iter(loads).buffered(CALLS_MAX).try_collect().await?;
+        let parts: Vec<Vec<SnapshotPair>> = stream::iter(loads).buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
 
-        let named: BTreeSet<u128> = self.segments.iter().map(|chunk| chunk.hash).collect();
-        let gone = loaded.0.iter().filter(|(hash, _)| !named.contains(*hash));
-        let mut removed: Vec<RangeInclusive<Bytes>> = gone.map(|(_, keys)| keys.clone()).collect();
+        let referenced: BTreeSet<u128> = self.segments.iter().map(|chunk| chunk.hash).collect();
+        let obsolete = loaded.0.iter().filter(|(hash, _)| !referenced.contains(*hash));
+        let mut removed: Vec<RangeInclusive<Bytes>> = obsolete.map(|(_, keys)| keys.clone()).collect();
         removed.sort_by_key(|keys| keys.start().clone());
         let updated = store.segments.update_manifest(self.slot, &removed, parts.concat());
         if updated == Ok(true) {
-            loaded.0.retain(|hash, _| named.contains(hash));
+            loaded.0.retain(|hash, _| referenced.contains(hash));
             for (chunk, pairs) in new.iter().zip(&parts) {
                 loaded.insert(*chunk, pairs);
             }
@@ -185,18 +185,18 @@ impl Checkpoint {
         Ok(updated)
     }
 
-    /// The pairs of a chunk.
+    /// Loads a manifest chunk and decodes its key-value pairs.
     async fn load_part(&self, chunk: Chunk, store: &ShardStore) -> Result<Vec<SnapshotPair>, LoadError> {
-        let bytes = self.chunk(chunk, &*store.snapshots).await?;
+        let bytes = self.load_chunk(chunk, &*store.snapshots).await?;
         Ok(pairs(bytes).collect::<Result<Vec<SnapshotPair>, Corrupt>>()?)
     }
 
-    /// [`Checkpoint::load_part`] for the store's stream.
+    /// Calls [`Checkpoint::load_part`] for the stream that the segment store consumes, and records the outcome in `progress`.
     async fn stream_part(
         &self,
         chunk: Chunk,
         store: &ShardStore,
-        progress: &Mutex<Progress>,
+        progress: &Mutex<LoadProgress>,
     ) -> Result<Vec<SnapshotPair>, SegmentError> {
         match self.load_part(chunk, store).await {
             Ok(pairs) => {
@@ -212,11 +212,11 @@ impl Checkpoint {
     }
 }
 
-/// What came of the chunks that a store's stream has asked for.
+/// The outcome of the chunk loads that the segment store has requested so far.
 #[derive(Default)]
-struct Progress {
+struct LoadProgress {
     loaded: LoadedChunks,
-    /// The first error, which the stream can't carry.
+    /// The first load error. It is stored here because the stream can only carry a `SegmentError`.
     failure: Option<LoadError>,
 }
 
@@ -230,16 +230,16 @@ mod tests {
     use super::*;
     use crate::checkpoint::chunks;
 
-    /// Ten of them fill a chunk.
+    /// The size of a test entry's value, chosen so that ten entries fill a chunk.
     const VALUE_BYTES: usize = 100_000;
 
-    struct Counted {
+    struct CountingEntry {
         key: [u8; 8],
         version: u8,
         encodings: Arc<AtomicUsize>,
     }
 
-    impl ManifestEntry for Counted {
+    impl ManifestEntry for CountingEntry {
         fn key(&self) -> &[u8] {
             &self.key
         }
@@ -266,14 +266,15 @@ mod tests {
     }
 
     impl Owner {
-        /// Saves entries of these versions, and checks the stored chunks. Gives how many entries were encoded.
+        /// Saves a manifest whose entries have these versions, and checks the stored chunks. Returns the number of entries that were
+        /// encoded.
         async fn save(&mut self, versions: &[u8]) -> usize {
             let encodings = Arc::new(AtomicUsize::new(0));
             let mut entries: Vec<Arc<dyn ManifestEntry>> = Vec::new();
             let mut expected: Vec<SnapshotPair> = Vec::new();
             for (number, version) in (0_u64..).zip(versions.iter().copied()) {
                 let key = number.to_be_bytes();
-                entries.push(Arc::new(Counted { key, version, encodings: Arc::clone(&encodings) }));
+                entries.push(Arc::new(CountingEntry { key, version, encodings: Arc::clone(&encodings) }));
                 expected.push((Bytes::copy_from_slice(&key), vec![version; VALUE_BYTES].into()));
             }
             let (machine, manifest) = (Partitions::default(), Manifest::new(entries, self.hashes.clone()));
@@ -283,7 +284,7 @@ mod tests {
             saved.sweep(&self.store).await.unwrap();
             let mut stored = Vec::new();
             for chunk in &saved.segments {
-                stored.push(saved.chunk(*chunk, &self.store).await.unwrap());
+                stored.push(saved.load_chunk(*chunk, &self.store).await.unwrap());
             }
             assert!(stored == chunks(expected), "the stored format is that of plain pairs");
             self.last = Some(saved);

@@ -116,7 +116,7 @@ impl PartitionsView {
             self.borrowers.entry(layer.stored_id).or_default().push(id);
         }
         let old = self.shared.views.write().insert(id, Arc::new(PartitionView::new(id, state)));
-        assert!(old.is_none(), "a partition begins once");
+        assert!(old.is_none(), "a partition is created only once");
     }
 
     /// Ends a partition.

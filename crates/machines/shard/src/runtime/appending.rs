@@ -19,7 +19,7 @@ use super::Owner;
 use crate::{
     Published, View,
     handle::Ack,
-    pipeline::{Content, Draft, InFlight, Waiting, WriteNotice},
+    pipeline::{EntryContent, Draft, InFlight, Waiting, WriteNotice},
 };
 
 impl<M: Machine, V: View<M>> Owner<'_, M, V> {
@@ -36,7 +36,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let (payload, placed) = draft.finish();
         assert!(payload.iter().map(Bytes::len).sum::<usize>() <= PAYLOAD_BYTES_MAX, "drafts are cut");
         self.file_first_write.get_or_insert_with(|| self.context.env.clock.monotonic());
-        self.append(EntryKind::Records, payload, Content::Records(placed), waiting, time_ms).await;
+        self.append(EntryKind::Records, payload, EntryContent::Records(placed), waiting, time_ms).await;
     }
 
     /// Starts the append of an entry at the next slot. The event loop polls it to completion.
@@ -44,7 +44,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         &mut self,
         kind: EntryKind,
         payload: Vec<Bytes>,
-        content: Content<M>,
+        content: EntryContent<M>,
         waiting: Vec<Waiting<M>>,
         time_ms: i64,
     ) {
@@ -91,7 +91,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             entry.waiting.drain(..).for_each(Waiting::release);
         }
         if planted(Bug::ServePastHighWatermark)
-            && let Content::Records(records) = &entry.content
+            && let EntryContent::Records(records) = &entry.content
         {
             let at = ReplayContext { slot: entry.key.slot, epoch: self.epoch, time_ms };
             self.view.publish(Published { key: entry.key, at, records });
@@ -117,12 +117,12 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let has_more = !self.in_flight.is_empty();
         self.context.progress.set_waits_since(has_more.then_some(now));
         match entry.content {
-            Content::Records(_) if planted(Bug::ServePastHighWatermark) => {}
-            Content::Records(records) => {
+            EntryContent::Records(_) if planted(Bug::ServePastHighWatermark) => {}
+            EntryContent::Records(records) => {
                 let at = ReplayContext { slot: entry.key.slot, epoch: self.epoch, time_ms: entry.time_ms };
                 self.view.publish(Published { key: entry.key, at, records: &records });
             }
-            Content::Checkpoint(checkpoint) => self.start_trim(checkpoint),
+            EntryContent::Checkpoint(checkpoint) => self.start_trim(checkpoint),
         }
         entry.waiting.into_iter().for_each(Waiting::release);
     }

@@ -20,8 +20,8 @@ use klamm_store::{
 use super::Owner;
 use crate::{
     View,
-    checkpoint::{Boundary, Checkpoint, Manifest, sweep_left_over},
-    pipeline::Content,
+    checkpoint::{Boundary, Checkpoint, Manifest, sweep_earlier_epochs},
+    pipeline::EntryContent,
 };
 
 /// The delay before a failed seal, snapshot or trim is retried.
@@ -59,7 +59,7 @@ pub(super) async fn sweep_snapshots(
     named: BTreeSet<String>,
     store: ShardStore,
 ) -> JobOutput {
-    if let Err(error) = sweep_left_over(&*store.snapshots, epoch, &named).await {
+    if let Err(error) = sweep_earlier_epochs(&*store.snapshots, epoch, &named).await {
         tracing::warn!(shard = shard.0, %error, "old snapshot files were not removed; the next checkpoint removes them");
     }
     JobOutput::Swept
@@ -137,7 +137,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 
     async fn append_empty(&mut self) {
         let time_ms = self.entry_time_ms();
-        self.append(EntryKind::Records, Vec::new(), Content::Records(Vec::new()), Vec::new(), time_ms).await;
+        self.append(EntryKind::Records, Vec::new(), EntryContent::Records(Vec::new()), Vec::new(), time_ms).await;
     }
 
     /// Starts a new journal file, unless the active one is empty or an earlier one still waits for its checkpoint.
@@ -168,7 +168,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         if self.background_job.is_some() {
             return;
         }
-        if self.in_flight.iter().any(|entry| matches!(entry.content, Content::Checkpoint(_))) {
+        if self.in_flight.iter().any(|entry| matches!(entry.content, EntryContent::Checkpoint(_))) {
             return; // The next job is the trim for that checkpoint.
         }
         if let Some(boundary) = self.boundaries.front()
@@ -252,7 +252,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                 self.append(
                     EntryKind::Checkpoint,
                     payload,
-                    Content::Checkpoint(checkpoint),
+                    EntryContent::Checkpoint(checkpoint),
                     Vec::new(),
                     time_ms,
                 )

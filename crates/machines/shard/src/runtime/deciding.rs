@@ -14,7 +14,7 @@ use crate::{
     View,
     handle::{Ack, Request},
     pipeline::{Draft, Waiting},
-    room::{self, Room},
+    room::{self, SpaceBudget},
 };
 
 /// The initial capacity of an entry's buffer.
@@ -33,7 +33,7 @@ struct Batch<M: Machine> {
     /// The replies that are released with the next entry to be appended.
     waiting: Vec<Waiting<M>>,
     /// The disk space that further records may use.
-    room: Room,
+    budget: SpaceBudget,
     /// The size at which an entry is closed.
     entry_bytes: usize,
     now: DecideContext,
@@ -48,7 +48,7 @@ impl<M: Machine> Batch<M> {
 
     /// Starts a new entry, and returns the previous one.
     fn close_draft(&mut self) -> Draft<M> {
-        self.room.next_entry();
+        self.budget.charge_entry_header();
         mem::replace(&mut self.draft, Draft::with_capacity(DRAFT_CAPACITY_BYTES))
     }
 }
@@ -77,16 +77,16 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         if let Some(reservation) = segments.make_room(needed_bytes) {
             reservation.await;
         }
-        let mut room = Room::of(segments);
+        let mut budget = SpaceBudget::new(segments);
         if is_disk_full {
-            room.only_owed();
+            budget.restrict_to_reserve();
         }
 
         let mut batch = Batch {
             draft: Draft::with_capacity(DRAFT_CAPACITY_BYTES),
             filled: Vec::new(),
             waiting: Vec::new(),
-            room,
+            budget,
             entry_bytes: context.store.pace.entry_bytes,
             now,
             can_be_fenced: context.store.is_shared && !planted(Bug::JudgeOnOldState),
@@ -110,7 +110,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     /// Decides a request's commands in order, and returns their replies.
     fn decide_request(&mut self, request: Request<M>, batch: &mut Batch<M>) -> Waiting<M> {
         batch.draft.begin_request();
-        batch.draft.is_proof |= request.ack == Ack::Proven && batch.can_be_fenced;
+        batch.draft.proves_ownership |= request.ack == Ack::Proven && batch.can_be_fenced;
         let mut replies = Vec::with_capacity(request.commands.len());
         let mut request_bytes = 0;
         for command in request.commands {
@@ -119,7 +119,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             request_bytes += record_bytes;
         }
         if request_bytes < request.pinned_bytes / PINNED_RATIO_MAX {
-            batch.filled.iter_mut().chain([&mut batch.draft]).for_each(Draft::copy_out);
+            batch.filled.iter_mut().chain([&mut batch.draft]).for_each(Draft::unshare_request);
         }
         Waiting { reply: request.reply, replies, ack: request.ack }
     }
@@ -128,11 +128,11 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     fn decide_command(&mut self, command: M::Command, batch: &mut Batch<M>) -> (M::Reply, usize) {
         let space = M::space_bytes(&command);
         let Decision { record, reply, needs_ownership_proof } = self.machine.decide(command, batch.now);
-        batch.draft.is_proof |= needs_ownership_proof && batch.can_be_fenced;
+        batch.draft.proves_ownership |= needs_ownership_proof && batch.can_be_fenced;
         // A command without a record needs no space. So a duplicate batch is acknowledged even on a full disk. If it were refused, it
         // could drop out of its producer's deduplication window while later batches are accepted.
         let Some(record) = record else { return (reply, 0) };
-        if !batch.room.take(space, &record) {
+        if !batch.budget.try_charge(space, &record) {
             return (M::refuse(reply, SpaceError::Full), 0);
         }
         if batch.is_draft_full() {

@@ -153,7 +153,7 @@ async fn strange_checkpoint(epoch: Epoch) -> ShardStore {
         only_at: None,
     };
     let owner = acquire(&*store.journal, claim).await.unwrap();
-    let chunks = vec![Chunk { hash: 7, saved: slot }];
+    let chunks = vec![Chunk { hash: 7, saved_at: slot }];
     let payload = vec![Checkpoint { slot, epoch, chunks, segments: Vec::new() }.encode()];
     let header = Header {
         kind: EntryKind::Checkpoint,
