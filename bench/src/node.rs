@@ -115,7 +115,7 @@ pub async fn node(partitions: i32) -> Node {
         ..Tunables::default()
     };
     let broker = Broker::new(broker_config(), tunables, env, Arc::new(AllowClients), parts);
-    broker.lead().await;
+    broker.start_controller_tasks().await;
     let node = Node { broker: Arc::new(broker), stores };
     call(&mut node.session(), request::body(request::create("bench", partitions, "memory"))).await;
     node

@@ -36,8 +36,8 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     handle,
 };
 
-fn handle(caller: Caller, decode_request: Request) -> Option<Response> {
-    let call = Envelope::decode(decode_request.body)?;
+fn handle(caller: Caller, request: Request) -> Option<Response> {
+    let call = Envelope::decode(request.body)?;
     Some(Box::pin(async move {
         let response = dispatch(&caller, call).await;
         response.unwrap_or_else(|failure| Envelope::encode(api::FAILURE, &failure, Vec::new()))

@@ -1,4 +1,5 @@
-//! The broker: shards, images, and what handlers share. No sockets: a [`crate::Session`] is given frames.
+//! The broker: its shards, the metadata image, and the state that handlers share. It has no sockets: callers pass request frames to a
+//! [`crate::Session`].
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +24,7 @@ use crate::{
     Tunables,
     auth::sessions::LocalSessions,
     cluster::{
-        departed::Departed, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
+        departed::DepartedBrokers, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
     },
     fetch::{
         filter_pools::FilterPools, read_replicas::ReadReplicas, replica_selector::ReplicaSelector,
@@ -44,49 +45,49 @@ use crate::{
     transactions::CommitGate,
 };
 
-/// What the handlers go by.
+/// The broker's static configuration, which does not change while it runs.
 #[derive(Debug, Clone)]
 pub struct BrokerConfig {
     /// The broker's id (`node.id`).
     pub id: BrokerId,
-    /// Where it stands (`broker.rack`).
+    /// The broker's rack (`broker.rack`).
     pub rack: Option<String>,
-    /// Where clients come in.
+    /// The listeners that clients connect to.
     pub listeners: Listeners,
-    /// How clients log in.
+    /// The settings for authenticating clients.
     pub logins: Logins,
-    /// The storage class of a topic that does not say.
+    /// The default storage class of new topics.
     pub storage_class: StorageClass,
-    /// The largest request, in bytes (`socket.request.max.bytes`); what its batches inflate to is bounded by it too.
+    /// The maximum size of a request, in bytes (`socket.request.max.bytes`). It also bounds the decompressed size of a request's batches.
     pub request_bytes_max: usize,
-    /// Fetch sessions that are kept.
+    /// The maximum number of cached fetch sessions.
     pub fetch_sessions_max: usize,
     /// A request that takes longer is logged (`klamm.log.slow.request.ms`).
     pub slow_request: Duration,
-    /// The stores of each storage class, as DescribeLogDirs names it.
+    /// The stores of each storage class, under the names that DescribeLogDirs reports.
     pub log_dirs: Vec<(StorageClass, String)>,
-    /// Why a key can't get a value while the broker runs.
+    /// Checks whether a configuration key may be set to a value at runtime. Returns the reason if it may not.
     pub check_change: fn(&str, &str) -> Result<(), String>,
 }
 
-/// What only the controller does.
-pub(crate) struct Duties {
+/// The background tasks that run only on the controller.
+pub(crate) struct ControllerTasks {
     pub(crate) outbox: Outbox,
     pub(crate) mover: Mover,
 }
 
-/// One broker.
+/// The state of one broker, which all its connections and handlers share.
 pub struct Broker {
     pub(crate) config: BrokerConfig,
-    /// How much is logged.
+    /// The broker's log levels, which clients can change at runtime.
     pub loggers: Loggers,
-    /// The configuration is to be read again.
-    pub reload_asked: Notify,
+    /// Notified when a client requests a reload of the configuration.
+    pub reload_requested: Notify,
     pub(crate) env: Env,
     pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) local_shards: LocalShards,
     pub(crate) producer_ids: Arc<ProducerIds>,
-    /// Validates the batches that expand most, one at a time.
+    /// Validates the batches with the largest decompressed size, one at a time.
     pub(crate) serial_lane: SerialLane,
     /// Limits the memory of large batches that are being filtered.
     pub(crate) filter_pools: FilterPools,
@@ -94,11 +95,11 @@ pub struct Broker {
     pub(crate) derived_logs: DerivedLogs,
     pub(crate) read_replicas: ReadReplicas,
     pub(crate) replica_selector: ReplicaSelector,
-    duties: ArcSwapOption<Duties>,
-    /// How far the other brokers know the cluster's state.
+    controller_tasks: ArcSwapOption<ControllerTasks>,
+    /// On the controller: how far each other broker has read the metadata journal.
     pub followers: Followers,
     pub(crate) freshness: Freshness,
-    pub(crate) departed: Departed,
+    pub(crate) departed: DepartedBrokers,
     pub(crate) request_log: RequestLog,
     pub(crate) requests: RequestCounters,
     pub(crate) traffic: Traffic,
@@ -108,38 +109,38 @@ pub struct Broker {
     pub(crate) share_sessions: ShareSessions,
     pub(crate) share_counts: ShareCounts,
     pub(crate) commit_gate: CommitGate,
-    /// The parsed schemas of the registry.
+    /// The cache of the registry's parsed schemas.
     pub(crate) schemas: SchemaCache,
     pub(crate) registry_responses: Responses,
-    /// Where SQL keeps its tables, if it does; not set while the broker starts.
+    /// The store of SQL's tables, or None if there is none. Unset while the broker starts.
     pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
-    /// Which of [`BrokerConfig::log_dirs`] has a shard, where its storage class may have several.
+    /// The entry of [`BrokerConfig::log_dirs`] that holds each shard, for a storage class that can have several directories.
     pub(crate) shard_dirs: OnceLock<BTreeMap<ShardId, String>>,
-    /// What runs its mirrors.
+    /// The service that runs this broker's mirrors.
     pub(crate) mirrors: OnceLock<Weak<dyn mirror::Service>>,
-    /// When it started, by the monotonic clock.
+    /// When the broker started, on the monotonic clock.
     pub(crate) started: Duration,
-    /// Asks the process around it.
+    /// Queries the surrounding process for its connection count, disk space and first listener.
     pub(crate) host: OnceLock<Box<dyn Fn() -> Host + Send + Sync>>,
-    /// Limits the log's lines about certificates that map to an empty name.
-    pub(crate) empty_name_lines: LogLimit,
+    /// Rate-limits warnings about certificates that map to an empty name.
+    pub(crate) empty_name_log_limit: LogLimit,
     pub(crate) audit: Arc<AuditQueue>,
     pub(crate) sessions: LocalSessions,
-    /// The recent logins and denials.
+    /// Recent logins and denials, tracked to suppress repeated audit events.
     pub(crate) audit_repeats: Mutex<AuditDeduplicator>,
-    /// Limits the log's lines about offsets of topics in memory that can't be reserved.
-    pub(crate) unreserved_lines: LogLimit,
+    /// Rate-limits warnings about failed offset reservations of in-memory topics.
+    pub(crate) reservation_log_limit: LogLimit,
 }
 
-/// A partition that was found.
-pub(crate) struct Located {
+/// A partition together with the local shard that holds it.
+pub(crate) struct LocatedPartition {
     pub(crate) id: PartitionId,
     pub(crate) shard_id: ShardId,
     pub(crate) shard: PartitionShard,
 }
 
 impl Broker {
-    /// A broker. It serves the shards that it has at each moment.
+    /// Creates a broker. It serves whichever shards `local_shards` contains at the time of a request.
     pub fn new(
         config: BrokerConfig,
         tunables: Tunables,
@@ -150,7 +151,7 @@ impl Broker {
         local_shards.set_tunables(tunables);
         Self {
             loggers: Loggers::default(),
-            reload_asked: Notify::new(),
+            reload_requested: Notify::new(),
             serial_lane: SerialLane::default(),
             filter_pools: FilterPools::default(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
@@ -180,128 +181,130 @@ impl Broker {
             authorizer,
             local_shards,
             producer_ids: Arc::default(),
-            duties: ArcSwapOption::empty(),
+            controller_tasks: ArcSwapOption::empty(),
             followers: Followers::default(),
             freshness: Freshness::default(),
-            departed: Departed::default(),
-            empty_name_lines: LogLimit::for_client_events(),
+            departed: DepartedBrokers::default(),
+            empty_name_log_limit: LogLimit::for_client_events(),
             audit_repeats: Mutex::default(),
-            unreserved_lines: LogLimit::once_per_minute(),
+            reservation_log_limit: LogLimit::once_per_minute(),
         }
     }
 
-    /// Takes up the controller's duties. Returns when each effect that stands in the outbox was tried once.
+    /// Starts the controller's background tasks. Returns once each pending effect in the outbox has been tried once.
     #[klamm_env::boxed]
-    pub async fn lead(&self) {
-        let (parts, ids, clock) =
+    pub async fn start_controller_tasks(&self) {
+        let (local_shards, ids, clock) =
             (self.local_shards.clone(), Arc::clone(&self.producer_ids), Arc::clone(&self.env.clock));
-        let outbox = Outbox::start(parts.clone(), ids, clock).await;
-        let mover = Mover::start(parts, self.env.clone(), outbox.waker(), self.config.id);
-        self.duties.store(Some(Arc::new(Duties { outbox, mover })));
+        let outbox = Outbox::start(local_shards.clone(), ids, clock).await;
+        let mover = Mover::start(local_shards, self.env.clone(), outbox.waker(), self.config.id);
+        self.controller_tasks.store(Some(Arc::new(ControllerTasks { outbox, mover })));
     }
 
-    /// Another broker is the controller.
-    pub fn follow(&self) {
-        self.duties.store(None);
+    /// Stops the controller's background tasks, because this broker is no longer the controller.
+    pub fn stop_controller_tasks(&self) {
+        self.controller_tasks.store(None);
         self.followers.clear();
     }
 
-    /// The controller's duties.
+    /// Returns the controller's background tasks.
     ///
     /// # Errors
-    /// If this broker does not have them.
-    pub(crate) fn duties(&self) -> Result<Arc<Duties>, ShardError> {
-        self.duties.load_full().ok_or(ShardError::NotServing)
+    /// If this broker is not the controller.
+    pub(crate) fn controller_tasks(&self) -> Result<Arc<ControllerTasks>, ShardError> {
+        self.controller_tasks.load_full().ok_or(ShardError::NotServing)
     }
 
-    /// Has the outbox look for something to deliver: a shard has another owner.
-    pub fn deliver(&self) {
-        if let Ok(duties) = self.duties() {
-            duties.outbox.waker().notify_one();
-            duties.mover.wake();
+    /// Wakes the outbox and the mover to check for new work, for example after a shard's owner has changed. Does nothing unless this broker
+    /// is the controller.
+    pub fn wake_controller_tasks(&self) {
+        if let Ok(tasks) = self.controller_tasks() {
+            tasks.outbox.waker().notify_one();
+            tasks.mover.wake();
         }
     }
 
-    /// Says which of [`BrokerConfig::log_dirs`] has each shard of the storage class `disk`. Only the first call counts.
+    /// Records which entry of [`BrokerConfig::log_dirs`] holds each shard of the storage class `disk`. Only the first call has an effect.
     pub fn set_shard_dirs(&self, dirs: BTreeMap<ShardId, String>) {
         let _ = self.shard_dirs.set(dirs);
     }
 
-    /// A listener, by its name.
+    /// Returns the listener with this name.
     pub fn listener(&self, name: &str) -> Arc<Listener> {
         self.config.listeners.named(name)
     }
 
-    /// Its id in the cluster.
+    /// Returns the broker's id.
     pub fn id(&self) -> BrokerId {
         self.config.id
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics in the cluster.
     pub fn topic_count(&self) -> usize {
         self.local_shards.image.load().topic_count()
     }
 
-    /// How many partitions all topics have.
+    /// Returns the total number of partitions in the cluster.
     pub fn partition_count(&self) -> usize {
         self.local_shards.image.load().topics().map(|topic| topic.partitions.len()).sum()
     }
 
-    /// How many groups of any type this broker coordinates.
+    /// Returns the number of groups, of any type, that this broker coordinates.
     pub fn group_count(&self) -> usize {
         self.local_shards.groups().values().map(|groups| groups.image().groups.count()).sum()
     }
 
-    /// Logs how many lines about requests were left out until now, if any. To be called now and then.
-    pub fn log_left_out(&self, now: Duration) {
+    /// Logs how many request and audit lines have been suppressed so far, if any. Call it periodically.
+    pub fn log_suppressed(&self, now: Duration) {
         self.request_log.log_left_out(now);
         self.log_repeats(now);
     }
 
-    /// The shard of a group.
-    pub(crate) fn groups_of(&self, group: &str) -> Result<GroupShard, ErrorCode> {
+    /// Returns the local shard that coordinates a group or transactional id, or the error for a client that asked the wrong broker.
+    pub(crate) fn coordinator_shard(&self, group: &str) -> Result<GroupShard, ErrorCode> {
         let shard = self.local_shards.shard_of_group(group).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         if self.local_shards.is_cut_off() {
             return Err(ErrorCode::NOT_COORDINATOR);
         }
         let groups = self.local_shards.groups().get(&shard).cloned();
-        // One that was replaced still has its last state, until it is stopped.
+        // A shard that another broker has taken over keeps its stale state until it is stopped.
         groups.filter(|groups| groups.shard.state() != ShardState::Replaced).ok_or(ErrorCode::NOT_COORDINATOR)
     }
 
-    /// Gives a group's coordinator an event and waits for its answer.
+    /// Sends an event to a group's coordinator and waits for the reply.
     pub(crate) async fn ask_group(
         &self,
         group: &str,
         event: impl FnOnce(Token) -> Event + Send + 'static,
     ) -> Result<GroupResponse, ErrorCode> {
-        self.groups_of(group)?.ask(event).await
+        self.coordinator_shard(group)?.ask(event).await
     }
 
-    /// Groups as their coordinators know them; None for those that are not there.
+    /// Describes classic groups, in the order of `names`, with one query for each coordinator. A group that does not exist yields
+    /// `Ok(None)`.
     pub(crate) async fn describe_groups(
         &self,
         names: Vec<String>,
     ) -> Vec<Result<Option<ClassicGroupDescription>, ErrorCode>> {
         let mut by_shard = BTreeMap::<_, Vec<usize>>::new();
-        for (number, name) in names.iter().enumerate() {
-            by_shard.entry(self.local_shards.shard_of_group(name)).or_default().push(number);
+        for (position, name) in names.iter().enumerate() {
+            by_shard.entry(self.local_shards.shard_of_group(name)).or_default().push(position);
         }
-        let mut all: Vec<_> = names.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
-        for numbers in by_shard.into_values() {
-            let asked = numbers.iter().map(|number| names[*number].clone()).collect();
-            match self.groups_of(&names[numbers[0]]) {
-                Ok(groups) => match groups.describe(asked).await {
-                    Ok(told) => numbers.iter().zip(told).for_each(|(number, one)| all[*number] = Ok(one)),
-                    Err(code) => numbers.iter().for_each(|number| all[*number] = Err(code)),
+        let mut results: Vec<_> = names.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
+        for positions in by_shard.into_values() {
+            let shard_names = positions.iter().map(|position| names[*position].clone()).collect();
+            match self.coordinator_shard(&names[positions[0]]) {
+                Ok(groups) => match groups.describe(shard_names).await {
+                    Ok(descriptions) => positions.iter().zip(descriptions).for_each(|(position, description)| results[*position] = Ok(description)),
+                    Err(code) => positions.iter().for_each(|position| results[*position] = Err(code)),
                 },
-                Err(code) => numbers.iter().for_each(|number| all[*number] = Err(code)),
+                Err(code) => positions.iter().for_each(|position| results[*position] = Err(code)),
             }
         }
-        all
+        results
     }
 
-    /// A stored or derived topic, by its id if it has one on the wire, else by its name.
+    /// Looks up a stored or derived topic by `id`, or by `name` if the request carries no id.
     pub(crate) fn topic(&self, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
         let image = self.local_shards.image.load();
         if id == Uuid::ZERO {
@@ -310,39 +313,43 @@ impl Broker {
         offsets_topic::topic(&image, TopicId(id.0)).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
     }
 
-    /// A partition of a stored topic. The derived one gets the error with which Kafka refuses writes to internal topics.
-    pub(crate) fn locate(&self, topic: Arc<Topic>, index: i32) -> Result<Located, ErrorCode> {
+    /// Finds the local shard that holds a partition of a stored topic. The derived offsets topic fails with the error that Kafka returns
+    /// for writes to internal topics.
+    pub(crate) fn locate(&self, topic: Arc<Topic>, index: i32) -> Result<LocatedPartition, ErrorCode> {
         if topic.id == offsets_topic::ID {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
         let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
         let shard_id = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.shard;
-        // Clients retry until the restore has ended.
+        // Clients retry on this error until the restore has finished.
         if self.local_shards.image.load().restoring_topic(topic.id).is_some() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let shard = self.local_shards.shard(shard_id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        Ok(Located { id: PartitionId { topic: topic.id, index }, shard_id, shard })
+        Ok(LocatedPartition { id: PartitionId { topic: topic.id, index }, shard_id, shard })
     }
 }
 
-impl Located {
-    /// As [`Self::view`], to say where the partition ends. One that leaves may go on elsewhere already.
+impl LocatedPartition {
+    /// Like [`Self::view`], for callers that report the partition's end offset. Also fails for a partition that is moving away, because its
+    /// new shard may already accept writes.
     pub(crate) fn leading_view(&self, client_epoch: i32) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
         let found = self.view(client_epoch)?;
         if found.0.phase() == MovePhase::Serving { Ok(found) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
-    /// The readers' side of the partition, once the client's idea of the leader epoch was found current.
+    /// Returns the partition's view and leader epoch. Fails unless `client_epoch` is the current leader epoch, or negative.
     pub(crate) fn view(&self, client_epoch: i32) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
-        // The view first: if the shard serves after that, no load that the view may have been taken from is under way.
+        // Get the view before checking the state: if the shard is serving afterwards, the view is not from a load that is still in
+        // progress.
         let view = self.shard.view.get(self.id);
         let ShardState::Serving(epoch) = self.shard.shard.state() else {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
-        // The metadata has it, its shard does not yet or no more. As Kafka says then: look the topic up again.
+        // The metadata lists the partition, but its shard does not hold it yet, or no longer does. As in Kafka, this error makes the client
+        // refresh its metadata.
         let view = view.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        // It was here before, it is about to be here again, and this broker has old news of where it is.
+        // The partition was in this shard before and is now moving back, and this broker's metadata still shows the old location.
         if view.phase() == MovePhase::Arriving {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }

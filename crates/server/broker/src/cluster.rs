@@ -1,4 +1,4 @@
-//! The broker among others: its shards, calls to peers, and changes of topics that reach several shards.
+//! The broker's role in the cluster: its local shards, calls to peers, and topic changes that affect several shards.
 
 pub(crate) mod assignments;
 pub(crate) mod calls;

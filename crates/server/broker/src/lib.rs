@@ -35,7 +35,7 @@ pub use auth::principal::Principal;
 pub use auth::sessions::LogoutError;
 pub use backup::tables::{TableStore, TableStoreError};
 pub use broker::{Broker, BrokerConfig};
-pub use cluster::calls::KINDS_FROM;
+pub use cluster::calls::CALL_KIND_MIN;
 pub use cluster::followers::Followers;
 pub use cluster::local_shards::{PartitionShard, LocalShards};
 pub use cluster::peer_rpc::PeerClient;

@@ -112,7 +112,7 @@ async fn broker(parts: LocalShards, authorizer: Arc<dyn Authorizer>) -> Arc<Brok
         check_change: |_, _| Ok(()),
     };
     let broker = Arc::new(Broker::new(config, Tunables::default(), Env::os(), authorizer, parts));
-    broker.lead().await;
+    broker.start_controller_tasks().await;
     broker
 }
 

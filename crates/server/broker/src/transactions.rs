@@ -17,7 +17,7 @@ use klamm_transaction::{Command, Participants, Producer, Reply, Request, Transac
 
 use crate::{Broker, cluster::calls::JoinTransaction, groups::coordinators::ask_transactions};
 
-pub(crate) use crate::cluster::calls::Joining;
+pub(crate) use crate::cluster::calls::JoinTransactionRequest;
 pub(crate) use commit_gate::{CommitGate, LEASE};
 pub(crate) use marker_sender::run;
 pub(crate) use producing::join;
@@ -60,7 +60,7 @@ fn with_producer_id(request: Request, id: i64) -> Request {
     }
 }
 
-impl Joining {
+impl JoinTransactionRequest {
     /// A group's offsets.
     pub(crate) fn group(producer: Producer, group: &str, adds: bool) -> Self {
         let participants = Participants { groups: [group.into()].into(), ..Participants::default() };
@@ -88,7 +88,7 @@ impl Broker {
     pub(crate) async fn transact(&self, id: &str, mut request: Request) -> Result<Reply, ErrorCode> {
         let began = self.env.clock.monotonic();
         loop {
-            let shard = self.groups_of(id)?;
+            let shard = self.coordinator_shard(id)?;
             let ended = shard.transaction_completed.notified();
             tokio::pin!(ended);
             ended.as_mut().enable();
@@ -114,7 +114,7 @@ impl Broker {
         }
     }
 
-    async fn join_here(&self, id: &str, joining: Joining) -> Result<u64, ErrorCode> {
+    async fn join_here(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
         // This broker may hear of a new topic later than others. At the end of the transaction it would take the partition for a deleted one.
         let image = self.local_shards.image.load();
         if joining.participants.partitions.iter().any(|partition| image.partition(*partition).is_none()) {
@@ -127,7 +127,7 @@ impl Broker {
     }
 
     /// Has partitions or groups take part in a transaction, or makes sure that they do. Gives the transaction's number.
-    pub(crate) async fn join_transaction(&self, id: &str, joining: Joining) -> Result<u64, ErrorCode> {
+    pub(crate) async fn join_transaction(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
         let shard = self.local_shards.shard_of_group(id).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         let others = self.local_shards.peers().filter(|_| !self.local_shards.serves(shard));
         let Some(others) = others else { return self.join_here(id, joining).await };
@@ -144,7 +144,7 @@ impl Broker {
     /// Serves [`JoinTransaction`].
     pub(crate) async fn answer_join(
         &self,
-        (id, joining): (String, Joining),
+        (id, joining): (String, JoinTransactionRequest),
     ) -> Result<Result<u64, ErrorCode>, Refusal> {
         Ok(self.join_here(&id, joining).await)
     }

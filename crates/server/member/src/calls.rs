@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use klamm_broker::KINDS_FROM;
+use klamm_broker::CALL_KIND_MIN;
 use klamm_cluster::{IdTaken, Registration};
 use klamm_env::ClusterTime;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
@@ -15,7 +15,7 @@ use klamm_peer::{Repeated, Wire};
 use prost::Message;
 
 // The broker crate serves the higher numbers on the same port.
-const _: () = assert!(Kind::is_within(0, KINDS_FROM - 1));
+const _: () = assert!(Kind::is_within(0, CALL_KIND_MIN - 1));
 
 klamm_peer::calls! {
     /// The calls of the member crate.

@@ -520,7 +520,7 @@ impl Controller {
         let serving =
             |Served { shard, epoch, handovers }| Command::Serving { shard, owner, epoch, handovers };
         let told = self.cluster.submit(shards.into_iter().map(serving).collect(), Ack::Durable).await;
-        common.broker.deliver();
+        common.broker.wake_controller_tasks();
         told.map(drop).map_err(ServeError::Shard)
     }
 

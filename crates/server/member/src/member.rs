@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use klamm_broker::{Broker, KINDS_FROM, PeerClient};
+use klamm_broker::{Broker, CALL_KIND_MIN, PeerClient};
 use klamm_cluster::{BrokerStatus, Cluster, Command};
 use klamm_env::{Backoff, ClusterTime};
 use klamm_machine::PayloadReader;
@@ -93,7 +93,7 @@ impl State {
         self.common.sees_again().await;
         self.common.parts.set_cluster(Some(cluster));
         let next = tokio::select! { biased;
-            () = self.common.broker.lead() => None,
+            () = self.common.broker.start_controller_tasks() => None,
             next = controller.watch_stores(&self.common), if self.common.stores.are_shared() => Some(next),
         };
         (controller, next)
@@ -102,7 +102,7 @@ impl State {
     fn resign(&self) {
         *self.leading.lock() = None;
         self.common.parts.set_cluster(None);
-        self.common.broker.follow();
+        self.common.broker.stop_controller_tasks();
     }
 
     /// Stops serving for good. Without the cluster's state, access control lists and the owners of shards would go stale.
@@ -354,7 +354,7 @@ impl Member {
         self.tasks.iter().for_each(JoinHandle::abort);
         self.state.common.host.close().await;
         if let Some(controller) = self.state.controller() {
-            self.state.common.broker.follow();
+            self.state.common.broker.stop_controller_tasks();
             controller.cluster.stop().await;
         }
         if let Some(server) = self.server.take() {
@@ -498,7 +498,7 @@ struct CallHandler(Arc<State>);
 
 impl PeerHandler for CallHandler {
     async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
-        if kind >= KINDS_FROM {
+        if kind >= CALL_KIND_MIN {
             return self.0.common.broker.answer_peer(kind, body).await;
         }
         Ok(self.dispatch(from, kind, PayloadReader::new(body)).await?)

@@ -33,7 +33,7 @@ pub(crate) async fn remove_shards(common: &Common, cluster: &Shard<Cluster>) -> 
             let step = common.parts.image.load().next_evacuation_step(id);
             if let Some(command) = step {
                 cluster.ask(command).await?;
-                common.broker.deliver();
+                common.broker.wake_controller_tasks();
                 if common.parts.image.load().shard(id).is_none() {
                     tracing::info!(
                         shard = id.0,
@@ -85,6 +85,6 @@ async fn remove_lost(common: &Common, cluster: &Shard<Cluster>, id: ShardId) -> 
             );
         }
     }
-    common.broker.deliver();
+    common.broker.wake_controller_tasks();
     Ok(())
 }

@@ -154,7 +154,7 @@ impl Klamm {
 
     /// Waits until somebody asks by HTTP that the configuration is read again.
     pub async fn reload_asked(&self) {
-        self.broker.reload_asked.notified().await;
+        self.broker.reload_requested.notified().await;
     }
 
     /// Where everything is kept, for people; without secrets.

@@ -89,7 +89,7 @@ impl Drop for Watch {
 /// Says how many lines the log left out until now, since the last time.
 pub(crate) fn log_left_out(server: &Server, broker: &Broker, now: Duration) {
     server.log_suppressed(now);
-    broker.log_left_out(now);
+    broker.log_suppressed(now);
 }
 
 /// Warns of a clock that is not followed. `could_expire` is the result of the last look: just after a start, the clocks of a cluster

@@ -37,8 +37,8 @@ async fn dispatch(
     body: &[u8],
 ) -> Result<Value, Failure> {
     if body.len() > REQUEST_BYTES_MAX {
-        let why = format!("the request is larger than {REQUEST_BYTES_MAX} bytes; send fewer members at once");
-        return Err(Failure::Invalid(why));
+        let message = format!("the request is larger than {REQUEST_BYTES_MAX} bytes; send fewer members at once");
+        return Err(Failure::Invalid(message));
     }
     let request: Request = serde_json::from_slice(body)
         .map_err(|_| Failure::Invalid("this broker does not know the call; upgrade it".to_owned()))?;

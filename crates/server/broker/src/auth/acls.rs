@@ -100,7 +100,7 @@ impl AclFields<'_> {
 
 impl Broker {
     /// Submits changes of ACLs, credentials, tokens or quotas to shard 0. Returns once they are durable and in effect on this broker.
-    pub(crate) async fn secure(&self, changes: Vec<SecurityChange>) -> Result<(), ErrorCode> {
+    pub(crate) async fn alter_security(&self, changes: Vec<SecurityChange>) -> Result<(), ErrorCode> {
         if changes.is_empty() {
             return Ok(());
         }

@@ -140,7 +140,7 @@ impl Login {
     /// Returns the client's principal, or None if the client has not authenticated or its login has expired.
     pub(crate) fn principal(&self, now: Duration) -> Option<Principal> {
         let state = self.0.lock();
-        state.principal.clone().filter(|_| state.expires_at.is_none_or(|until| now < until))
+        state.principal.clone().filter(|_| state.expires_at.is_none_or(|expires_at| now < expires_at))
     }
 
     /// Whether the client has never authenticated. False for a client whose login has only expired.
@@ -155,13 +155,13 @@ impl Login {
 
     /// Selects the mechanism that a SaslHandshake request names. Returns false if that mechanism is not enabled, and an error if no
     /// handshake is expected now.
-    pub(crate) fn select_mechanism(&self, wanted: &str, enabled: &[Sasl], is_raw: bool) -> Result<bool, SaslError> {
+    pub(crate) fn select_mechanism(&self, mechanism: &str, enabled: &[Sasl], is_raw: bool) -> Result<bool, SaslError> {
         let mut state = self.0.lock();
-        let is_time = state.has_sasl && matches!(state.exchange, Exchange::None);
-        if !is_time {
+        let is_expected = state.has_sasl && matches!(state.exchange, Exchange::None);
+        if !is_expected {
             return Err(SaslError::IllegalState("SaslHandshake is not expected now"));
         }
-        let Some(chosen) = Sasl::named(wanted).filter(|sasl| enabled.contains(sasl)) else {
+        let Some(chosen) = Sasl::named(mechanism).filter(|sasl| enabled.contains(sasl)) else {
             state.exchange = Exchange::Failed;
             return Ok(false);
         };

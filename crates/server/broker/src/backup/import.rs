@@ -1,7 +1,7 @@
 //! Imports the batches and the committed offsets of a backup.
 //!
-//! A partition takes batches by the steps of a move. It is created with the number 0, and arrives again with the number 1. So a
-//! repeated import finds the earlier one, and its `Forget` comes too late to do harm. Real moves have higher numbers.
+//! An import reuses the steps of a partition move. A partition is created with move number 0, and the import arrives with move number 1. So
+//! a repeated import resumes the earlier one, and its `Forget` step is ignored as stale. Real moves have higher numbers.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -16,10 +16,10 @@ use klamm_shard::Ack;
 use super::{Caller, no_space, not_leader, partition_id, share_groups};
 use crate::{Operation, PartitionShard, Resource};
 
-/// The number of a partition that nothing was imported into.
-const CREATED: u64 = 0;
-/// The number of the import.
-const IMPORT: u64 = 1;
+/// The move number of a newly created partition, before any import.
+const MOVE_NUMBER_CREATED: u64 = 0;
+/// The move number of an import.
+const MOVE_NUMBER_IMPORT: u64 = 1;
 
 pub(super) async fn batches(
     caller: &Caller,
@@ -29,12 +29,12 @@ pub(super) async fn batches(
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
     caller.require(Operation::Alter, Resource::Cluster)?;
     let image = broker.local_shards.image.load();
-    let (topic, place) = image.topic(id.topic).zip(image.partition(id)).ok_or_else(not_leader)?;
+    let (topic, location) = image.topic(id.topic).zip(image.partition(id)).ok_or_else(not_leader)?;
     if image.restoring_topic(id.topic) != Some(request.backup.as_str()) {
         caller.require_restoring(&request.backup)?;
     }
     caller.require(Operation::Write, Resource::Topic(topic.name.as_str()))?;
-    let shard = broker.local_shards.shard(place.shard).ok_or_else(not_leader)?;
+    let shard = broker.local_shards.shard(location.shard).ok_or_else(not_leader)?;
     let mut batches =
         in_epoch_zero(&payload).map_err(|error| Failure::fatal(format!("a bad batch: {error}")))?;
     if request.start < 0 {
@@ -43,8 +43,8 @@ pub(super) async fn batches(
 
     let stored_id = PartitionId { topic: TopicId(broker.env.entropy.bytes16()), index: id.index };
     let arrive =
-        || Move { partition: id, number: IMPORT, step: MoveStep::Arrive { stored_id, start: request.start } };
-    let forget = Move { partition: id, number: CREATED, step: MoveStep::Forget };
+        || Move { partition: id, number: MOVE_NUMBER_IMPORT, step: MoveStep::Arrive { stored_id, start: request.start } };
+    let forget = Move { partition: id, number: MOVE_NUMBER_CREATED, step: MoveStep::Forget };
     let mut standing = submit(&shard, vec![forget, arrive()]).await?;
     if standing.partition.phase != MovePhase::Arriving || standing.partition.next_offset < request.after {
         return Ok(position(&standing));
@@ -53,32 +53,32 @@ pub(super) async fn batches(
     if !batches.is_empty() {
         let mut steps = Vec::with_capacity(batches.len() + 1);
         for batch in batches {
-            steps.push(Move { partition: id, number: IMPORT, step: MoveStep::Import(batch) });
+            steps.push(Move { partition: id, number: MOVE_NUMBER_IMPORT, step: MoveStep::Import(batch) });
         }
-        // It changes nothing, and reports where the partition ends.
+        // A repeated `Arrive` changes nothing, but its reply reports the partition's end offset.
         steps.push(arrive());
         standing = submit(&shard, steps).await?;
     }
 
     let Some(seal) = &request.seal else { return Ok(position(&standing)) };
-    let has = standing.partition.log_start_offset..=standing.partition.next_offset;
-    if seal.end != *has.end() || !has.contains(&seal.start) {
+    let offsets = standing.partition.log_start_offset..=standing.partition.next_offset;
+    if seal.end != *offsets.end() || !offsets.contains(&seal.start) {
         let (name, start, end) = (&topic.name, seal.start, seal.end);
-        return Err(Failure::fatal(format!("{name}[{}] has offsets {has:?}, not {start}..={end}", id.index)));
+        return Err(Failure::fatal(format!("{name}[{}] has offsets {offsets:?}, not {start}..={end}", id.index)));
     }
-    if place.reserved_end < seal.end {
+    if location.reserved_end < seal.end {
         return Err(Failure::retriable("this broker has not heard of the partition's reserved offsets yet"));
     }
     let aborted =
-        seal.aborted.iter().map(|one| (one.producer_id, one.first_offset, one.last_offset)).collect();
-    // The producers of a running cluster go on with their sequence numbers.
+        seal.aborted.iter().map(|transaction| (transaction.producer_id, transaction.first_offset, transaction.last_offset)).collect();
+    // When a topic is restored into a running cluster, that cluster's producers continue with their old sequence numbers.
     let forgotten_below = match image.restoring_backup() {
         Some(_) => seal.next_producer_id,
         None => image.next_producer_id(),
     };
     let from = MoveState::restored(seal.start..seal.end, aborted, forgotten_below);
-    let step = MoveStep::Serve { from, reserved_end: place.reserved_end };
-    Ok(position(&submit(&shard, vec![Move { partition: id, number: IMPORT, step }]).await?))
+    let step = MoveStep::Serve { from, reserved_end: location.reserved_end };
+    Ok(position(&submit(&shard, vec![Move { partition: id, number: MOVE_NUMBER_IMPORT, step }]).await?))
 }
 
 fn position(standing: &MoveState) -> api::Position {
@@ -86,7 +86,7 @@ fn position(standing: &MoveState) -> api::Position {
     api::Position { next_offset: partition.next_offset, is_sealed: partition.phase != MovePhase::Arriving }
 }
 
-/// The batches with leader epoch 0 ([`MoveState::restored`]). Their CRCs do not cover it.
+/// Parses and validates the batches, with their leader epoch set to 0 (see `Standing::restored`). The CRC does not cover that field.
 fn in_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
     let (mut copy, mut at) = (payload.to_vec(), 0);
     for batch in klamm_records::batches(payload) {
@@ -97,7 +97,7 @@ fn in_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
     klamm_records::batches(&Bytes::from(copy)).map(|batch| validate(batch?, &Limits::broker())).collect()
 }
 
-/// The partition after these steps.
+/// Submits move steps to the shard, and returns the partition's state after the last one.
 async fn submit(shard: &PartitionShard, steps: Vec<Move>) -> Result<MoveState, Failure> {
     let bytes = steps.iter().map(Move::bytes).sum();
     let commands = steps.into_iter().map(Command::Move).collect();
@@ -117,7 +117,7 @@ pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Resul
     caller.require_restoring(&request.backup)?;
     let mut commits = Vec::new();
     for group in request.groups {
-        if caller.broker.groups_of(&group.name).is_ok() {
+        if caller.broker.coordinator_shard(&group.name).is_ok() {
             commits.push(commit(caller, group));
         }
     }
@@ -127,10 +127,10 @@ pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Resul
     Ok(api::Committed { groups })
 }
 
-/// Makes a group an empty consumer group (KIP-848): a member joins without a subscription, and leaves.
+/// Creates an empty consumer group (KIP-848), by letting a member join without a subscription and then leave.
 async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failure> {
     let failed = |code: ErrorCode| Failure::retriable(format!("group {name}: {code}"));
-    let groups = caller.broker.groups_of(name).map_err(failed)?;
+    let groups = caller.broker.coordinator_shard(name).map_err(failed)?;
     for epoch in [0, -1] {
         let heartbeat = ConsumerHeartbeat {
             group: name.into(),
@@ -157,27 +157,27 @@ async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns the group's name.
+/// Restores the offsets of one consumer group or share group, and returns the group's name.
 async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
-    let api::Group { name, offsets: wanted, share_topics, is_consumer } = group;
+    let api::Group { name, offsets: backed_up, share_topics, is_consumer } = group;
     caller.require(Operation::Read, Resource::Group(&name))?;
     if !share_topics.is_empty() {
         share_groups::import(&caller.broker, &name, &share_topics).await?;
         return Ok(name);
     }
     let (image, mut offsets) = (caller.broker.local_shards.image.load(), Vec::new());
-    for one in wanted {
-        let topic = image.topic_named(&one.topic).filter(|topic| topic.has_partition(one.partition));
+    for entry in backed_up {
+        let topic = image.topic_named(&entry.topic).filter(|topic| topic.has_partition(entry.partition));
         let topic =
-            topic.ok_or_else(|| Failure::retriable(format!("this broker lacks topic {}", one.topic)))?;
+            topic.ok_or_else(|| Failure::retriable(format!("this broker lacks topic {}", entry.topic)))?;
         offsets.push(NewOffset {
             topic: topic.name.clone(),
             topic_id: topic.id,
-            partition: one.partition,
-            offset: one.offset,
-            // An epoch of the other cluster would look like a truncated log to consumers.
+            partition: entry.partition,
+            offset: entry.offset,
+            // A leader epoch from the source cluster would make consumers detect a log truncation.
             leader_epoch: -1,
-            metadata: one.metadata.into(),
+            metadata: entry.metadata.into(),
         });
     }
     if is_consumer
@@ -208,7 +208,7 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
              the restore again"
         )));
     }
-    // A member that joined just before the restore is removed once its session ends.
+    // A member that joined just before the restore is removed once its session expires, so a retry can succeed.
     let is_retriable = matches!(
         error,
         GroupError::NotCoordinator | GroupError::CoordinatorNotAvailable | GroupError::UnknownMemberId

@@ -10,7 +10,7 @@ use klamm_shard::{ReadError, Room};
 use super::{Caller, not_leader, partition_id};
 use crate::{Operation, Resource};
 
-/// The most reads for one call; each may be a request to a remote store.
+/// The maximum number of reads in one call. Each may be a request to a remote store.
 const READS_MAX: usize = 128;
 
 pub(super) async fn read(caller: &Caller, request: api::ReadBatches) -> Result<(api::Batches, Vec<Bytes>), Failure> {
@@ -39,23 +39,23 @@ pub(super) async fn read(caller: &Caller, request: api::ReadBatches) -> Result<(
             lost.end - 1
         )));
     }
-    let mut room = request.bytes_max.min(api::PAYLOAD_BYTES_MAX as u64) as usize;
+    let mut bytes_left = request.bytes_max.min(api::PAYLOAD_BYTES_MAX as u64) as usize;
     let (mut next, mut pieces) = (from, Vec::new());
     for _ in 0..READS_MAX {
         let is_first = pieces.is_empty();
-        if next >= end || (room == 0 && !is_first) {
+        if next >= end || (bytes_left == 0 && !is_first) {
             break;
         }
         let fetched =
-            match located.shard.view.read(&view, next, Room { end, ..Room::from(room) }, is_first).await {
+            match located.shard.view.read(&view, next, Room { end, ..Room::from(bytes_left) }, is_first).await {
                 Ok(fetched) => fetched,
-                Err(ReadError::Storage(why)) => return Err(Failure::retriable(why)),
+                Err(ReadError::Storage(reason)) => return Err(Failure::retriable(reason)),
                 Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader()),
             };
         if fetched.bytes == 0 {
             break;
         }
-        (next, room) = (fetched.end, room.saturating_sub(fetched.bytes));
+        (next, bytes_left) = (fetched.end, bytes_left.saturating_sub(fetched.bytes));
         pieces.extend(fetched.pieces);
     }
     if view.dirt().compacted != compacted {

@@ -1,4 +1,4 @@
-//! Exports and imports the schema registry, in the registry's own pieces.
+//! Exports and imports the schema registry, split into the pieces that the registry's own export produces.
 
 use bytes::Bytes;
 use klamm_backup_api::{self as api, Failure};
@@ -11,10 +11,11 @@ use klamm_registry_api::HostError;
 use super::Caller;
 use crate::{Operation, Resource, registry::topic_of};
 
-/// The bytes of one response. A larger registry takes several calls, between which it must not change.
+/// The maximum size of one response. A larger registry takes several calls, and must not change between them.
 const EXPORT_BYTES_MAX: usize = 256 << 20;
 
-/// Whether the registry was ever changed. Then it has something to keep: also the ids of deleted schemas are not given out again.
+/// Whether the registry was ever changed. If so, it must be backed up even if it is now empty, because the ids of deleted schemas must not
+/// be reused.
 pub(super) fn is_used(image: &Cluster) -> bool {
     image.registry().revision() > 0
 }
@@ -51,7 +52,7 @@ pub(super) async fn export(
     Ok((reply, pieces))
 }
 
-/// Refuses a cluster that can't store a registry. Without it, the restored records could not be read.
+/// Rejects a cluster whose format level does not support the registry. Without their schemas, the restored records could not be decoded.
 pub(super) fn check_level(image: &Cluster) -> Result<(), Failure> {
     image
         .format_level()
@@ -71,10 +72,10 @@ pub(super) async fn import(
             caller.audit("schemas restored", &request.backup);
             Ok(api::Notes::default())
         }
-        Ok(Outcome::NotRestored(why)) | Err(HostError::Refused(why)) => {
-            Err(Failure::fatal(format!("the schemas can't be restored: {why}")))
+        Ok(Outcome::NotRestored(reason)) | Err(HostError::Refused(reason)) => {
+            Err(Failure::fatal(format!("the schemas can't be restored: {reason}")))
         }
         Ok(other) => Err(Failure::fatal(format!("the controller refused the schemas: {other:?}"))),
-        Err(HostError::Unavailable(why)) => Err(Failure::retriable(why)),
+        Err(HostError::Unavailable(reason)) => Err(Failure::retriable(reason)),
     }
 }

@@ -1,5 +1,5 @@
-//! The controller's part in a restore: it checks and marks the cluster, creates the topics, and restores users, ACLs and quotas
-//! together with the end of the mark.
+//! The controller's part in a restore. It checks the cluster, marks it as restoring, and creates the topics. Finally it restores users,
+//! ACLs and quotas in the same submission that clears the mark.
 
 use std::collections::BTreeSet;
 
@@ -20,17 +20,17 @@ use super::{
 };
 use crate::{Broker, Operation, Resource, config::group_keys::OWNER_KEY, observability::telemetry};
 
-/// Changes of security in one record.
-const SECURED_AT_ONCE: usize = 1000;
-/// Producer ids stay below this, so that every client's numbers hold them.
+/// The maximum number of security changes in one record.
+const SECURITY_CHANGES_PER_RECORD_MAX: usize = 1000;
+/// The maximum next producer id of a backup. It keeps ids within the range that every client's number type represents exactly.
 const PRODUCER_ID_MAX: ProducerId = 1 << 52;
-/// The longest id of a backup, in bytes.
+/// The maximum length of a backup id, in bytes.
 const ID_BYTES_MAX: usize = 64;
 
 pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
     broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
-    check_rights(caller, &request)?;
+    check_permissions(caller, &request)?;
     check_contents(broker, &request)?;
     let image = broker.local_shards.image.load();
     let is_resumed = image.restoring_backup() == Some(request.backup.as_str());
@@ -54,7 +54,7 @@ pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::N
     }
 
     submit(broker, vec![Command::set_restoring(Some(&request.backup))]).await?;
-    if !is_resumed && client_topic(broker, &broker.local_shards.image.load()).is_some() {
+    if !is_resumed && any_client_topic(broker, &broker.local_shards.image.load()).is_some() {
         submit(broker, vec![Command::set_restoring(None)]).await?;
         return Err(not_empty("a topic that a client has just created"));
     }
@@ -68,8 +68,8 @@ pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::N
     Ok(api::Notes { notes })
 }
 
-/// All that the later calls need, so that none of them is denied half way.
-fn check_rights(caller: &Caller, request: &api::Begin) -> Result<(), Failure> {
+/// Checks up front all permissions that the later calls need, so that the restore is not denied halfway.
+fn check_permissions(caller: &Caller, request: &api::Begin) -> Result<(), Failure> {
     for operation in [Operation::Alter, Operation::AlterConfigs, Operation::Create] {
         caller.require(operation, Resource::Cluster)?;
     }
@@ -115,7 +115,7 @@ fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> 
         )));
     }
     let level = broker.local_shards.image.load().format_level();
-    security(&request.catalog.security)?
+    decode_security_changes(&request.catalog.security)?
         .iter()
         .try_for_each(|change| change.check_level(level))
         .map_err(Failure::fatal)
@@ -136,27 +136,28 @@ fn check_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Resu
              restore into a new cluster"
         )));
     }
-    // Also if their topics were deleted since: segments may still hold batches under the same ids.
+    // Rejected even if the restored topics have since been deleted: segments may still hold batches under the same topic ids.
     if let Some(earlier) = image.restored_backup() {
         return Err(not_empty(&format!("been restored from backup {earlier} completely")));
     }
     if cluster_id(image) == catalog.cluster_id {
         return Err(Failure::fatal("the backup is of this very cluster; restore into a new one"));
     }
-    client_topic(broker, image).map_or(Ok(()), |topic| Err(not_empty(&format!("the topic {topic}"))))
+    any_client_topic(broker, image).map_or(Ok(()), |topic| Err(not_empty(&format!("the topic {topic}"))))
 }
 
-/// The name of some topic other than the audit topic, which a new cluster creates by itself.
-fn client_topic<'a>(broker: &Broker, image: &'a Cluster) -> Option<&'a str> {
+/// Returns the name of any topic except the audit topic, which a new cluster creates by itself.
+fn any_client_topic<'a>(broker: &Broker, image: &'a Cluster) -> Option<&'a str> {
     image.topics().map(|topic| topic.name.as_str()).find(|name| broker.audit_topic() != Some(*name))
 }
 
-/// The topics of an earlier run keep their retention, which may have deleted records already.
+/// Rejects a resumed restore whose retention differs from the earlier run's. The topics that run created keep their retention, which may
+/// already have deleted records.
 fn check_retention(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
     for topic in &catalog.topics {
-        let Some(known) = image.topic(topic_id(&topic.id)?) else { continue };
-        let here = retention(&broker.tunables().log.with(&known.configs));
-        if let Some((key, value)) = topic.retention.iter().find(|(key, value)| here.get(*key) != Some(value))
+        let Some(existing) = image.topic(topic_id(&topic.id)?) else { continue };
+        let effective = retention(&broker.tunables().log.with(&existing.configs));
+        if let Some((key, value)) = topic.retention.iter().find(|(key, value)| effective.get(*key) != Some(value))
         {
             return Err(Failure::fatal(format!(
                 "an earlier run created topic {} without {key}={value}; repeat that run's choice of --no-retention, or \
@@ -172,14 +173,14 @@ fn not_empty(what: &str) -> Failure {
     Failure::fatal(format!("the cluster is not empty: it has {what}; restore into a new cluster"))
 }
 
-/// The commands for the dynamic configurations that fit this cluster, and notes about the others.
+/// Returns the commands that restore the dynamic configurations that are valid in this cluster, and a note for each skipped one.
 fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (Vec<Command>, Vec<String>) {
     let brokers = image.brokers().count().max(1);
     let check = |owner: &ConfigOwner, name: &str, value: &str| -> Result<(), String> {
         if *owner != ConfigOwner::Brokers {
-            return telemetry::check(name, value).map_err(|(_, why)| why);
+            return telemetry::check(name, value).map_err(|(_, reason)| reason);
         }
-        if name == "default.replication.factor" && value.parse::<usize>().is_ok_and(|wanted| wanted > brokers)
+        if name == "default.replication.factor" && value.parse::<usize>().is_ok_and(|factor| factor > brokers)
         {
             return Err("this cluster has too few brokers".to_owned());
         }
@@ -195,14 +196,14 @@ fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (
         for (name, value) in configs {
             match check(&owner, name, value) {
                 Ok(()) => changes.push((name.clone(), ConfigChange::Set(value.clone()))),
-                Err(why) => notes.push(format!("{name}={value} is not restored: {why}")),
+                Err(reason) => notes.push(format!("{name}={value} is not restored: {reason}")),
             }
         }
         commands.push(Command::Configure { owner, change: ConfigsChange::Incremental(changes) });
     }
-    // A group's values depend on each other, so it gets all of them or none.
+    // A group's values depend on each other, so either all of them are restored or none.
     for api::GroupConfigs { group, configs } in &catalog.group_configs {
-        // The check refuses the owner of the dead letters, which no client may set.
+        // The check would reject the dead-letter owner key, which clients may not set. So it is removed here, and added back afterwards.
         let mut configs = configs.clone();
         let dead_letter_owner = configs.remove_entry(OWNER_KEY);
         match broker.check_group_change(group, ConfigsChange::Replace(configs)) {
@@ -214,17 +215,17 @@ fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (
                 }
                 commands.push(Command::Configure { owner: ConfigOwner::Group(group.clone()), change })
             }
-            Err((_, why)) => {
-                notes.push(format!("the configuration of group {group:?} is not restored: {why}"))
+            Err((_, reason)) => {
+                notes.push(format!("the configuration of group {group:?} is not restored: {reason}"))
             }
         }
     }
     (commands, notes)
 }
 
-/// Has new producers get ids from `next` on.
+/// Advances the cluster's next producer id to at least `next`.
 async fn skip_producer_ids(broker: &Broker, next: ProducerId) -> Result<(), Failure> {
-    // Only a reservation shows where a new cluster's ids begin.
+    // A new cluster's first producer id is known only after a reservation.
     submit(broker, vec![Command::ReserveProducerIds { count: 1 }]).await?;
     let count = next.saturating_sub(broker.local_shards.image.load().next_producer_id());
     if count > 0 {
@@ -239,25 +240,25 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
     let broker = &caller.broker;
     let (new, notes) = plan(broker, &request.topic)?;
     let (id, name) = (new.id, new.name.clone());
-    if broker.local_shards.image.load().topic(id).is_some_and(|known| known.name != name) {
+    if broker.local_shards.image.load().topic(id).is_some_and(|existing| existing.name != name) {
         return Err(Failure::fatal(format!("another topic has the id of {name}")));
     }
     match broker.create_topic(new).await {
         Ok(()) => caller.audit("topic restored", name.as_str()),
         Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) if broker.local_shards.image.load().topic(id).is_some() => {}
-        Err((ErrorCode::REQUEST_TIMED_OUT, why)) => return Err(Failure::retriable(why)),
-        Err((_, why)) => return Err(Failure::fatal(why)),
+        Err((ErrorCode::REQUEST_TIMED_OUT, reason)) => return Err(Failure::retriable(reason)),
+        Err((_, reason)) => return Err(Failure::fatal(reason)),
     }
     reserve_offsets(broker, id, &request.ends).await?;
     Ok(api::Notes { notes })
 }
 
-/// Lets partitions reach these ends. Only a partition in memory has a limit to its offsets.
+/// Reserves offsets so that the partitions can reach these end offsets. Only in-memory partitions have a limit on their offsets.
 pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) -> Result<(), Failure> {
     let (image, mut reserve) = (broker.local_shards.image.load(), Vec::new());
     for (index, end) in (0..).zip(ends) {
         let (partition, end) = (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_RESERVED));
-        if image.partition(partition).is_some_and(|place| place.reserved_end < end) {
+        if image.partition(partition).is_some_and(|location| location.reserved_end < end) {
             reserve.push(Command::ReserveOffsets { partition, end });
         }
     }
@@ -267,7 +268,7 @@ pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) 
     Ok(())
 }
 
-/// A topic as this cluster can have it, and notes about what differs.
+/// Adapts a backed-up topic to this cluster. Returns the topic to create, and a note for each difference.
 pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
     let (name, default) = (&topic.name, broker.config.storage_class);
     let (image, mut configs, mut notes) = (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
@@ -277,16 +278,16 @@ pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec
         notes.push(format!("topic {name} has storage class {}: this cluster lacks {class}", default.name()));
         configs.remove(STORAGE_CLASS);
     }
-    // Other defaults must not delete what the backed-up cluster kept.
-    let here = retention(&broker.tunables().log.with(&configs));
+    // Pin the source cluster's retention, so that different defaults here don't delete records that it retained.
+    let effective = retention(&broker.tunables().log.with(&configs));
     for (key, value) in &topic.retention {
-        if here.get(key) != Some(value) {
+        if effective.get(key) != Some(value) {
             notes.push(format!("topic {name} now sets {key}={value}: this cluster has another default"));
             configs.insert(key.clone(), value.clone());
         }
     }
     let new = broker.plan_topic(name, topic.partitions, configs, default);
-    let new = new.map_err(|(_, why)| Failure::fatal(format!("topic {name} can't be restored: {why}")))?;
+    let new = new.map_err(|(_, reason)| Failure::fatal(format!("topic {name} can't be restored: {reason}")))?;
     Ok((NewTopic { id: topic_id(&topic.id)?, ..new }, notes))
 }
 
@@ -299,22 +300,22 @@ pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Resu
     caller.require_restoring(&request.backup)?;
     caller.require(Operation::AlterConfigs, Resource::Cluster)?;
     let users: BTreeSet<String> = image.credentials().map(|(user, ..)| user.to_string()).collect();
-    let (mut changes, mut kept, mut has_acls) = (Vec::new(), BTreeSet::new(), false);
-    for change in security(&request.security)? {
+    let (mut changes, mut existing_users, mut has_acls) = (Vec::new(), BTreeSet::new(), false);
+    for change in decode_security_changes(&request.security)? {
         has_acls |= matches!(change, SecurityChange::AddAcl(_));
         match change {
-            SecurityChange::SetCredential { user, .. } if users.contains(&user) => drop(kept.insert(user)),
+            SecurityChange::SetCredential { user, .. } if users.contains(&user) => drop(existing_users.insert(user)),
             change => changes.push(change),
         }
     }
-    // In one request: the restored ACLs may deny the caller a second one.
+    // Submit everything at once, because the restored ACLs may deny the caller a second call.
     let mut commands: Vec<_> =
-        changes.chunks(SECURED_AT_ONCE).map(|some| Command::AlterSecurity(some.to_vec())).collect();
+        changes.chunks(SECURITY_CHANGES_PER_RECORD_MAX).map(|chunk| Command::AlterSecurity(chunk.to_vec())).collect();
     commands.push(Command::set_restored(&request.backup));
     submit(broker, commands).await?;
     caller.audit("restore finished, with users, ACLs and quotas", &request.backup);
 
-    let mut notes: Vec<_> = kept
+    let mut notes: Vec<_> = existing_users
         .iter()
         .map(|user| format!("user {user} keeps the password that it has in this cluster"))
         .collect();
@@ -330,7 +331,7 @@ pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Resu
     Ok(api::Notes { notes })
 }
 
-fn security(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, Failure> {
+fn decode_security_changes(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, Failure> {
     let mut changes = Vec::with_capacity(encoded.len());
     for bytes in encoded {
         match SecurityChange::from_bytes(bytes) {
@@ -346,7 +347,7 @@ fn security(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, Failure> {
     Ok(changes)
 }
 
-/// Changes shard 0, and waits until the other brokers know.
+/// Submits commands to shard 0, and waits until the other brokers have the changes.
 pub(super) async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<(), Failure> {
     let cluster = broker.local_shards.cluster().map_err(Failure::retriable)?;
     for reply in cluster.submit(commands, Ack::Durable).await.map_err(Failure::retriable)? {

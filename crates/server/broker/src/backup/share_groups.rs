@@ -1,5 +1,5 @@
-//! Exports and imports how far share groups have come: start offsets, and the ranges behind them that are done. Records that are held, or
-//! that wait for a dead-letter topic, come back as undelivered.
+//! Exports and imports the progress of share groups: their start offsets, and the completed ranges above them. Records that are acquired,
+//! or that wait to be written to a dead-letter topic, are restored as undelivered.
 
 use std::ops::Range;
 
@@ -11,11 +11,11 @@ use klamm_protocol::ErrorCode;
 use super::topic_id;
 use crate::Broker;
 
-/// A record of the groups' journal takes partitions until they and their ranges are so many.
-const RANGES_AT_ONCE: usize = 16_384;
+/// A record in the group shard's journal is full once its partitions and ranges together reach this number.
+const RANGES_PER_RECORD_MAX: usize = 16_384;
 
-/// A partition, its start offset, and the ranges that are done.
-type Position = (PartitionId, Offset, Vec<Range<Offset>>);
+/// A partition, its share start offset, and the completed offset ranges above that.
+type PartitionProgress = (PartitionId, Offset, Vec<Range<Offset>>);
 
 pub(super) fn export(group: &ShareGroup) -> Vec<api::ShareTopic> {
     group.topics().map(|(id, topic)| export_topic(id, topic)).collect()
@@ -34,7 +34,7 @@ fn export_window(index: i32, window: &Window) -> api::SharePartition {
     api::SharePartition { index, start: window.start(), done: done.collect() }
 }
 
-/// Refuses a cluster that can't store share groups. Without its offsets, a group would skip the records that wait for it.
+/// Rejects a cluster whose format level does not support share groups. Without its offsets, a group would skip its unconsumed records.
 pub(super) fn check_level(broker: &Broker) -> Result<(), Failure> {
     let level = broker.local_shards.image.load().format_level();
     level.require(FormatLevel::SHARE_GROUPS, "a backup with share groups").map_err(Failure::fatal)
@@ -43,27 +43,27 @@ pub(super) fn check_level(broker: &Broker) -> Result<(), Failure> {
 pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<(), Failure> {
     check_level(broker)?;
     let all = positions(broker, group, topics)?;
-    for some in batched(all) {
-        if let Err((code, why)) = broker.call_share_coordinator(group, ShareOperation::SetOffsets(some)).await {
-            // A member that joined just before the restore is removed once its session ends.
-            let passing = [
+    for batch in batched(all) {
+        if let Err((code, reason)) = broker.call_share_coordinator(group, ShareOperation::SetOffsets(batch)).await {
+            // A member that joined just before the restore is removed once its session expires, so a retry can succeed.
+            let retriable = [
                 ErrorCode::NOT_COORDINATOR,
                 ErrorCode::COORDINATOR_NOT_AVAILABLE,
                 ErrorCode::NON_EMPTY_GROUP,
             ];
-            let message = format!("share group {group}: {}", why.unwrap_or_else(|| code.to_string()));
-            return Err(Failure { message, is_retriable: passing.contains(&code) });
+            let message = format!("share group {group}: {}", reason.unwrap_or_else(|| code.to_string()));
+            return Err(Failure { message, is_retriable: retriable.contains(&code) });
         }
     }
     Ok(())
 }
 
-fn positions(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<Vec<Position>, Failure> {
+fn positions(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<Vec<PartitionProgress>, Failure> {
     let (image, mut all) = (broker.local_shards.image.load(), Vec::new());
     for topic in topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: topic_id(&topic.topic_id)?, index: partition.index };
-            // The machine would pass over it.
+            // The state machine would silently skip an unknown partition.
             if image.partition(id).is_none() {
                 return Err(Failure::retriable(format!("this broker lacks a topic of share group {group}")));
             }
@@ -77,17 +77,18 @@ fn positions(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result
     Ok(all)
 }
 
-/// A record with other ranges could be written, but not replayed.
+/// Whether the ranges are non-empty, disjoint, and ascending from the start offset. A record with other ranges could be written, but not
+/// replayed.
 fn is_ascending(partition: &api::SharePartition) -> bool {
     let follows =
         |at: Offset, done: &api::OffsetRange| (at <= done.start && done.start < done.end).then_some(done.end);
     partition.start >= 0 && partition.done.iter().try_fold(partition.start, follows).is_some()
 }
 
-fn batched(positions: Vec<Position>) -> Vec<Vec<Position>> {
+fn batched(positions: Vec<PartitionProgress>) -> Vec<Vec<PartitionProgress>> {
     let (mut batches, mut batch, mut ranges) = (Vec::new(), Vec::new(), 0_usize);
     for position in positions {
-        if ranges >= RANGES_AT_ONCE {
+        if ranges >= RANGES_PER_RECORD_MAX {
             batches.push(std::mem::take(&mut batch));
             ranges = 0;
         }
@@ -116,8 +117,8 @@ mod tests {
     #[test]
     fn many_partitions_take_several_records() {
         let id = PartitionId { topic: TopicId([1; 16]), index: 0 };
-        let positions: Vec<Position> = vec![(id, 0, Vec::new()); RANGES_AT_ONCE + 1];
+        let positions: Vec<PartitionProgress> = vec![(id, 0, Vec::new()); RANGES_PER_RECORD_MAX + 1];
         let sizes: Vec<usize> = batched(positions).iter().map(Vec::len).collect();
-        assert_eq!(sizes, [RANGES_AT_ONCE, 1]);
+        assert_eq!(sizes, [RANGES_PER_RECORD_MAX, 1]);
     }
 }

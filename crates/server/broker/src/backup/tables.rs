@@ -1,5 +1,5 @@
-//! The files of SQL's catalog and tables. They go through a broker, because their store may be a folder of its machine.
-//! A file has the rights of the topic that is named as its table.
+//! Backs up and restores the files of SQL's catalog and tables. They pass through a broker, because their store may be a directory on the
+//! broker's machine. Access to a file is authorized as access to the topic with the same name as its table.
 
 use std::{ops::Range, sync::Arc};
 
@@ -10,7 +10,7 @@ use klamm_backup_api::{self as api, Failure};
 use super::Caller;
 use crate::{Broker, Operation, Resource};
 
-/// The folder of the catalog's entries.
+/// The folder that holds the catalog's entries.
 pub(super) const CATALOG: &str = "_catalog";
 
 /// The error of a [`TableStore`], whose type depends on its backend. The broker only reports it.
@@ -19,16 +19,18 @@ pub type TableStoreError = Box<dyn std::error::Error + Send + Sync>;
 /// The store of SQL's catalog and tables.
 #[async_trait]
 pub trait TableStore: Send + Sync {
-    /// The files below a folder, by path: each with its size, and the time of its writing in milliseconds.
+    /// Lists the files under a folder, sorted by path. Each entry is the path, the size in bytes, and the modification time in
+    /// milliseconds.
     async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>, TableStoreError>;
-    /// A range of a file; None if there is no such file.
+    /// Reads a byte range of a file. Returns None if the file does not exist.
     async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, TableStoreError>;
-    /// Writes one of the `chunks` of a file. They come in order, and the file appears with the last.
+    /// Writes chunk number `chunk` of a file that has `chunks` chunks. Chunks arrive in order, and the file becomes visible with the last
+    /// one.
     async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<(), TableStoreError>;
 }
 
 impl Broker {
-    /// Says where SQL keeps its tables, or that it keeps none. Backups and restores wait for this.
+    /// Sets the store of SQL's tables, or None if there is none. Backups and restores fail with a retriable error until this is called.
     pub fn set_table_store(&self, store: Option<Arc<dyn TableStore>>) {
         let _ = self.table_store.set(store);
     }
@@ -47,7 +49,7 @@ pub(super) fn store(broker: &Broker) -> Result<Arc<dyn TableStore>, Failure> {
     })
 }
 
-/// The table of `_catalog/NAME.json` or `NAME-ID/…`.
+/// Returns the table name in a path of the form `_catalog/NAME.json` or `NAME-ID/…`.
 pub(super) fn table_of(path: &str) -> Result<&str, Failure> {
     let name = match path.split_once('/') {
         Some((CATALOG, entry)) => entry.strip_suffix(".json"),

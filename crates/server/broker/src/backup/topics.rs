@@ -1,7 +1,7 @@
-//! The controller's part in the restore of single topics into a running cluster (`docs/adr/0054`).
+//! The controller's part in restoring individual topics into a running cluster (`docs/adr/0054`).
 //!
-//! Invariant: a topic is marked before it is created, and never again once its mark is gone. So no client has written to a
-//! partition that an import replaces.
+//! Invariant: a topic is marked as restoring before it is created, and is never marked again once the mark is cleared. So no client has
+//! written to a partition that an import replaces.
 
 use klamm_backup_api::{self as api, Failure};
 use klamm_cluster::{Command, NewTopic};
@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{Broker, Operation, Resource, request::restoring};
 
-/// The longest name of a restore, in bytes.
-const RESTORE_BYTES_MAX: usize = 512;
+/// The maximum length of a restore's name, in bytes.
+const RESTORE_NAME_BYTES_MAX: usize = 512;
 
 pub(super) async fn create(
     caller: &Caller,
@@ -29,10 +29,10 @@ pub(super) async fn create(
         caller.require(Operation::Create, Resource::Topic(name))?;
     }
     require_controller(broker).await?;
-    if let Some(why) = restoring::unfinished(broker) {
-        return Err(Failure::fatal(why));
+    if let Some(reason) = restoring::unfinished(broker) {
+        return Err(Failure::fatal(reason));
     }
-    if !(1..=RESTORE_BYTES_MAX).contains(&request.restore.len()) || request.restore.contains(char::is_control)
+    if !(1..=RESTORE_NAME_BYTES_MAX).contains(&request.restore.len()) || request.restore.contains(char::is_control)
     {
         return Err(Failure::fatal("the backup's id is malformed"));
     }
@@ -45,7 +45,7 @@ pub(super) async fn create(
             broker
                 .check_unreserved(&new.name)
                 .and(broker.check_name(&new.name))
-                .map_err(|(_, why)| Failure::fatal(why))?;
+                .map_err(|(_, reason)| Failure::fatal(reason))?;
             if !request.validate_only {
                 create_closed(caller, NewTopic { id, ..new }, &request.restore).await?;
             }
@@ -58,12 +58,12 @@ pub(super) async fn create(
     Ok(api::ClosedTopic { id: id.0.to_vec(), notes })
 }
 
-/// Makes sure that this broker's metadata is the newest.
+/// Confirms that this broker is still the controller, so that its metadata is current.
 async fn require_controller(broker: &Broker) -> Result<(), Failure> {
     broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map(drop).map_err(Failure::retriable)
 }
 
-/// The topic that an earlier run of this restore has created. Any other topic of that name is an error.
+/// Returns the id of the topic if an earlier run of this restore created it. Any other topic with that name is an error.
 fn earlier_topic(broker: &Broker, request: &api::CreateClosedTopic) -> Result<Option<TopicId>, Failure> {
     let (image, name) = (broker.local_shards.image.load(), &request.topic.name);
     let Some(topic) = image.topic_named(name) else { return Ok(None) };
@@ -86,11 +86,11 @@ async fn create_closed(caller: &Caller, new: NewTopic, restore: &str) -> Result<
             caller.audit("topic restore begun", name.as_str());
             Ok(())
         }
-        // The next try sees whose topic it is.
-        Err((ErrorCode::REQUEST_TIMED_OUT | ErrorCode::TOPIC_ALREADY_EXISTS, why)) => {
-            Err(Failure::retriable(why))
+        // The retry checks whether the topic belongs to this restore.
+        Err((ErrorCode::REQUEST_TIMED_OUT | ErrorCode::TOPIC_ALREADY_EXISTS, reason)) => {
+            Err(Failure::retriable(reason))
         }
-        Err((_, why)) => Err(Failure::fatal(why)),
+        Err((_, reason)) => Err(Failure::fatal(reason)),
     }
 }
 

@@ -1,5 +1,6 @@
-//! Manual assignments of CreateTopics and CreatePartitions. A partition begins in a shard of the first broker of its list, and that shard
-//! is pinned as by a reassignment. If the broker can have no shard, the partition is created all the same, and another broker leads it.
+//! Manual replica assignments in CreateTopics and CreatePartitions. A partition is created in a shard of the first broker in its list, and
+//! that shard is pinned to the broker, as in a reassignment. If no shard can be given to that broker, the partition is still created, and
+//! another broker leads it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,33 +19,34 @@ use crate::{
     request::errors,
 };
 
-/// How long a response waits for shards that go to another broker.
-const TRANSFER_MAX: Duration = Duration::from_secs(5);
-/// Partitions whose order of replicas one record has.
-const ORDERED_AT_ONCE: usize = 1000;
+/// The maximum time that a response waits for shards to be transferred to another broker.
+const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The maximum number of partitions whose replica order is written in one record.
+const REPLICA_ORDERS_PER_RECORD_MAX: usize = 1000;
 
-/// The replicas that a client has named for new partitions, and the shards that follow from them.
+/// The replica lists that a client has specified for new partitions, and the shards that were chosen for them.
 pub(crate) struct Assignment {
-    lists: Vec<Vec<BrokerId>>,
-    /// For each list; None for any.
+    replica_lists: Vec<Vec<BrokerId>>,
+    /// The shard chosen for each list. None lets the cluster pick any shard.
     pub(crate) shards: Vec<Option<ShardId>>,
     pins: BTreeMap<ShardId, BrokerId>,
 }
 
 impl Broker {
-    /// Chooses the shards for lists that were checked. On the brokers' own disks, it adds one for each leader that can have none.
+    /// Chooses a shard for each validated replica list. For storage on the brokers' own disks, it adds a shard for each leader that has no
+    /// eligible one.
     pub(crate) async fn assign(
         &self,
         pool: Pool,
-        lists: Vec<Vec<BrokerId>>,
+        replica_lists: Vec<Vec<BrokerId>>,
     ) -> Result<Assignment, ShardError> {
         // A single broker leads all partitions, and spreads them over its shards.
         if self.local_shards.peers().is_none() {
-            return Ok(Assignment { shards: vec![None; lists.len()], lists, pins: BTreeMap::new() });
+            return Ok(Assignment { shards: vec![None; replica_lists.len()], replica_lists, pins: BTreeMap::new() });
         }
         self.fill_pool(pool).await?;
         let image = self.local_shards.image.load();
-        let leaders: Vec<_> = lists.iter().map(|list| image.leader_among(list)).collect();
+        let leaders: Vec<_> = replica_lists.iter().map(|list| image.leader_among(list)).collect();
         let distinct: BTreeSet<BrokerId> = leaders.iter().flatten().copied().collect();
         let found = image.shards_of_leaders(pool, &distinct);
         let lacking: Vec<_> = distinct.iter().copied().filter(|leader| !found.contains_key(leader)).collect();
@@ -52,10 +54,10 @@ impl Broker {
         let chosen = self.local_shards.image.load().shards_of_leaders(pool, &distinct);
         let shards = leaders.into_iter().map(|leader| chosen.get(&leader?).copied()).collect();
         let pins = chosen.into_iter().map(|(leader, shard)| (shard, leader)).collect();
-        Ok(Assignment { lists, shards, pins })
+        Ok(Assignment { replica_lists, shards, pins })
     }
 
-    /// [`Self::create_topic`] with a list of replicas for each partition.
+    /// Like [`Self::create_topic`], with an explicit replica list for each partition.
     pub(crate) async fn create_assigned(
         self: &Arc<Self>,
         new: NewTopic,
@@ -70,21 +72,21 @@ impl Broker {
         Ok(())
     }
 
-    /// Brings the shards of partitions that were created, from the index `first` on, to their leaders. The partitions exist even if this
+    /// Pins the shards of newly created partitions, starting at index `first`, to their assigned leaders. The partitions exist even if this
     /// fails, so it reports no error.
     pub(crate) async fn pin_leaders(&self, topic: TopicId, first: i32, assignment: Assignment) {
-        let Assignment { lists, pins, .. } = assignment;
+        let Assignment { replica_lists, pins, .. } = assignment;
         let (Some(_), Ok(cluster)) = (self.local_shards.peers(), self.local_shards.cluster()) else { return };
-        let orders: Vec<_> = (first..).map(|index| PartitionId { topic, index }).zip(lists).collect();
+        let orders: Vec<_> = (first..).map(|index| PartitionId { topic, index }).zip(replica_lists).collect();
         let mut commands = vec![Command::PinShards(pins.clone().into_iter().collect())];
-        commands.extend(orders.chunks(ORDERED_AT_ONCE).map(|some| Command::OrderReplicas(some.to_vec())));
+        commands.extend(orders.chunks(REPLICA_ORDERS_PER_RECORD_MAX).map(|chunk| Command::OrderReplicas(chunk.to_vec())));
         if cluster.submit(commands, Ack::Durable).await.is_ok() {
             self.await_pins(&pins).await;
             self.followers.have(cluster.durable()).await;
         }
     }
 
-    /// Waits a few seconds at most until shards are served by the brokers that they were pinned to.
+    /// Waits, for a few seconds at most, until each shard is served by the broker that it is pinned to.
     pub(crate) async fn await_pins(&self, pins: &BTreeMap<ShardId, BrokerId>) {
         let image = &self.local_shards.image;
         let is_pending = || {
@@ -95,6 +97,6 @@ impl Broker {
         };
         let mut changes = image.changes();
         let served = async { while is_pending() && changes.changed().await.is_ok() {} };
-        let _ = timeout(TRANSFER_MAX, served).await;
+        let _ = timeout(TRANSFER_WAIT_MAX, served).await;
     }
 }

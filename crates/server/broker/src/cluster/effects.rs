@@ -1,4 +1,4 @@
-//! Carries out effects of the cluster on shards that this broker serves. Each may come several times.
+//! Applies the effects of metadata changes to the shards that this broker serves. The same effect may be delivered more than once.
 
 use klamm_cluster::{Effect, EffectKind};
 use klamm_group::{Command as GroupCommand, Reply as GroupReply, Request};
@@ -9,10 +9,11 @@ use klamm_shard::{Ack, ShardError};
 
 use crate::{LocalShards, groups::coordinators::ask_groups};
 
-/// Partitions that one command creates: its record fits into what shards keep for such on a full disk.
-const CREATED_AT_ONCE: usize = 1000;
+/// The maximum number of partitions that one command creates, so that its record fits into the space that a shard reserves for such records
+/// on a full disk.
+const PARTITIONS_PER_CREATE_MAX: usize = 1000;
 
-/// Why an effect was not delivered. It stands in the outbox, and is delivered another time.
+/// The reason why an effect was not delivered. The effect stays in the outbox and is retried.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EffectError {
     #[error(transparent)]
@@ -20,7 +21,7 @@ pub(crate) enum EffectError {
     #[error("the disk is full")]
     Full,
     #[error("its shard does not respond")]
-    Late,
+    TimedOut,
     #[error("in-memory topics are not available yet")]
     NotRevived,
     #[error("no broker serves its shard")]
@@ -30,16 +31,16 @@ pub(crate) enum EffectError {
 }
 
 impl EffectError {
-    /// Whether the shard is probably on its way to another broker.
-    pub(crate) fn is_passing(&self) -> bool {
+    /// Whether the error probably means only that the shard is moving to another broker.
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(self, Self::NoOwner | Self::NotRevived | Self::Peer(_) | Self::Shard(_))
     }
 }
 
 impl LocalShards {
-    /// Carries an effect out. Producers with ids below `forgotten_below` may have written to another topic of the name that a
-    /// new one has.
-    pub(crate) async fn carry_out(
+    /// Applies an effect to a local shard. Producers with ids below `forgotten_below` may have written to an earlier topic with the same
+    /// name as a new one.
+    pub(crate) async fn apply_effect(
         &self,
         number: u64,
         effect: &Effect,
@@ -53,7 +54,7 @@ impl LocalShards {
         let commands = match &effect.kind {
             EffectKind::DeleteOffsets(name) => {
                 let (id, mut requests) = (effect.topic, Vec::new());
-                // First, so that no transaction commits them in between.
+                // Delete the pending offsets first, so that no transaction commits them between the two requests.
                 if self.image.load().format_level() >= FormatLevel::FORGET_PENDING_OFFSETS {
                     requests.push(Request::DeletePendingOffsets { topic: name.clone(), id });
                 }
@@ -68,7 +69,7 @@ impl LocalShards {
                 }
                 return Ok(());
             }
-            EffectKind::Create(partitions) => creations(effect.topic, partitions, forgotten_below),
+            EffectKind::Create(partitions) => create_commands(effect.topic, partitions, forgotten_below),
             EffectKind::Fork { source, partitions } => {
                 let fork = |&(index, end, reserved_end): &(i32, Offset, Offset)| Fork {
                     source: PartitionId { topic: *source, index },
@@ -83,29 +84,29 @@ impl LocalShards {
             EffectKind::CancelMoves(partitions) => step(partitions, || MoveStep::Stay),
             EffectKind::DropTopic => vec![Command::Drop { topic: effect.topic }],
         };
-        self.tell(effect.shard, commands).await
+        self.submit_commands(effect.shard, commands).await
     }
 
-    /// Has a shard carry out commands, all of them.
-    pub(crate) async fn tell(&self, shard: ShardId, commands: Vec<Command>) -> Result<(), EffectError> {
+    /// Submits commands to a local partition shard. Fails if any of them is rejected for lack of space.
+    pub(crate) async fn submit_commands(&self, shard: ShardId, commands: Vec<Command>) -> Result<(), EffectError> {
         let shard = self.shard(shard).ok_or(ShardError::NotServing)?;
-        // What is tried again and again must not fill its queue meanwhile.
+        // Wait until the shard is ready, so that repeated retries don't fill its queue while it loads.
         shard.shard.ready().await.map_err(|_| ShardError::NotServing)?;
-        shard.shard.submit(commands, Ack::Durable).await?.iter().try_for_each(taken)
+        shard.shard.submit(commands, Ack::Durable).await?.iter().try_for_each(check_not_full)
     }
 }
 
-/// Commands that create partitions, each of a bounded size.
-pub(crate) fn creations(
+/// Returns the commands that create these partitions, split so that each has a bounded size.
+pub(crate) fn create_commands(
     topic: TopicId,
     partitions: &[(i32, Offset, Offset)],
     forgotten_below: ProducerId,
 ) -> Vec<Command> {
-    let create = |some: &[_]| Command::Create { topic, partitions: some.to_vec(), forgotten_below };
-    partitions.chunks(CREATED_AT_ONCE).map(create).collect()
+    let create = |chunk: &[_]| Command::Create { topic, partitions: chunk.to_vec(), forgotten_below };
+    partitions.chunks(PARTITIONS_PER_CREATE_MAX).map(create).collect()
 }
 
-pub(crate) fn taken(reply: &Reply) -> Result<(), EffectError> {
+pub(crate) fn check_not_full(reply: &Reply) -> Result<(), EffectError> {
     match reply {
         Reply::Full => Err(EffectError::Full),
         _ => Ok(()),

@@ -16,7 +16,7 @@ use crate::{
     Broker,
     auth::authorizer::Operation,
     cluster::{
-        calls::Until,
+        calls::ForkPoint,
         topics::{TopicError, created},
     },
     offsets_topic,
@@ -36,14 +36,14 @@ struct InvalidFork {
 /// A topic to fork.
 pub(crate) struct Fork {
     pub(crate) source: Arc<Topic>,
-    until: Until,
+    until: ForkPoint,
 }
 
-fn parse(value: &str) -> Result<(&str, Until), InvalidFork> {
-    let Some((name, until)) = value.split_once('@') else { return Ok((value, Until::Now)) };
-    let (number, until): (_, fn(i64) -> Until) = match until.strip_prefix("time=") {
-        Some(time) => (time, Until::Time),
-        None => (until, Until::Offset),
+fn parse(value: &str) -> Result<(&str, ForkPoint), InvalidFork> {
+    let Some((name, until)) = value.split_once('@') else { return Ok((value, ForkPoint::Now)) };
+    let (number, until): (_, fn(i64) -> ForkPoint) = match until.strip_prefix("time=") {
+        Some(time) => (time, ForkPoint::Time),
+        None => (until, ForkPoint::Offset),
     };
     match number.parse() {
         Ok(number) if number >= 0 => Ok((name, until(number))),
@@ -103,7 +103,7 @@ impl Broker {
             }
         }
         // Its storage class may be another one than its source's.
-        self.deliver();
+        self.wake_controller_tasks();
         Ok(())
     }
 }
@@ -111,9 +111,9 @@ impl Broker {
 #[cfg(test)]
 #[test]
 fn sources_are_named() {
-    assert_eq!(parse("orders"), Ok(("orders", Until::Now)));
-    assert_eq!(parse("orders@17"), Ok(("orders", Until::Offset(17))));
-    assert_eq!(parse("orders@time=1700000000000"), Ok(("orders", Until::Time(1_700_000_000_000))));
+    assert_eq!(parse("orders"), Ok(("orders", ForkPoint::Now)));
+    assert_eq!(parse("orders@17"), Ok(("orders", ForkPoint::Offset(17))));
+    assert_eq!(parse("orders@time=1700000000000"), Ok(("orders", ForkPoint::Time(1_700_000_000_000))));
     for wrong in ["orders@", "orders@-1", "orders@noon", "orders@time=noon"] {
         assert!(parse(wrong).is_err(), "{wrong}");
     }

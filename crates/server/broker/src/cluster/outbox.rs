@@ -19,7 +19,7 @@ use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Broker, LocalShards,
-    cluster::effects::{EffectError, creations, taken},
+    cluster::effects::{EffectError, create_commands, check_not_full},
     produce::producer_ids::ProducerIds,
 };
 
@@ -202,13 +202,13 @@ impl MarkerSender {
             if !delivered && is_next && !stuck.contains(&effect.shard) {
                 let delivery = self.deliver(&image, sequence, effect);
                 let delivery = tokio::time::timeout(DELIVERY_MAX, delivery).await;
-                match delivery.unwrap_or(Err(EffectError::Late)) {
+                match delivery.unwrap_or(Err(EffectError::TimedOut)) {
                     Ok(()) => delivered = true,
                     Err(error) => {
-                        if matches!(error, EffectError::Late) {
+                        if matches!(error, EffectError::TimedOut) {
                             stuck.insert(effect.shard);
                         }
-                        is_moving = self.local_shards.peers().is_some() && error.is_passing();
+                        is_moving = self.local_shards.peers().is_some() && error.is_transient();
                         // Logged once; the delivery is tried again for as long as it takes.
                         if !is_moving && !self.progress.borrow().failed.contains(&sequence) {
                             let topic = image.topic(effect.topic).map(|topic| topic.name.as_str());
@@ -266,9 +266,9 @@ impl MarkerSender {
             && let Some(others) = self.local_shards.peers()
         {
             let (owner, _) = image.owner(effect.shard).ok_or(EffectError::NoOwner)?;
-            return Ok(others.carry_out(image, owner, number, effect, forgotten_below).await?);
+            return Ok(others.apply_effect(image, owner, number, effect, forgotten_below).await?);
         }
-        self.local_shards.carry_out(number, effect, forgotten_below).await
+        self.local_shards.apply_effect(number, effect, forgotten_below).await
     }
 
     /// Producers with ids below this one may have written to another topic of the name that a new one has.
@@ -344,12 +344,12 @@ impl MarkerSender {
             *end = if reply == Reply::Full { *start } else { *end };
         }
         if self.local_shards.serves(shard) {
-            return self.local_shards.tell(shard, creations(topic.id, &partitions, forgotten_below)).await;
+            return self.local_shards.submit_commands(shard, create_commands(topic.id, &partitions, forgotten_below)).await;
         }
         let (owner, _) = image.owner(shard).ok_or(EffectError::NoOwner)?;
         let others = self.local_shards.peers().ok_or(EffectError::NoOwner)?;
         let effect = Effect { shard, topic: topic.id, kind: EffectKind::Create(partitions) };
-        Ok(others.carry_out(image, owner, 0, &effect, forgotten_below).await?)
+        Ok(others.apply_effect(image, owner, 0, &effect, forgotten_below).await?)
     }
 }
 
@@ -362,7 +362,7 @@ impl Broker {
     ) -> Result<Reply, ShardError> {
         let broker = Arc::clone(self);
         let change = tokio::spawn(async move {
-            let (cluster, duties) = (broker.local_shards.cluster()?, broker.duties()?);
+            let (cluster, duties) = (broker.local_shards.cluster()?, broker.controller_tasks()?);
             let reply = match cluster.ask(command).await {
                 Ok(reply) => reply,
                 Err(error) => {
@@ -402,6 +402,6 @@ impl LocalShards {
             None => self.reserve_block(id).await?,
         };
         let shard = self.shard(known.shard).ok_or(ShardError::NotServing)?;
-        taken(&shard.shard.ask(PartitionCommand::Reserve { partition: id, end }).await?)
+        check_not_full(&shard.shard.ask(PartitionCommand::Reserve { partition: id, end }).await?)
     }
 }

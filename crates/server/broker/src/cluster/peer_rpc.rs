@@ -9,7 +9,7 @@ use klamm_machine::PayloadReader;
 use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, repeats_calls};
 use klamm_peer::{Call, PeerAddress, PeerError, Peers, Raw, Refusal, UnknownKind, Unreachable, serve};
 
-use super::calls::{self, Forwarded, Kind};
+use super::calls::{self, ForwardedRequest, Kind};
 use crate::{Answer, Broker, Session};
 
 /// How long a forwarded request may take: changes of topics wait for 10 s at most.
@@ -95,7 +95,7 @@ impl PeerClient {
     }
 
     /// Asks the owner of a shard to apply an effect.
-    pub(crate) async fn carry_out(
+    pub(crate) async fn apply_effect(
         &self,
         image: &Cluster,
         owner: BrokerId,
@@ -122,7 +122,7 @@ impl PeerClient {
     }
 
     /// Forwards a client's request to the controller.
-    pub(crate) async fn forward(&self, image: &Cluster, request: &Forwarded) -> Result<Answer, PeerError> {
+    pub(crate) async fn forward(&self, image: &Cluster, request: &ForwardedRequest) -> Result<Answer, PeerError> {
         self.call(calls::ForwardToController, image, controller(image)?, request, FORWARD_MAX).await
     }
 
@@ -131,7 +131,7 @@ impl PeerClient {
         &self,
         image: &Cluster,
         to: BrokerId,
-        request: &Forwarded,
+        request: &ForwardedRequest,
     ) -> Result<Answer, PeerError> {
         self.call(calls::ForwardToBroker, image, to, request, FORWARD_MAX).await
     }
@@ -234,8 +234,8 @@ impl Broker {
         }
     }
 
-    async fn answer_forwarded(self: &Arc<Self>, request: Forwarded) -> Result<Answer, Refusal> {
-        let Forwarded { principal, listener, local, peer, frame } = request;
+    async fn answer_forwarded(self: &Arc<Self>, request: ForwardedRequest) -> Result<Answer, Refusal> {
+        let ForwardedRequest { principal, listener, local, peer, frame } = request;
         let listener = self.config.listeners.named(&listener);
         let mut session = Session::open(Arc::clone(self), listener, local, peer).of(principal);
         Ok(session.call(frame).1.await)
@@ -243,7 +243,7 @@ impl Broker {
 
     async fn answer_effect(&self, request: (u64, ProducerId, Effect)) -> Result<(), Refusal> {
         let (number, forgotten_below, effect) = request;
-        Ok(self.local_shards.carry_out(number, &effect, forgotten_below).await?)
+        Ok(self.local_shards.apply_effect(number, &effect, forgotten_below).await?)
     }
 
     async fn answer_producer_ids(&self) -> Result<ProducerId, Refusal> {

@@ -253,7 +253,7 @@ async fn apply(
                     audit::configs_changed(incoming, topic);
                     // The storage class may be another one. If this fails, the mover does it later.
                     let _ = mover::place(&cluster, &broker.local_shards.image).await;
-                    broker.deliver();
+                    broker.wake_controller_tasks();
                     broker.followers.have(cluster.durable()).await;
                 }
                 result

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use crate::{
     Broker,
     auth::authorizer::Operation,
-    broker::Located,
+    broker::LocatedPartition,
     fetch::{
         long_poll,
         read::{FetchParams, PartitionResult},
@@ -186,10 +186,10 @@ fn other_leader(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
 impl Broker {
     /// Locates a partition in one of this broker's read replicas. Fails while the broker is cut off from the cluster, because its ACLs may
     /// be stale.
-    pub(crate) fn locate_replica(&self, topic: &Topic, index: i32) -> Result<Located, ErrorCode> {
+    pub(crate) fn locate_replica(&self, topic: &Topic, index: i32) -> Result<LocatedPartition, ErrorCode> {
         let shard_id = shard_of(topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let shard = self.read_replicas.serving(shard_id, self.env.clock.monotonic());
         let shard = shard.filter(|_| !self.local_shards.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        Ok(Located { id: PartitionId { topic: topic.id, index }, shard_id, shard })
+        Ok(LocatedPartition { id: PartitionId { topic: topic.id, index }, shard_id, shard })
     }
 }

@@ -22,7 +22,7 @@ use tokio::{
 
 use crate::{
     Broker, PartitionShard,
-    cluster::calls::{Follow, Poll, PollDurable},
+    cluster::calls::{StartReplicaRequest, PollRequest, PollDurable},
     fetch::replica_calls::{CALL_MAX, can_follow},
 };
 
@@ -138,7 +138,7 @@ impl Broker {
     }
 
     /// Starts a read replica at the owner's request, unless it runs already.
-    pub(crate) fn handle_follow(&self, Follow(shard): Follow) -> Result<(), Refusal> {
+    pub(crate) fn handle_follow(&self, StartReplicaRequest(shard): StartReplicaRequest) -> Result<(), Refusal> {
         let starts = self.read_replicas.starts.get().ok_or(StartError::Disabled)?;
         let used_at = self.env.clock.monotonic();
         let mut shards = self.read_replicas.shards.write();
@@ -250,7 +250,7 @@ impl ReplicaTask {
     async fn poll(&self, next: Slot, is_serving: bool) -> Option<Slot> {
         let (image, others) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
         let (owner, _) = image.owner(self.shard)?;
-        let poll = Poll { shard: self.shard, follower: self.broker.config.id, next, is_serving };
+        let poll = PollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
         others.call(PollDurable, &image, owner, &poll, CALL_MAX).await.ok().map(|durable| durable.0)
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::{
     Broker,
-    cluster::calls::{Durable, Follow, Poll, StartReadReplica},
+    cluster::calls::{DurableSlot, StartReplicaRequest, PollRequest, StartReadReplica},
     fetch::replica_calls::{CALL_MAX, POLL_WAIT, can_follow},
 };
 
@@ -56,7 +56,7 @@ impl ReplicaSelector {
         candidates.iter().copied().find(serves)
     }
 
-    fn record_poll(&self, poll: &Poll, now: Duration) {
+    fn record_poll(&self, poll: &PollRequest, now: Duration) {
         let mut serving = self.serving.lock();
         if poll.is_serving {
             serving.insert((poll.shard, poll.follower), now);
@@ -118,7 +118,7 @@ impl Broker {
         let (broker, rack) = (Arc::clone(self), rack.to_owned());
         tokio::spawn(async move {
             if let Err(error) =
-                others.call(StartReadReplica, &image, follower, &Follow(shard), CALL_MAX).await
+                others.call(StartReadReplica, &image, follower, &StartReplicaRequest(shard), CALL_MAX).await
             {
                 broker.replica_selector.count_failure(shard, &rack);
                 if broker.replica_selector.warnings.allows(now) {
@@ -130,7 +130,7 @@ impl Broker {
     }
 
     /// Responds to a read replica's poll once there is a durable entry that it lacks, or after [`POLL_WAIT`].
-    pub(crate) async fn handle_poll(&self, poll: Poll) -> Result<Durable, Refusal> {
+    pub(crate) async fn handle_poll(&self, poll: PollRequest) -> Result<DurableSlot, Refusal> {
         let shard = self.local_shards.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
         self.replica_selector.record_poll(&poll, self.env.clock.monotonic());
         if poll.is_serving {
@@ -139,7 +139,7 @@ impl Broker {
         if self.local_shards.is_cut_off() || !matches!(shard.state(), ShardState::Serving(_)) {
             return Err(NotOwner(poll.shard).into());
         }
-        Ok(Durable(shard.durable()))
+        Ok(DurableSlot(shard.durable()))
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn selects_only_replicas_that_just_reported() {
         let (selector, at) = (ReplicaSelector::new(), Duration::from_secs);
-        let poll = |is_serving| Poll { shard: SHARD, follower: 5, next: Slot(0), is_serving };
+        let poll = |is_serving| PollRequest { shard: SHARD, follower: 5, next: Slot(0), is_serving };
         assert_eq!(selector.serving(SHARD, &[4, 5], at(10)), None);
         selector.record_poll(&poll(true), at(10));
         assert_eq!(selector.serving(SHARD, &[4, 5], at(12)), Some(5));

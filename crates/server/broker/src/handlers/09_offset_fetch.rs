@@ -107,7 +107,7 @@ fn fetch_group<'a>(
         let error_code = ErrorCode::GROUP_AUTHORIZATION_FAILED;
         return Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics: Vec::new(), error_code });
     }
-    let image = match incoming.broker.groups_of(&requested.group_id) {
+    let image = match incoming.broker.coordinator_shard(&requested.group_id) {
         Ok(groups) => &groups.image(),
         Err(error_code) => {
             return Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics: Vec::new(), error_code });

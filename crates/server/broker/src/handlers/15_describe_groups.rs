@@ -69,7 +69,7 @@ fn response_bytes(group: &ClassicGroupDescription) -> usize {
 
 fn missing_group<'a>(incoming: &Incoming, group_id: Str<'a>, authorized_operations: i32) -> DescribedGroup<'a> {
     let is_error = incoming.version >= NOT_FOUND_SINCE;
-    let image = incoming.broker.groups_of(&group_id).map(|groups| groups.image());
+    let image = incoming.broker.coordinator_shard(&group_id).map(|groups| groups.image());
     let is_other_type = image.is_ok_and(|image| {
         image.groups.get(&group_id).is_some_and(|group| group.consumer().is_some())
             || image.groups.share_group(&group_id).is_some()

@@ -20,7 +20,7 @@ use crate::{
         context::{Incoming, Stop},
         response_budget::Unknown,
     },
-    transactions::{Joining, known_to},
+    transactions::{JoinTransactionRequest, known_to},
 };
 
 /// The first version that can carry several transactions.
@@ -99,7 +99,7 @@ async fn add_partitions<'a>(
         return Ok(results);
     } else {
         let joined =
-            incoming.broker.join_transaction(id, Joining::partitions(producer, partitions, should_add)).await;
+            incoming.broker.join_transaction(id, JoinTransactionRequest::partitions(producer, partitions, should_add)).await;
         let (supports_fenced, supports_abortable) =
             (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
         joined.err().map_or(ErrorCode::NONE, |code| known_to(code, supports_fenced, supports_abortable))

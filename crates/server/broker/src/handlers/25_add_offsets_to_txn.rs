@@ -6,7 +6,7 @@ use klamm_transaction::Producer;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::context::{Incoming, Stop},
-    transactions::{Joining, known_to},
+    transactions::{JoinTransactionRequest, known_to},
 };
 
 /// The first version that supports PRODUCER_FENCED (KIP-588).
@@ -27,7 +27,7 @@ pub(crate) async fn handle(
         ErrorCode::INVALID_REQUEST
     } else {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-        let joined = incoming.broker.join_transaction(id, Joining::group(producer, group, true)).await;
+        let joined = incoming.broker.join_transaction(id, JoinTransactionRequest::group(producer, group, true)).await;
         joined.err().unwrap_or(ErrorCode::NONE)
     };
     let (supports_fenced, supports_abortable) =

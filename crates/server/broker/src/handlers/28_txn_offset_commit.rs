@@ -14,7 +14,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     handlers::offset_commit::commit_offsets,
     request::context::{Incoming, Stop},
-    transactions::{Joining, known_to},
+    transactions::{JoinTransactionRequest, known_to},
 };
 
 /// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
@@ -76,7 +76,7 @@ pub(crate) async fn handle<'a>(
     }
     if !offsets.is_empty() {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-        let joining = Joining::group(producer, &request.group_id, incoming.version >= ADDS_GROUP_SINCE);
+        let joining = JoinTransactionRequest::group(producer, &request.group_id, incoming.version >= ADDS_GROUP_SINCE);
         let results = match incoming.broker.join_transaction(id, joining).await {
             Ok(number) => {
                 let commit = Commit {

@@ -39,7 +39,7 @@ pub(crate) async fn handle<'a>(
         .collect();
     let valid: Vec<_> = rules.iter().flatten().cloned().collect();
     let changes = valid.iter().cloned().map(SecurityChange::AddAcl).collect();
-    let failed = incoming.broker.secure(changes).await.err();
+    let failed = incoming.broker.alter_security(changes).await.err();
     if failed.is_none() {
         valid.iter().for_each(|acl| audit::acl_changed(incoming, "added", acl));
     }

@@ -57,7 +57,7 @@ async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Ve
     let image = incoming.broker.local_shards.image.load();
     let deleted: Vec<Acl> = image.acls().iter().filter(|acl| filter.matches(acl)).cloned().collect();
     let changes = deleted.iter().cloned().map(SecurityChange::RemoveAcl).collect();
-    incoming.broker.secure(changes).await.map_err(with_default_message)?;
+    incoming.broker.alter_security(changes).await.map_err(with_default_message)?;
     deleted.iter().for_each(|acl| audit::acl_changed(incoming, "removed", acl));
     Ok(deleted)
 }

@@ -24,7 +24,7 @@ pub(crate) async fn handle<'a>(
                 ..Default::default()
             });
         }
-        Err(SaslError::State(message)) => (ErrorCode::ILLEGAL_SASL_STATE, message.to_owned()),
+        Err(SaslError::IllegalState(message)) => (ErrorCode::ILLEGAL_SASL_STATE, message.to_owned()),
         Err(SaslError::Failed(message)) => {
             tokio::time::sleep(FAILURE_DELAY).await;
             (ErrorCode::SASL_AUTHENTICATION_FAILED, message)

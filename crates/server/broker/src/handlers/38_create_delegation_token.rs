@@ -75,7 +75,7 @@ pub(crate) async fn handle<'a>(
             let mut changes: Vec<_> =
                 expired.map(|token| SecurityChange::RemoveToken(token.id.clone())).collect();
             changes.push(SecurityChange::SetToken(token.clone()));
-            broker.secure(changes).await.err()
+            broker.alter_security(changes).await.err()
         }
     };
     let mut hmac = Vec::new();

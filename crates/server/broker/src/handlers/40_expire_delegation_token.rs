@@ -21,7 +21,7 @@ pub(crate) async fn handle(
             ..0 => SecurityChange::RemoveToken(token.id.clone()),
             _ => SecurityChange::RenewToken { id: token.id.clone(), expires_ms },
         };
-        incoming.broker.secure(vec![change]).await?;
+        incoming.broker.alter_security(vec![change]).await?;
         audit::token_changed(incoming, "expires", &token);
         Ok(expires_ms)
     };

@@ -205,7 +205,7 @@ async fn apply(
     match submitted.await {
         Ok(replies) if replies.iter().all(|reply| *reply == Reply::Done) => {
             audit::reassigned(incoming, topic, partitions);
-            broker.deliver();
+            broker.wake_controller_tasks();
             Ok(())
         }
         Ok(_) => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),

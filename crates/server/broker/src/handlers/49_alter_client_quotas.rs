@@ -34,7 +34,7 @@ pub(crate) async fn handle<'a>(
             _ if !is_authorized => Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
             Ok(_) if request.validate_only => Ok(()),
             Ok(changes) => {
-                let done = incoming.broker.secure(changes).await.map_err(with_default_message);
+                let done = incoming.broker.alter_security(changes).await.map_err(with_default_message);
                 done.inspect(|()| audit::quotas_changed(incoming, &entry))
             }
             Err(refusal) => Err(refusal),

@@ -44,7 +44,7 @@ pub(crate) async fn handle<'a>(
         }
     }
     let changes = users.values().flatten().flatten().cloned().collect();
-    let failed = incoming.broker.secure(changes).await.err();
+    let failed = incoming.broker.alter_security(changes).await.err();
     let after = incoming.broker.local_shards.image.load();
     let result = |(user, changes): (&str, Result<_, Refusal>)| {
         let refusal = changes.err().or_else(|| failed.map(with_default_message));

@@ -37,7 +37,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<TransactionState<'a>, E
     if id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let state = incoming.broker.groups_of(id)?.image();
+    let state = incoming.broker.coordinator_shard(id)?.image();
     let known = state.transactions.get(id).ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
     let image = incoming.broker.local_shards.image.load();
     let mut topics: Vec<TopicData<'a>> = Vec::new();

@@ -50,7 +50,7 @@ async fn heartbeat<'a>(
     authorize(incoming, request)?;
     validate(request, incoming.version)
         .map_err(|error| (ErrorCode::INVALID_REQUEST, Some(error.to_string())))?;
-    let groups = broker.groups_of(&request.group_id).map_err(|code| (code, None))?;
+    let groups = broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?;
     let config = &groups.consumer_config;
     let assignor = request.server_assignor.as_deref().map(|name| assignor(config, name)).transpose()?;
     let (session_timeout_ms, interval_ms) = timing(config, broker.group_timing(&request.group_id));

@@ -51,7 +51,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     if id.is_empty() {
         return Err((ErrorCode::INVALID_GROUP_ID, None));
     }
-    let shard = incoming.broker.groups_of(id).map_err(|code| (code, None))?;
+    let shard = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?;
     let image = shard.image();
     let not_found = |what: &str| (ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}.")));
     if image.groups.get(id).is_none() && image.groups.share_group(id).is_none() {

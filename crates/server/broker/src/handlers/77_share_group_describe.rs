@@ -45,7 +45,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Ref
     if id.is_empty() {
         return Err((ErrorCode::INVALID_GROUP_ID, None));
     }
-    let image = incoming.broker.groups_of(id).map_err(|code| (code, None))?.image();
+    let image = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?.image();
     let Some(group) = image.groups.share_group(id) else {
         let what = if image.groups.get(id).is_some() { "is not a share group" } else { "not found" };
         return Err((ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}."))));

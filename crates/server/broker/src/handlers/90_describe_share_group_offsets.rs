@@ -54,7 +54,7 @@ pub(crate) async fn handle<'a>(
 /// An empty group if there is none of this name.
 fn share_group(incoming: &Incoming, id: &str) -> Result<Arc<ShareGroup>, Refusal> {
     admit(incoming, Operation::Describe, id)?;
-    let image = incoming.broker.groups_of(id).map_err(|code| (code, None))?.image();
+    let image = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?.image();
     Ok(image.groups.share_group(id).cloned().unwrap_or_default())
 }
 

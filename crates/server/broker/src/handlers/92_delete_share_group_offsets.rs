@@ -34,7 +34,7 @@ async fn delete<'a>(
     request: DeleteShareGroupOffsetsRequest<'a>,
 ) -> Result<Vec<Topic<'a>>, Refusal> {
     admit(incoming, Operation::Delete, &request.group_id)?;
-    let image = incoming.broker.groups_of(&request.group_id).map_err(|code| (code, None))?.image();
+    let image = incoming.broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?.image();
     let group = image.groups.share_group(&request.group_id);
     let known: BTreeSet<_> = group.iter().flat_map(|group| group.topics()).map(|(id, _)| id).collect();
     let (mut deleted, mut responses) = (BTreeSet::new(), Vec::with_capacity(request.topics.len()));

@@ -43,7 +43,7 @@ pub enum ChangeError {
 impl Host {
     /// Whether this broker is the controller.
     pub fn is_controller(&self) -> bool {
-        self.0.duties().is_ok() && !self.0.local_shards.is_cut_off()
+        self.0.controller_tasks().is_ok() && !self.0.local_shards.is_cut_off()
     }
 
     /// Whether this cluster enforces ACLs.

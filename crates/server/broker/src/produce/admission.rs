@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use crate::{
     Broker, LogConfig, SchemaValidation,
     auth::authorizer::{Operation, Resource},
-    broker::Located,
+    broker::LocatedPartition,
     observability::traffic::Direction,
     produce::{
         failed_batches::{BatchSequence, PREDECESSOR_FAILED},
@@ -257,7 +257,7 @@ fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> R
 }
 
 /// Finds a partition that this broker leads and that accepts writes.
-fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<Located, Refused> {
+fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<LocatedPartition, Refused> {
     let located = broker.locate(Arc::clone(topic), index).map_err(|code| Refused::new(code, ""))?;
     broker.require_writable(topic).map_err(|(code, message)| Refused::new(code, message))?;
     // This check can't be left to the shard. By the time it refused the batch, the producer's next batch could be in its queue, behind

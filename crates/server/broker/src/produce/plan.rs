@@ -8,7 +8,7 @@ use klamm_protocol::produce::TopicProduceResponse;
 
 use crate::{
     PartitionShard,
-    broker::Located,
+    broker::LocatedPartition,
     produce::{failed_batches::BatchSequence, response::ResponseIndex},
     request::{context::Incoming, errors},
     transactions,
@@ -35,7 +35,7 @@ pub(super) struct ShardBatches {
 
 /// A batch that passed admission.
 pub(super) struct AdmittedBatch {
-    pub(super) located: Located,
+    pub(super) located: LocatedPartition,
     pub(super) command: Command,
     /// See [`ShardBatches::replicas_required`].
     pub(super) replicas_required: usize,
@@ -48,7 +48,7 @@ impl AppendPlan<'_> {
 
     /// Adds a batch whose result goes into the response at `at`.
     pub(super) fn add(&mut self, at: ResponseIndex, batch: AdmittedBatch) {
-        let AdmittedBatch { located: Located { id, shard_id, shard }, command, replicas_required } = batch;
+        let AdmittedBatch { located: LocatedPartition { id, shard_id, shard }, command, replicas_required } = batch;
         let batches = self.shards.entry(shard_id).or_insert_with(|| ShardBatches {
             shard,
             commands: Vec::new(),

@@ -27,7 +27,7 @@ pub(super) fn reserve_in_background(broker: &Arc<Broker>, id: PartitionId) {
     let broker = Arc::clone(broker);
     tokio::spawn(async move {
         if let Err(error) = broker.local_shards.reserve_offsets(id).await
-            && broker.unreserved_lines.allows(broker.env.clock.monotonic())
+            && broker.reservation_log_limit.allows(broker.env.clock.monotonic())
         {
             let image = broker.local_shards.image.load();
             let topic = image.topic(id.topic).map(|topic| topic.name.as_str());

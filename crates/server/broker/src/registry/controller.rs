@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     Broker,
-    cluster::calls::{Decided, GetRegistryRevision, Kind, SubmitToRegistry},
+    cluster::calls::{RegistryDecision, GetRegistryRevision, Kind, SubmitToRegistry},
 };
 
 /// How long a call is repeated. It covers a failover, and the controller's wait for a follower that has ended.
@@ -73,8 +73,8 @@ impl Broker {
         let decided =
             persist(|| self.try_submit(&command), "the change may have been made; try again").await?;
         match decided {
-            Decided::Applied { outcome, .. } => Ok(outcome),
-            Decided::Refused(message) => Err(HostError::Refused(message)),
+            RegistryDecision::Applied { outcome, .. } => Ok(outcome),
+            RegistryDecision::Refused(message) => Err(HostError::Refused(message)),
         }
     }
 
@@ -87,12 +87,12 @@ impl Broker {
         persist(|| self.try_catch_up(), "try again").await
     }
 
-    async fn try_submit(&self, command: &Command) -> Result<Decided, AttemptError> {
+    async fn try_submit(&self, command: &Command) -> Result<RegistryDecision, AttemptError> {
         if self.local_shards.cluster().is_ok() {
             return self.decide_for_registry(command.clone()).await;
         }
         let decided = self.call_controller(SubmitToRegistry, command).await?;
-        if let Decided::Applied { revision, .. } = &decided {
+        if let RegistryDecision::Applied { revision, .. } = &decided {
             self.await_revision(*revision).await;
         }
         Ok(decided)
@@ -140,19 +140,19 @@ impl Broker {
     }
 
     /// At the controller. The followers are waited for, so that any of them knows an id that a producer is about to use.
-    async fn decide_for_registry(&self, command: Command) -> Result<Decided, AttemptError> {
+    async fn decide_for_registry(&self, command: Command) -> Result<RegistryDecision, AttemptError> {
         let cluster = self.local_shards.cluster().map_err(|_| AttemptError::ControllerChanged)?;
         let reply = cluster.ask(klamm_cluster::Command::Registry(command)).await;
         Ok(match reply? {
             Reply::Registry { outcome, revision } => {
                 self.followers.have(cluster.durable()).await;
-                Decided::Applied { outcome, revision }
+                RegistryDecision::Applied { outcome, revision }
             }
-            Reply::LevelTooLow(error) => Decided::Refused(error.to_string()),
+            Reply::LevelTooLow(error) => RegistryDecision::Refused(error.to_string()),
             Reply::Full => {
-                Decided::Refused("the store of the cluster's metadata is full; make room".to_owned())
+                RegistryDecision::Refused("the store of the cluster's metadata is full; make room".to_owned())
             }
-            other => Decided::Refused(format!("the controller refused the change: {other:?}")),
+            other => RegistryDecision::Refused(format!("the controller refused the change: {other:?}")),
         })
     }
 
@@ -164,7 +164,7 @@ impl Broker {
     }
 
     /// Serves [`SubmitToRegistry`].
-    pub(crate) async fn answer_registry_submit(&self, command: Command) -> Result<Decided, Refusal> {
+    pub(crate) async fn answer_registry_submit(&self, command: Command) -> Result<RegistryDecision, Refusal> {
         Ok(self.decide_for_registry(command).await?)
     }
 

@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use crate::{
-    Answer, Broker, Listener, Principal, Session, cluster::calls::Forwarded, request::listener::Endpoint,
+    Answer, Broker, Listener, Principal, Session, cluster::calls::ForwardedRequest, request::listener::Endpoint,
 };
 
 /// Where this broker is on the network inside.
@@ -182,7 +182,7 @@ impl Caller {
         let Some(others) = self.broker.local_shards.peers() else {
             return Answer::Close("there is no other broker".to_owned());
         };
-        let request = Forwarded {
+        let request = ForwardedRequest {
             principal: self.principal.clone(),
             listener: self.endpoint.listener.name.clone(),
             local: self.endpoint.local,

@@ -25,7 +25,7 @@ use crate::{
         sasl::{FAILURE_DELAY, Login, SaslError, SaslStep},
     },
     backup,
-    cluster::calls::Forwarded,
+    cluster::calls::ForwardedRequest,
     handlers, mirror,
     observability::outside_commits::OutsideCommits,
     produce::{inflate_budget::ExtraMemory, order::ProduceOrder},
@@ -97,7 +97,7 @@ fn forwards(incoming: &Incoming) -> Option<PeerClient> {
 }
 
 async fn forward(incoming: &Incoming, others: &PeerClient) -> Answered {
-    let request = Forwarded {
+    let request = ForwardedRequest {
         principal: incoming.principal.clone(),
         listener: incoming.endpoint.listener.name.clone(),
         local: incoming.endpoint.local,
@@ -211,7 +211,7 @@ impl Session {
             self.broker.log_failed_login(Some(subject), self.peer, &why);
             return self.login.reject_certificate();
         };
-        if name.is_empty() && self.broker.empty_name_lines.allows(self.broker.env.clock.monotonic()) {
+        if name.is_empty() && self.broker.empty_name_log_limit.allows(self.broker.env.clock.monotonic()) {
             tracing::warn!(
                 subject,
                 "all certificates that map to an empty name are one user; check the subject and ssl.principal.mapping.rules"

@@ -53,7 +53,7 @@ impl Broker {
     }
 
     async fn deliver_here(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
-        let groups = self.groups_of(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
+        let groups = self.coordinator_shard(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
         let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
         match timeout(CALL_MAX, ask_groups(&groups.shard, command))
             .await

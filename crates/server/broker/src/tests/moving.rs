@@ -45,7 +45,7 @@ async fn a_log_that_starts_within_a_batch_moves() {
     let start = PartitionCommand::MoveLogStart { partition: PARTITION, to: Some(1) };
     parts.shard(shard).unwrap().shard.ask(start).await.unwrap();
     relocate(&parts, StorageClass::Memory).await;
-    broker.deliver();
+    broker.wake_controller_tasks();
     assert_eq!(wait_for_move(&parts, StorageClass::Memory).await, (1, 2));
 }
 
@@ -61,7 +61,7 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
         broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
         assert!(append(&broker, -1, None).await.is_ok());
         relocate(&parts, StorageClass::Memory).await;
-        broker.deliver();
+        broker.wake_controller_tasks();
         // The batch has over 80 bytes, so at one byte per second it takes longer than this sleep plus the timeout in `wait_for_move`.
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert!(parts.image.load().move_of(PARTITION).is_some(), "{rate:?}");
@@ -81,7 +81,7 @@ async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
     parts.set_shard(target, None);
     relocate(&parts, StorageClass::Memory).await;
     for second in 0..10 {
-        broker.deliver();
+        broker.wake_controller_tasks();
         tokio::time::sleep(Duration::from_secs(1)).await;
         if second == 3 {
             assert!(parts.image.load().move_of(PARTITION).is_some());

@@ -40,7 +40,7 @@ fn commit(partition: i32, offset: i64, transaction: Option<Transaction>) -> Requ
 async fn write(broker: &Broker, requests: Vec<Request>) {
     let commands =
         requests.into_iter().map(|request| Either::Group(Command { epoch: None, request })).collect();
-    broker.groups_of("g").unwrap().shard.submit(commands, Ack::Durable).await.unwrap();
+    broker.coordinator_shard("g").unwrap().shard.submit(commands, Ack::Durable).await.unwrap();
 }
 
 /// Returns a request that fetches partition 0 of each topic from the given offset.
@@ -132,7 +132,7 @@ async fn offsets_grow_across_idle_times_and_restarts() {
     write(&broker, vec![commit(0, 2, None), commit(0, 3, None)]).await;
     assert_eq!(read(&broker, end).await, ("0=3".to_owned(), end + 1), "the log was dropped");
 
-    broker.groups_of("g").unwrap().shard.stop().await;
+    broker.coordinator_shard("g").unwrap().shard.stop().await;
     broker.local_shards.cluster().unwrap().stop().await;
     let broker = start(&mut stores).await;
     let (records, later_end) = read(&broker, end + 1).await;

@@ -12,7 +12,7 @@ use klamm_shard::{Ack, ShardError};
 use crate::{
     LocalShards,
     cluster::{
-        calls::{EndTransaction, Endings},
+        calls::{EndTransaction, EndTransactionRequest},
         effects::EffectError,
     },
     groups::coordinators::ask_groups,
@@ -23,7 +23,7 @@ const CALL_MAX: Duration = Duration::from_secs(4);
 
 impl LocalShards {
     /// Tells the participants, who may have heard it before.
-    pub(super) async fn end(&self, image: &Cluster, endings: &Endings) -> Result<(), EffectError> {
+    pub(super) async fn end(&self, image: &Cluster, endings: &EndTransactionRequest) -> Result<(), EffectError> {
         if self.serves(endings.shard) {
             return self.end_here(endings).await;
         }
@@ -32,8 +32,8 @@ impl LocalShards {
         Ok(others.call_or_relay(EndTransaction, image, owner, endings, CALL_MAX).await?)
     }
 
-    async fn end_here(&self, endings: &Endings) -> Result<(), EffectError> {
-        let Endings { shard, ending, partitions, groups } = endings;
+    async fn end_here(&self, endings: &EndTransactionRequest) -> Result<(), EffectError> {
+        let EndTransactionRequest { shard, ending, partitions, groups } = endings;
         let transaction = Transaction { producer: ending.producer_id, number: ending.number.unwrap_or(0) };
         if !groups.is_empty() {
             let shard = self.groups().get(shard).cloned().ok_or(ShardError::NotServing)?;
@@ -58,7 +58,7 @@ impl LocalShards {
                 Reply::Ended(Ok(())) => {}
                 Reply::Ended(Err(EndError::Unreserved)) => {
                     self.reserve_offsets(*partition).await?;
-                    return Err(EffectError::Late);
+                    return Err(EffectError::TimedOut);
                 }
                 Reply::Full => return Err(EffectError::Full),
                 // Deleted, or on its way to another shard: the metadata says which, soon.
@@ -69,7 +69,7 @@ impl LocalShards {
     }
 
     /// Serves [`EndTransaction`].
-    pub(crate) async fn answer_end(&self, endings: Endings) -> Result<(), Refusal> {
+    pub(crate) async fn answer_end(&self, endings: EndTransactionRequest) -> Result<(), Refusal> {
         Ok(self.end_here(&endings).await?)
     }
 }

@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use super::deadlines::Deadlines;
 use crate::{
     LocalShards,
-    cluster::{calls::Endings, effects::EffectError},
+    cluster::{calls::EndTransactionRequest, effects::EffectError},
     groups::coordinators::{Coordinators, ask_transactions},
 };
 
@@ -214,12 +214,12 @@ impl MarkerSender {
         let mut by_shard = BTreeMap::new();
         for partition in &left.partitions {
             let shard = image.partition(*partition).expect("others were left out").shard;
-            let endings = by_shard.entry(shard).or_insert_with(|| Endings::new(shard, ending));
+            let endings = by_shard.entry(shard).or_insert_with(|| EndTransactionRequest::new(shard, ending));
             endings.partitions.push(*partition);
         }
         for group in &left.groups {
             if let Some(shard) = self.local_shards.shard_of_group(group) {
-                let endings = by_shard.entry(shard).or_insert_with(|| Endings::new(shard, ending));
+                let endings = by_shard.entry(shard).or_insert_with(|| EndTransactionRequest::new(shard, ending));
                 endings.groups.push(Arc::clone(group));
             }
         }

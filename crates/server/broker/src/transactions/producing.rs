@@ -7,7 +7,7 @@ use klamm_partition::{Command, Produce};
 use klamm_protocol::ErrorCode;
 use klamm_transaction::Producer;
 
-use super::{Joining, known_to};
+use super::{JoinTransactionRequest, known_to};
 use crate::{PartitionShard, request::context::Incoming};
 
 /// The first version whose batches add their partition.
@@ -61,7 +61,7 @@ pub(crate) async fn join(
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
                 let partitions = joining.remove(new.key()).expect("each producer is asked for once");
-                let joining = Joining::partitions(producer, partitions, incoming.version >= ADDS_SINCE);
+                let joining = JoinTransactionRequest::partitions(producer, partitions, incoming.version >= ADDS_SINCE);
                 *new.insert(incoming.broker.join_transaction(id, joining).await)
             }
         };

@@ -65,7 +65,7 @@ pub(crate) fn log_refused_end(
     let Some(count) = limit.count(incoming.broker.env.clock.monotonic()) else { return };
     let id = &*request.transactional_id;
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    let image = incoming.broker.groups_of(id).ok().map(|shard| shard.image());
+    let image = incoming.broker.coordinator_shard(id).ok().map(|shard| shard.image());
     let transactions = image.as_ref().map(|image| &image.transactions);
     let refusal =
         transactions.and_then(|all| all.check_end(id, producer, request.committed, raises_epoch).err());

@@ -99,6 +99,6 @@ pub(super) async fn reload(State(watched): State<Watched>, caller: Caller) -> Re
         return Err(Problem::new(StatusCode::FORBIDDEN, "the user may not configure the cluster"));
     }
     audit::reload_requested(&caller.identity);
-    watched.broker.reload_asked.notify_one();
+    watched.broker.reload_requested.notify_one();
     Ok(StatusCode::ACCEPTED)
 }

@@ -1,4 +1,4 @@
-//! The bytes of the calls' messages. A reader ignores any bytes after the fields that it knows.
+//! The wire format of the calls' messages. A reader ignores any bytes after the fields that it knows.
 
 use klamm_cluster::{Effect, SecurityChange};
 use klamm_group::{Delivered, Delivery};
@@ -11,11 +11,11 @@ use klamm_registry::Outcome;
 use klamm_transaction::{Participants, Producer};
 
 use super::{
-    BatchesRequest, Cursor, Decided, Durable, Endings, Follow, Forwarded, Joining, Kind, Poll, Until,
+    BatchesRequest, CopyCursor, RegistryDecision, DurableSlot, EndTransactionRequest, StartReplicaRequest, ForwardedRequest, JoinTransactionRequest, Kind, PollRequest, ForkPoint,
 };
 use crate::{Answer, Principal};
 
-impl Wire<Kind> for Forwarded {
+impl Wire<Kind> for ForwardedRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.bytes(self.principal.to_text().as_bytes());
         out.bytes(self.listener.as_bytes());
@@ -109,7 +109,7 @@ impl Wire<Kind> for BatchesRequest {
     }
 }
 
-impl Wire<Kind> for Cursor {
+impl Wire<Kind> for CopyCursor {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.raw(&self.id.to_bytes());
         out.u64(self.number);
@@ -121,7 +121,7 @@ impl Wire<Kind> for Cursor {
     }
 }
 
-/// The response to a pull. None is an empty body.
+/// The response to `PullBatches`. None is encoded as an empty body.
 impl Wire<Kind> for Option<(Offset, usize)> {
     fn write_to(&self, out: &mut PayloadWriter) {
         if let Some((next, bytes)) = *self {
@@ -138,7 +138,7 @@ impl Wire<Kind> for Option<(Offset, usize)> {
     }
 }
 
-impl Wire<Kind> for Until {
+impl Wire<Kind> for ForkPoint {
     fn write_to(&self, out: &mut PayloadWriter) {
         let (kind, value) = match *self {
             Self::Now => (0, 0),
@@ -159,7 +159,7 @@ impl Wire<Kind> for Until {
     }
 }
 
-impl Wire<Kind> for Joining {
+impl Wire<Kind> for JoinTransactionRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.i64(self.producer.id);
         out.i32(self.producer.epoch.into());
@@ -175,7 +175,7 @@ impl Wire<Kind> for Joining {
     }
 }
 
-/// The response to a join: an error code, and the transaction's number or zero.
+/// The response to `JoinTransaction`: an error code, then the transaction's number, which is zero after an error.
 impl Wire<Kind> for Result<u64, ErrorCode> {
     fn write_to(&self, out: &mut PayloadWriter) {
         let (code, number) = match *self {
@@ -194,7 +194,7 @@ impl Wire<Kind> for Result<u64, ErrorCode> {
     }
 }
 
-impl Wire<Kind> for Endings {
+impl Wire<Kind> for EndTransactionRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u32(self.shard.0);
         self.ending.encode(out);
@@ -216,7 +216,7 @@ impl Wire<Kind> for Endings {
     }
 }
 
-impl Wire<Kind> for Follow {
+impl Wire<Kind> for StartReplicaRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         use_format_level(FormatLevel::FOLLOWER_FETCH);
         out.u32(self.0.0);
@@ -227,7 +227,7 @@ impl Wire<Kind> for Follow {
     }
 }
 
-impl Wire<Kind> for Poll {
+impl Wire<Kind> for PollRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         use_format_level(FormatLevel::FOLLOWER_FETCH);
         out.u32(self.shard.0);
@@ -242,7 +242,7 @@ impl Wire<Kind> for Poll {
     }
 }
 
-impl Wire<Kind> for Durable {
+impl Wire<Kind> for DurableSlot {
     fn write_to(&self, out: &mut PayloadWriter) {
         use_format_level(FormatLevel::FOLLOWER_FETCH);
         out.u64(self.0.0);
@@ -283,7 +283,7 @@ impl Wire<Kind> for klamm_registry::Command {
     }
 }
 
-impl Wire<Kind> for Decided {
+impl Wire<Kind> for RegistryDecision {
     fn write_to(&self, out: &mut PayloadWriter) {
         match self {
             Self::Applied { outcome, revision } => {
@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn a_poll_ignores_later_fields_and_refuses_a_short_body() {
         let decode = |body: &[u8]| PollDurable::decode_request(PayloadReader::new(body.to_vec().into()));
-        let poll = Poll { shard: ShardId(7), follower: 3, next: Slot(1 << 40), is_serving: true };
+        let poll = PollRequest { shard: ShardId(7), follower: 3, next: Slot(1 << 40), is_serving: true };
         let body = PollDurable::encode_request(&poll);
         assert!(decode(&body[..body.len() - 1]).is_err());
         assert_eq!(decode(&[&body[..], &[8, 1][..]].concat()).ok(), Some(poll));

@@ -14,7 +14,7 @@ use klamm_shard::TimestampQuery;
 
 use crate::{
     Broker, PeerClient,
-    cluster::calls::{AppendBatch, FindForkCut, Until},
+    cluster::calls::{AppendBatch, FindForkCut, ForkPoint},
     request::errors,
 };
 
@@ -55,7 +55,7 @@ impl Broker {
     }
 
     /// Where a fork of a partition begins to be on its own.
-    pub(super) async fn cut(&self, id: PartitionId, until: Until) -> Result<Cut, ErrorCode> {
+    pub(super) async fn cut(&self, id: PartitionId, until: ForkPoint) -> Result<Cut, ErrorCode> {
         let Some((others, image, leader)) = self.led_elsewhere(id)? else {
             return self.cut_here(id, until).await;
         };
@@ -68,7 +68,7 @@ impl Broker {
         Ok(Cut { end, rest: rest.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)? })
     }
 
-    async fn cut_here(&self, id: PartitionId, until: Until) -> Result<Cut, ErrorCode> {
+    async fn cut_here(&self, id: PartitionId, until: ForkPoint) -> Result<Cut, ErrorCode> {
         let topic = self.local_shards.image.load().topic(id.topic).cloned();
         let located = self.locate(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, id.index)?;
         // What was acknowledged before belongs to it.
@@ -76,9 +76,9 @@ impl Broker {
         let (view, _) = located.leading_view(-1)?;
         let (reader, marks) = (&located.shard.view, view.watermarks());
         let offset = match until {
-            Until::Now => marks.last_stable_offset,
-            Until::Offset(offset) => offset.clamp(marks.log_start, marks.last_stable_offset),
-            Until::Time(time) => {
+            ForkPoint::Now => marks.last_stable_offset,
+            ForkPoint::Offset(offset) => offset.clamp(marks.log_start, marks.last_stable_offset),
+            ForkPoint::Time(time) => {
                 let query = TimestampQuery::AtOrAfter(time);
                 let found = reader.find_by_time(&view, query, DecompressCap::default()).await;
                 let found = found.map_err(|error| errors::of_read(&error))?;
@@ -134,7 +134,7 @@ impl Broker {
     /// Serves [`FindForkCut`].
     pub(crate) async fn answer_cut(
         &self,
-        (id, until): (PartitionId, Until),
+        (id, until): (PartitionId, ForkPoint),
     ) -> Result<(Offset, Bytes), Refusal> {
         let Cut { end, rest } = self.cut_here(id, until).await.map_err(|code| Refusal::new(code.text()))?;
         Ok((end, rest.map(|batch| batch.bytes().clone()).unwrap_or_default()))

@@ -20,7 +20,7 @@ pub(crate) enum MoveError {
     #[error("there is no space for it")]
     Full,
     #[error("the other store does not respond")]
-    Late,
+    TimedOut,
     /// The new shard would take the gap for one that compaction has made.
     #[error("it has lost the offsets {} to {}; put the missing segment back, or delete the records up to there", .0.start, .0.end - 1)]
     Lost(Range<Offset>),

@@ -18,7 +18,7 @@ use super::{
     site::{PIECE_BYTES, Site},
     throttles::Throttles,
 };
-use crate::{LocalShards, cluster::calls::Cursor};
+use crate::{LocalShards, cluster::calls::CopyCursor};
 
 /// How long the partition may take no records before its old shard goes on with it.
 const LEAVING_MAX: Duration = Duration::from_secs(10);
@@ -124,7 +124,7 @@ impl Moving {
             let served = self.step(&self.to, serve).await?.ok_or(MoveError::Changed)?;
             Ok((reserved_end, served))
         });
-        finish.await.unwrap_or(Err(MoveError::Late))
+        finish.await.unwrap_or(Err(MoveError::TimedOut))
     }
 
     /// Has the new shard take the partition in, or go on with the copy of an earlier try. Gives the end of what it has.
@@ -145,7 +145,7 @@ impl Moving {
 
     /// Copies the next batches; gives the offset after them, and their bytes.
     async fn copy(&mut self, from: Offset) -> Result<(Offset, usize), MoveError> {
-        let cursor = Cursor { id: self.id, number: self.number, offset: from };
+        let cursor = CopyCursor { id: self.id, number: self.number, offset: from };
         let pulled = if self.is_relayed { None } else { Box::pin(self.to.pull(&self.from, cursor)).await? };
         self.is_relayed = pulled.is_none();
         let (next, bytes) = match pulled {

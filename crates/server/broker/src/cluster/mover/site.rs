@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::error::MoveError;
 use crate::{
     PeerClient, LocalShards,
-    cluster::calls::{BatchesRequest, Cursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
+    cluster::calls::{BatchesRequest, CopyCursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
 };
 
 /// How long a call about a partition may take.
@@ -64,7 +64,7 @@ impl Site {
         let Some((others, owner)) = &self.other else {
             // A store that is down must not hold up the moves of others.
             let taken = timeout(CALL_MAX, self.local_shards.steps(self.shard, steps)).await;
-            return taken.unwrap_or(Err(MoveError::Late));
+            return taken.unwrap_or(Err(MoveError::TimedOut));
         };
         let (image, request) = (self.local_shards.image.load(), (self.shard, Repeated(steps)));
         others.call(TakeMoveSteps, &image, *owner, &request, CALL_MAX).await.map_err(call_error)
@@ -87,8 +87,8 @@ impl Site {
     }
 
     /// Copies a piece from `source` into this shard, through this broker. Returns the offset after it, and its bytes.
-    pub(super) async fn import(&self, source: &Self, cursor: Cursor) -> Result<(Offset, usize), MoveError> {
-        let Cursor { id, number, offset } = cursor;
+    pub(super) async fn import(&self, source: &Self, cursor: CopyCursor) -> Result<(Offset, usize), MoveError> {
+        let CopyCursor { id, number, offset } = cursor;
         let Piece { batches, .. } = source.read(id, Some(offset), 2 * PIECE_BYTES).await?;
         let Some(last) = batches.last() else { return Ok((offset, 0)) };
         let next = last.header().next_offset();
@@ -103,7 +103,7 @@ impl Site {
     pub(super) async fn pull(
         &self,
         source: &Self,
-        cursor: Cursor,
+        cursor: CopyCursor,
     ) -> Result<Option<(Offset, usize)>, MoveError> {
         let image = self.local_shards.image.load();
         let Some((others, owner)) = self.delegate(&image).filter(|_| source.other.is_some()) else {
@@ -207,7 +207,7 @@ impl LocalShards {
     /// Serves [`PullBatches`]. A late call is harmless, because its imports carry the number of their attempt.
     pub(crate) async fn answer_pull(
         &self,
-        (shard, source, cursor): (ShardId, ShardId, Cursor),
+        (shard, source, cursor): (ShardId, ShardId, CopyCursor),
     ) -> Result<Option<(Offset, usize)>, Refusal> {
         let source = Site::find(self, &self.image.load(), source)?;
         let target = Site { local_shards: self.clone(), shard, other: None };
