@@ -38,7 +38,7 @@ use crate::{
     },
     offsets_topic::{self, partitions::DerivedLogs},
     produce::{inflate_budget::SerialLane, producer_ids::ProducerIds},
-    registry::metrics::Responses,
+    registry::metrics::ResponseCounters,
     request::quotas::Accounts,
     share::sessions::ShareSessions,
     snapshot::Host,
@@ -111,7 +111,7 @@ pub struct Broker {
     pub(crate) commit_gate: CommitGate,
     /// The cache of the registry's parsed schemas.
     pub(crate) schemas: SchemaCache,
-    pub(crate) registry_responses: Responses,
+    pub(crate) registry_responses: ResponseCounters,
     /// The store of SQL's tables, or None if there is none. Unset while the broker starts.
     pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
     /// The entry of [`BrokerConfig::log_dirs`] that holds each shard, for a storage class that can have several directories.
@@ -168,7 +168,7 @@ impl Broker {
             share_counts: ShareCounts::default(),
             commit_gate: CommitGate::default(),
             schemas: SchemaCache::default(),
-            registry_responses: Responses::default(),
+            registry_responses: ResponseCounters::default(),
             table_store: OnceLock::new(),
             shard_dirs: OnceLock::new(),
             started: env.clock.monotonic(),

@@ -1,10 +1,10 @@
-//! The schema registry in the broker (`docs/adr/0043`): what `klamm-registry-api` needs to respond to Confluent's REST API.
+//! The broker's side of the schema registry (`docs/adr/0043`). It provides what `klamm-registry-api` needs to serve Confluent's REST API.
 //!
-//! Contract: any broker responds, and a caller has the same rights by HTTP and on a Kafka listener. A request that has submitted a
-//! change runs to its end, audit line included, even if its caller leaves.
+//! Contract: any broker can serve a request, and a caller has the same permissions over HTTP as on a Kafka listener. A request that has
+//! submitted a change runs to completion, including its audit line, even if its caller disconnects.
 //!
-//! Code map: `host` has the rights and the audit lines, `controller` the calls to the controller, `wire` the private API of the Kafka
-//! listeners, `external` the rights at another registry, and `metrics` the counters.
+//! Code map: `host` has the permissions and the audit lines, `controller` the calls to the controller, `wire` the private API of the Kafka
+//! listeners, `external` the permissions for an external registry, and `metrics` the counters.
 
 pub(crate) mod controller;
 mod external;

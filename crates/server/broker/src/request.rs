@@ -1,4 +1,4 @@
-//! From a frame to its handler and back: sessions, the table of APIs, dispatch, quotas, and limits on responses.
+//! The path from a frame to its handler and back: sessions, the table of APIs, dispatch, quotas, and limits on responses.
 
 pub(crate) mod apis;
 pub(crate) mod client_id;

@@ -277,7 +277,7 @@ impl MarkerSender {
             return image.forgotten_below();
         }
         // The cluster counts in blocks; what is left of the only broker's, nobody has yet.
-        self.producer_ids.unused(image).await.min(image.forgotten_below())
+        self.producer_ids.first_unused(image).await.min(image.forgotten_below())
     }
 
     fn is_memory(&self, image: &Cluster, shard: ShardId) -> bool {

@@ -221,12 +221,12 @@ impl Broker {
             }
             Kind::SubmitToRegistry => {
                 serve(calls::SubmitToRegistry, input, |command| {
-                    Box::pin(self.answer_registry_submit(command))
+                    Box::pin(self.serve_registry_submit(command))
                 })
                 .await
             }
             Kind::GetRegistryRevision => {
-                serve(calls::GetRegistryRevision, input, |()| Box::pin(self.answer_registry_revision())).await
+                serve(calls::GetRegistryRevision, input, |()| Box::pin(self.serve_registry_revision())).await
             }
             Kind::EndSession => {
                 serve(calls::EndSession, input, |change| Box::pin(self.handle_end_session(change))).await

@@ -18,9 +18,9 @@ pub(super) const PREDECESSOR_FAILED: &str = "an earlier batch of this producer h
 
 /// A failed batch that is not retried within this time was sent to another broker, or abandoned.
 const FAILURE_TTL: Duration = Duration::from_secs(30);
-/// The failures that are kept for one producer and partition. Clients have at most five batches in flight.
+/// The maximum number of failures that are tracked for one producer and partition. Clients have at most five batches in flight.
 const FAILURES_PER_KEY_MAX: usize = 8;
-/// The pairs of producer and partition that one connection tracks.
+/// The maximum number of pairs of producer and partition that one connection tracks.
 const KEYS_MAX: usize = 16_384;
 
 /// The sequence numbers of an idempotent batch, with its producer and partition.
@@ -44,7 +44,7 @@ impl BatchSequence {
         Some(Self { key: hasher.finish(), first: header.base_sequence, next })
     }
 
-    /// Sequence numbers wrap around after `i32::MAX`.
+    /// Returns true if this batch comes before `other`, given that sequence numbers wrap around after `i32::MAX`.
     fn precedes(self, other: Self) -> bool {
         (1..1 << 30).contains(&(other.first.wrapping_sub(self.first) & i32::MAX))
     }

@@ -17,10 +17,10 @@ use klamm_records::{BatchError, Codec, DecompressCap, decompress};
 use self::scan::ScanBudget;
 pub(crate) use self::scan::SerialLane;
 
-/// How many bad records of a request are reported one by one. Kafka reports all.
+/// The maximum number of invalid records that one Produce response reports individually. Kafka reports all of them.
 const RECORDS_REPORTED_MAX: usize = 5000;
 
-/// Bytes that the requests in progress of a connection hold in memory outside their frames.
+/// Counts the bytes that a connection's in-flight requests hold in memory outside their frames.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExtraMemory(Arc<AtomicUsize>);
 
@@ -29,31 +29,31 @@ impl ExtraMemory {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// The budget of a request that may inflate this many bytes.
+    /// Creates the budget for one request, which may decompress up to `bytes_max` bytes.
     pub(crate) fn budget(&self, bytes_max: usize) -> InflateBudget {
         InflateBudget {
             streaming: ScanBudget::default(),
             left_bytes: bytes_max,
-            left_records: RECORDS_REPORTED_MAX,
+            record_errors_left: RECORDS_REPORTED_MAX,
             held_bytes: 0,
             extra_memory: self.clone(),
         }
     }
 }
 
-/// What a request may still inflate and report, and what it holds until it is answered.
+/// One request's remaining allowance for decompression and for record errors, and the memory that it holds until it completes.
 #[derive(Debug)]
 pub(crate) struct InflateBudget {
-    /// For validation, which keeps nothing in memory.
+    /// The budget for streaming validation, which does not retain the decompressed data.
     pub(crate) streaming: ScanBudget,
     left_bytes: usize,
-    left_records: usize,
+    record_errors_left: usize,
     held_bytes: usize,
     extra_memory: ExtraMemory,
 }
 
 impl InflateBudget {
-    /// Inflates a payload within the budget.
+    /// Decompresses a payload and charges its size to the budget. Fails if it would exceed the budget.
     pub(crate) fn decompress(&mut self, codec: Codec, payload: &Bytes) -> Result<Bytes, BatchError> {
         if codec == Codec::None {
             return Ok(payload.clone());
@@ -61,12 +61,13 @@ impl InflateBudget {
         let default = DecompressCap::default();
         let cap = DecompressCap { bytes_max: default.bytes_max.min(self.left_bytes), ..default };
         let plain = decompress(codec, payload, cap);
-        // A refused payload was work, too.
+        // A payload that fails to decompress has cost work too, so charge the whole limit for it.
         self.left_bytes -= plain.as_ref().map_or(cap.limit_bytes(payload.len()), Bytes::len);
         plain
     }
 
-    /// Inflates a payload if that is little enough work for the runtime's worker. Otherwise, and for the error, use [`Self::decompress`].
+    /// Decompresses a payload only if it is small enough to run on the Tokio worker. Returns None if it is too large or invalid; the caller
+    /// then falls back to [`Self::decompress`], which also reports the error.
     pub(crate) fn decompress_inline(&mut self, codec: Codec, payload: &Bytes) -> Option<Bytes> {
         if codec == Codec::None {
             return Some(payload.clone());
@@ -77,14 +78,14 @@ impl InflateBudget {
         Some(plain)
     }
 
-    /// Whether one more bad record may be reported.
-    pub(crate) fn reports(&mut self) -> bool {
-        let reports = self.left_records > 0;
-        self.left_records -= usize::from(reports);
-        reports
+    /// Takes one record error from the allowance. Returns false if no more invalid records may be reported.
+    pub(crate) fn take_record_error(&mut self) -> bool {
+        let is_allowed = self.record_errors_left > 0;
+        self.record_errors_left -= usize::from(is_allowed);
+        is_allowed
     }
 
-    /// Counts bytes that are held until the request is answered.
+    /// Charges `bytes` to the connection's memory until the request completes and drops this budget.
     pub(crate) fn hold(&mut self, bytes: usize) {
         self.held_bytes += bytes;
         self.extra_memory.0.fetch_add(bytes, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! Producer ids. Shard 0 reserves them in blocks, and this module hands them out from memory. A stop loses the unused
-//! rest of a block.
+//! Allocates producer ids. Shard 0 reserves them in blocks, and this module hands them out from memory. When the broker stops, the unused
+//! ids of its block are lost.
 
 use std::ops::Range;
 
@@ -10,23 +10,23 @@ use tokio::sync::Mutex;
 
 use crate::{Broker, request::errors};
 
-/// Ids in a block, as in Kafka.
-const BLOCK: i64 = 1000;
+/// The number of producer ids in a reserved block, as in Kafka.
+const BLOCK_SIZE: i64 = 1000;
 
-/// The block in use.
+/// The unused ids of this broker's current block.
 #[derive(Default)]
 pub(crate) struct ProducerIds(Mutex<Range<ProducerId>>);
 
 impl ProducerIds {
-    /// Nobody has an id from here on: this broker is the only one that gives them out.
-    pub(crate) async fn unused(&self, image: &Cluster) -> ProducerId {
+    /// Returns an id such that no producer has it or a higher one, provided that this broker is the only one that hands out ids.
+    pub(crate) async fn first_unused(&self, image: &Cluster) -> ProducerId {
         let block = self.0.lock().await;
         if block.is_empty() { image.next_producer_id() } else { block.start }
     }
 }
 
 impl Broker {
-    /// A producer id that nobody ever had.
+    /// Allocates a producer id that has never been used. If the current block is used up, gets a new one from the controller.
     pub(crate) async fn producer_id(&self) -> Result<ProducerId, ErrorCode> {
         let mut block = self.producer_ids.0.lock().await;
         if block.is_empty() {
@@ -37,16 +37,16 @@ impl Broker {
                 }
                 _ => self.reserve_producer_ids().await?,
             };
-            *block = first..first + BLOCK;
+            *block = first..first + BLOCK_SIZE;
         }
         Ok(block.next().expect("the block is not empty"))
     }
 
-    /// Has shard 0, which is served here, set a block aside: its first id.
+    /// Reserves a block of producer ids in shard 0, which this broker must own. Returns the block's first id.
     pub(crate) async fn reserve_producer_ids(&self) -> Result<ProducerId, ErrorCode> {
         let cluster = self.local_shards.cluster().map_err(|error| errors::of_shard(&error))?;
-        let asked = cluster.ask(Command::ReserveProducerIds { count: BLOCK }).await;
-        match asked.map_err(|error| errors::of_shard(&error))? {
+        let reply = cluster.ask(Command::ReserveProducerIds { count: BLOCK_SIZE }).await;
+        match reply.map_err(|error| errors::of_shard(&error))? {
             Reply::ProducerIds(first) => Ok(first),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }

@@ -1,16 +1,16 @@
-//! Why a batch is not appended, as the Produce response reports it.
+//! The error for a batch that is not appended, as the Produce response reports it.
 
 use klamm_protocol::ErrorCode;
 use klamm_records::BatchError;
 
 use crate::request::errors;
 
-/// Why a batch is refused.
+/// The error code and messages of a refused batch.
 #[derive(Debug, Clone)]
 pub(crate) struct Refused {
     pub(crate) code: ErrorCode,
     /// The response's error message; empty if it has none.
-    pub(crate) why: String,
+    pub(crate) message: String,
     /// The index in the batch and the error message of each bad record.
     pub(crate) records: Vec<(i32, String)>,
     /// Whether the batch may pass once this broker has caught up with the schema registry.
@@ -18,15 +18,15 @@ pub(crate) struct Refused {
 }
 
 impl Refused {
-    /// A refusal that blames no particular record.
-    pub(crate) fn new(code: ErrorCode, why: impl Into<String>) -> Self {
-        Self { code, why: why.into(), records: Vec::new(), registry_may_lag: false }
+    /// Creates a refusal of the whole batch, without per-record errors.
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), records: Vec::new(), registry_may_lag: false }
     }
 
-    /// A record names a schema that this broker may not have heard of yet. Producers retry.
+    /// Creates the retriable refusal for a record whose schema this broker may not have received from the registry yet.
     pub(crate) fn lagging() -> Self {
-        let why = "a record names a schema that this broker does not know, and the controller does not respond; retry";
-        Self { registry_may_lag: true, ..Self::new(ErrorCode::REQUEST_TIMED_OUT, why) }
+        let message = "a record names a schema that this broker does not know, and the controller does not respond; retry";
+        Self { registry_may_lag: true, ..Self::new(ErrorCode::REQUEST_TIMED_OUT, message) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reserves offsets for partitions in memory. Such a partition uses only offsets that shard 0 has reserved for it, so the next block is
+//! Reserves offsets for in-memory partitions. Such a partition uses only offsets that shard 0 has reserved for it, so the next block is
 //! reserved well before the current one runs out.
 
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use klamm_partition::Produced;
 
 use crate::Broker;
 
-/// The logger name that users' filters know these lines by.
+/// The `tracing` target that users' log filters use for these lines.
 const LOG_TARGET: &str = "klamm_broker::handlers::produce";
 /// The next block is reserved when fewer offsets than this are left.
 const RESERVE_BEFORE: i64 = klamm_cluster::OFFSETS_RESERVED / 2;

@@ -48,14 +48,14 @@ pub(super) fn empty_response<'a>(index: i32) -> PartitionProduceResponse<'a> {
 pub(super) fn error_response<'a>(index: i32, refused: Refused) -> PartitionProduceResponse<'a> {
     PartitionProduceResponse {
         error_code: refused.code,
-        error_message: Some(refused.why).filter(|why| !why.is_empty()).map(Into::into),
+        error_message: Some(refused.message).filter(|message| !message.is_empty()).map(Into::into),
         record_errors: refused.records.into_iter().map(record_error).collect(),
         ..empty_response(index)
     }
 }
 
-fn record_error<'a>((batch_index, why): (i32, String)) -> BatchIndexAndErrorMessage<'a> {
-    BatchIndexAndErrorMessage { batch_index, batch_index_error_message: Some(why.into()) }
+fn record_error<'a>((batch_index, message): (i32, String)) -> BatchIndexAndErrorMessage<'a> {
+    BatchIndexAndErrorMessage { batch_index, batch_index_error_message: Some(message.into()) }
 }
 
 /// Completes the response with the leaders of partitions that this broker does not lead. If such a partition is between two leaders,
@@ -66,9 +66,9 @@ pub(crate) async fn with_leader_hints<'a>(
 ) -> ProduceResponse<'a> {
     let mut hints = Hints::new(incoming);
     let errors = responses.iter().flat_map(|topic| {
-        let of =
-            |one: &PartitionProduceResponse<'_>| (one.error_code, &*topic.name, topic.topic_id, one.index);
-        topic.partition_responses.iter().map(of)
+        let error_entry =
+            |response: &PartitionProduceResponse<'_>| (response.error_code, &*topic.name, topic.topic_id, response.index);
+        topic.partition_responses.iter().map(error_entry)
     });
     hints.settle(errors).await;
     for topic in responses.iter_mut().filter(|_| incoming.version >= HINTS_SINCE) {

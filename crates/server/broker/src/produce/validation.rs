@@ -26,10 +26,10 @@ use crate::{
     },
 };
 
-/// The bad records of a batch that are reported one by one. Kafka reports all.
+/// The maximum number of invalid records of one batch that are reported individually. Kafka reports all of them.
 const RECORD_ERRORS_MAX: usize = 1000;
-/// Bad records in the text for a person, as in Kafka.
-const RECORDS_IN_TEXT: usize = 3;
+/// The number of invalid records that the batch's error message lists, as in Kafka.
+const RECORD_ERRORS_IN_MESSAGE: usize = 3;
 
 /// Validates batches for one partition.
 pub(crate) struct LogValidator<'a> {
@@ -37,13 +37,13 @@ pub(crate) struct LogValidator<'a> {
     pub(crate) topic: &'a str,
     pub(crate) index: i32,
     pub(crate) now_ms: i64,
-    /// Set if the topic validates schemas.
+    /// The schema registry; None unless the topic validates schemas.
     pub(crate) registry: Option<RegistryView<'a>>,
     pub(crate) serial_lane: &'a SerialLane,
 }
 
 impl LogValidator<'_> {
-    /// Returns the batch to append. A converted batch is charged to the budget.
+    /// Validates a batch, and returns the batch to append. If it was converted, the copy's memory is charged to the budget.
     pub(crate) fn validate(
         &self,
         records: &Bytes,
@@ -58,55 +58,55 @@ impl LogValidator<'_> {
 
     fn check(&self, records: &Bytes, budget: &mut InflateBudget) -> Result<ValidBatch, Refused> {
         let batch = validate(single(records)?, &Limits::client(self.log.message_bytes_max))?;
-        let to = self.log.compression.unwrap_or(batch.codec());
+        let target_codec = self.log.compression.unwrap_or(batch.codec());
         if self.registry.is_some() {
-            let is_light = to == batch.codec() && !self.log.validates(SchemaValidation::Payload);
-            return match is_light.then(|| budget.decompress_inline(to, &batch.payload())).flatten() {
-                Some(plain) => self.check_plain(batch, &plain, to, budget),
-                None => busy(|| self.decompress_and_check(batch, to, budget)),
+            let is_light = target_codec == batch.codec() && !self.log.validates(SchemaValidation::Payload);
+            return match is_light.then(|| budget.decompress_inline(target_codec, &batch.payload())).flatten() {
+                Some(plain) => self.check_plain(batch, &plain, target_codec, budget),
+                None => busy(|| self.decompress_and_check(batch, target_codec, budget)),
             };
         }
-        if (batch.codec(), to) == (Codec::None, Codec::None) {
-            return self.decompress_and_check(batch, to, budget);
+        if (batch.codec(), target_codec) == (Codec::None, Codec::None) {
+            return self.decompress_and_check(batch, target_codec, budget);
         }
-        if to == batch.codec() {
+        if target_codec == batch.codec() {
             let must_validate = self.log.validate_compressed
                 || self.log.cleanup_compact
-                || self.checks_early_times()
+                || self.checks_old_timestamps()
                 || self.log.record_bytes_max.is_some();
             if !must_validate && self.has_plausible_timestamps(&batch) {
                 return Ok(batch);
             }
             let info = budget.streaming.scan(&batch, self.serial_lane)?;
             self.check_record_sizes(&batch, &info)?;
-            // Compaction decompresses batches into memory.
+            // Compaction decompresses batches into memory, so a compacted topic must refuse a batch that would exceed that limit.
             let bytes = batch.bytes().len() - HEAD_BYTES;
             let bytes_max = DecompressCap::default().limit_bytes(bytes);
             if self.log.cleanup_compact && info.bytes > bytes_max {
-                return Err(BatchError::Inflated { codec: to, bytes, bytes_max }.into());
+                return Err(BatchError::Inflated { codec: target_codec, bytes, bytes_max }.into());
             }
-            if !self.may_be_bad(&info) {
+            if !self.may_have_invalid_records(&info) {
                 return self.correct_max_timestamp(batch, &info);
             }
         }
-        busy(|| self.decompress_and_check(batch, to, budget))
+        busy(|| self.decompress_and_check(batch, target_codec, budget))
     }
 
     fn decompress_and_check(
         &self,
         batch: ValidBatch,
-        to: Codec,
+        target_codec: Codec,
         budget: &mut InflateBudget,
     ) -> Result<ValidBatch, Refused> {
         let plain = budget.decompress(batch.codec(), &batch.payload())?;
-        self.check_plain(batch, &plain, to, budget)
+        self.check_plain(batch, &plain, target_codec, budget)
     }
 
     fn check_plain(
         &self,
         batch: ValidBatch,
         plain: &Bytes,
-        to: Codec,
+        target_codec: Codec,
         budget: &mut InflateBudget,
     ) -> Result<ValidBatch, Refused> {
         let mut schemas = self.registry.map(|view| SchemaCheck::new(view, self.topic, self.log));
@@ -115,33 +115,33 @@ impl LogValidator<'_> {
             None => walk(batch.header(), plain)?,
         };
         self.check_record_sizes(&batch, &info)?;
-        if self.may_be_bad(&info) {
+        if self.may_have_invalid_records(&info) {
             self.check_each_record(batch.header(), plain, budget)?;
         }
         schemas.map_or(Ok(()), |schemas| schemas.finish(budget))?;
         let limits = Limits::client(self.log.message_bytes_max);
-        let batch = recompress(&batch, plain, self.compression(to)?, &limits)?;
+        let batch = recompress(&batch, plain, self.compression(target_codec)?, &limits)?;
         self.correct_max_timestamp(batch, &info)
     }
 
-    /// As in Kafka, the limit is for compressed batches only: `max.message.bytes` bounds the records of the others.
+    /// Applies `max.decompressed.message.bytes`. As in Kafka, it limits only compressed batches: `max.message.bytes` bounds the others.
     fn check_record_sizes(&self, batch: &ValidBatch, info: &RecordsInfo) -> Result<(), Refused> {
         match self.log.record_bytes_max {
             Some(bytes_max) if batch.codec() != Codec::None && info.record_bytes_max > bytes_max => {
-                let why = format!(
+                let message = format!(
                     "a record has {} bytes after decompression, and max.decompressed.message.bytes allows {bytes_max}",
                     info.record_bytes_max
                 );
-                Err(Refused::new(ErrorCode::INVALID_RECORD, why))
+                Err(Refused::new(ErrorCode::INVALID_RECORD, message))
             }
             _ => Ok(()),
         }
     }
 
     fn correct_max_timestamp(&self, batch: ValidBatch, info: &RecordsInfo) -> Result<ValidBatch, Refused> {
-        // The append time takes the place of a producer's; else the head tells what is true.
-        let is_true = info.max_timestamp == batch.header().max_timestamp;
-        if is_true || self.log.timestamp_type == TimestampType::LogAppendTime {
+        // With LogAppendTime, the broker overwrites the timestamp anyway. Otherwise the header must have the records' true maximum.
+        let is_correct = info.max_timestamp == batch.header().max_timestamp;
+        if is_correct || self.log.timestamp_type == TimestampType::LogAppendTime {
             return Ok(batch);
         }
         let limits = Limits::client(self.log.message_bytes_max);
@@ -149,32 +149,33 @@ impl LogValidator<'_> {
         Ok(validate(single(&head.with_max_timestamp(info.max_timestamp).join(&rest))?, &limits)?)
     }
 
-    fn compression(&self, to: Codec) -> Result<Compression, BatchError> {
-        match to {
-            Codec::None | Codec::Snappy => Ok(Compression::of(to)),
-            Codec::Gzip => Compression::with_level(to, self.log.gzip_level),
-            Codec::Lz4 => Compression::with_level(to, self.log.lz4_level),
-            Codec::Zstd => Compression::with_level(to, self.log.zstd_level),
+    fn compression(&self, target_codec: Codec) -> Result<Compression, BatchError> {
+        match target_codec {
+            Codec::None | Codec::Snappy => Ok(Compression::of(target_codec)),
+            Codec::Gzip => Compression::with_level(target_codec, self.log.gzip_level),
+            Codec::Lz4 => Compression::with_level(target_codec, self.log.lz4_level),
+            Codec::Zstd => Compression::with_level(target_codec, self.log.zstd_level),
         }
     }
 
-    fn checks_time(&self) -> bool {
+    fn checks_timestamps(&self) -> bool {
         self.log.timestamp_type == TimestampType::CreateTime
     }
 
-    fn checks_early_times(&self) -> bool {
-        self.checks_time() && self.log.timestamp_before_max_ms < i64::MAX
+    fn checks_old_timestamps(&self) -> bool {
+        self.checks_timestamps() && self.log.timestamp_before_max_ms < i64::MAX
     }
 
     /// Whether the header's timestamps are plausible and within the topic's bounds.
     fn has_plausible_timestamps(&self, batch: &ValidBatch) -> bool {
         let BatchHeader { base_timestamp, max_timestamp, .. } = *batch.header();
         let is_bad = |time| self.is_out_of_bounds(time);
-        !self.checks_time()
+        !self.checks_timestamps()
             || (batch.max_timestamp_is_plausible() && !is_bad(base_timestamp) && !is_bad(max_timestamp))
     }
 
-    /// The difference wraps, as in Kafka: a time of very long ago counts as one in the future.
+    /// Returns true if a timestamp is outside the topic's bounds. As in Kafka, the difference wraps, so an extremely old time counts as a
+    /// future one.
     fn is_out_of_bounds(&self, timestamp: i64) -> bool {
         let age = self.now_ms.wrapping_sub(timestamp);
         timestamp != NO_TIMESTAMP
@@ -182,15 +183,15 @@ impl LogValidator<'_> {
                 || age.wrapping_neg() > self.log.timestamp_after_max_ms)
     }
 
-    fn may_be_bad(&self, info: &RecordsInfo) -> bool {
+    fn may_have_invalid_records(&self, info: &RecordsInfo) -> bool {
         let times = [info.min_timestamp, info.max_timestamp];
-        // The earliest hides the others if it is no time, or if it may count as one in the future.
-        let hidden = match info.min_timestamp {
-            NO_TIMESTAMP => self.checks_early_times(),
+        // The minimum says nothing about the other records if it is `NO_TIMESTAMP`, or if it is negative and may wrap into the future.
+        let is_inconclusive = match info.min_timestamp {
+            NO_TIMESTAMP => self.checks_old_timestamps(),
             earliest => earliest < NO_TIMESTAMP,
         };
         let late_or_early = times.into_iter().any(|time| self.is_out_of_bounds(time));
-        (self.log.cleanup_compact && info.has_keyless) || (self.checks_time() && (hidden || late_or_early))
+        (self.log.cleanup_compact && info.has_keyless) || (self.checks_timestamps() && (is_inconclusive || late_or_early))
     }
 
     /// Checks each record's key and timestamp, and refuses the batch if any is bad.
@@ -200,52 +201,52 @@ impl LogValidator<'_> {
         plain: &Bytes,
         budget: &mut InflateBudget,
     ) -> Result<(), Refused> {
-        let (mut records, mut first, mut count, mut bad_time) = (Vec::new(), Vec::new(), 0usize, false);
+        let (mut records, mut first_errors, mut count, mut bad_time) = (Vec::new(), Vec::new(), 0usize, false);
         for (index, record) in (0..).zip(RecordIter::new(plain, header.record_count)) {
             let record = record?;
             let timestamp = record.timestamp(header);
-            let why = if self.log.cleanup_compact && record.key.is_none() {
+            let message = if self.log.cleanup_compact && record.key.is_none() {
                 let (topic, partition) = (self.topic, self.index);
                 format!(
                     "Compacted topic cannot accept message without key in topic partition {topic}-{partition}"
                 )
-            } else if self.checks_time() && self.is_out_of_bounds(timestamp) {
+            } else if self.checks_timestamps() && self.is_out_of_bounds(timestamp) {
                 bad_time = true;
-                let (least, most) = (
+                let (earliest, latest) = (
                     self.now_ms.saturating_sub(self.log.timestamp_before_max_ms),
                     self.now_ms.saturating_add(self.log.timestamp_after_max_ms),
                 );
                 format!(
                     "Timestamp {timestamp} of message with offset {} is out of range. The timestamp should be within \
-                     [{least}, {most}]",
+                     [{earliest}, {latest}]",
                     record.offset(header)
                 )
             } else {
                 continue;
             };
             count += 1;
-            if first.len() < RECORDS_IN_TEXT {
-                first.push(format!("RecordError(batchIndex={index}, message='{why}')"));
+            if first_errors.len() < RECORD_ERRORS_IN_MESSAGE {
+                first_errors.push(format!("RecordError(batchIndex={index}, message='{message}')"));
             }
-            if records.len() < RECORD_ERRORS_MAX && budget.reports() {
-                records.push((index, why));
+            if records.len() < RECORD_ERRORS_MAX && budget.take_record_error() {
+                records.push((index, message));
             }
         }
         if count == 0 {
             return Ok(());
         }
-        let (code, why) = if bad_time {
-            let why = "One or more records have been rejected due to invalid timestamp".to_owned();
-            (ErrorCode::INVALID_TIMESTAMP, why)
+        let (code, message) = if bad_time {
+            let message = "One or more records have been rejected due to invalid timestamp".to_owned();
+            (ErrorCode::INVALID_TIMESTAMP, message)
         } else {
-            let why = format!(
+            let message = format!(
                 "One or more records have been rejected due to {count} record errors in total, and only showing the first \
                  three errors at most: [{}]",
-                first.join(", ")
+                first_errors.join(", ")
             );
-            (ErrorCode::INVALID_RECORD, why)
+            (ErrorCode::INVALID_RECORD, message)
         };
-        Err(Refused { records, ..Refused::new(code, why) })
+        Err(Refused { records, ..Refused::new(code, message) })
     }
 }
 
@@ -258,7 +259,7 @@ mod tests {
 
     const NOW_MS: i64 = 1_000_000_000;
 
-    fn built(codec: Codec, records: &[(i64, Option<&str>)]) -> Bytes {
+    fn build_batch(codec: Codec, records: &[(i64, Option<&str>)]) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::of(codec));
         for (timestamp, key) in records {
             builder.push(*timestamp, key.map(str::as_bytes), Some(b"value"), &[]);
@@ -276,10 +277,10 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_copied_without_need() {
+    fn valid_batch_is_not_copied() {
         let log = LogConfig::default();
         for codec in Codec::ALL {
-            let batch = built(codec, &[(NOW_MS, None), (-1, None), (3, Some("k"))]);
+            let batch = build_batch(codec, &[(NOW_MS, None), (-1, None), (3, Some("k"))]);
             let same = LogConfig { compression: Some(codec), timestamp_before_max_ms: NOW_MS, ..log.clone() };
             for log in [&log, &same] {
                 assert_eq!(admit(log, &batch).unwrap().bytes().as_ptr(), batch.as_ptr(), "{codec}");
@@ -291,7 +292,7 @@ mod tests {
     fn compressed_batches_are_validated_unless_the_topic_opts_out() {
         let broken = |codec| {
             let good =
-                validate(single(&built(codec, &[(1, Some("k"))])).unwrap(), &Limits::broker()).unwrap();
+                validate(single(&build_batch(codec, &[(1, Some("k"))])).unwrap(), &Limits::broker()).unwrap();
             let (head, mut rest) = PatchedHead::split(&good);
             rest = [&rest[..], b"more"].concat().into();
             let mut head = head.header();
@@ -314,7 +315,7 @@ mod tests {
         assert_eq!(admit(&log, &broken(Codec::None)).unwrap_err().code, ErrorCode::INVALID_RECORD);
     }
 
-    /// Kafka 4.4 draws the line at the same sizes: a value of 993 bytes makes a record of 1000.
+    /// Kafka 4.4 has the same boundary: a value of 993 bytes makes a record of 1000 bytes.
     #[test]
     fn each_record_of_a_compressed_batch_is_limited() {
         let limited = LogConfig { record_bytes_max: Some(1000), ..LogConfig::default() };
@@ -336,25 +337,25 @@ mod tests {
     }
 
     #[test]
-    fn very_many_bad_records_are_told_in_part() {
+    fn reported_record_errors_are_limited() {
         let log = LogConfig { cleanup_compact: true, ..LogConfig::default() };
-        let refused = admit(&log, &built(Codec::Gzip, &[(1, None); 5000])).unwrap_err();
+        let refused = admit(&log, &build_batch(Codec::Gzip, &[(1, None); 5000])).unwrap_err();
         assert_eq!((refused.code, refused.records.len()), (ErrorCode::INVALID_RECORD, RECORD_ERRORS_MAX));
-        assert!(refused.why.contains("due to 5000 record errors"), "{}", refused.why);
-        // Those of a request together, too.
+        assert!(refused.message.contains("due to 5000 record errors"), "{}", refused.message);
+        // The record errors of all batches in a request are limited too.
         let mut budget = ExtraMemory::default().budget(100 << 20);
         let serial_lane = SerialLane::default();
         let validator = validator(&log, &serial_lane);
-        let batch = built(Codec::Gzip, &[(1, None); 5000]);
-        let told = (0..20).map(|_| validator.validate(&batch, &mut budget).unwrap_err().records.len());
-        assert_eq!(told.sum::<usize>(), 5000);
-        // What is wrong is said even then.
+        let batch = build_batch(Codec::Gzip, &[(1, None); 5000]);
+        let reported = (0..20).map(|_| validator.validate(&batch, &mut budget).unwrap_err().records.len());
+        assert_eq!(reported.sum::<usize>(), 5000);
+        // Even when that limit is used up, the batch's error message lists the first errors.
         let refused = validator.validate(&batch, &mut budget).unwrap_err();
-        assert!(refused.records.is_empty() && refused.why.matches("RecordError").count() == RECORDS_IN_TEXT);
+        assert!(refused.records.is_empty() && refused.message.matches("RecordError").count() == RECORD_ERRORS_IN_MESSAGE);
     }
 
     #[test]
-    fn a_bomb_is_not_recompressed() {
+    fn decompression_bomb_is_not_recompressed() {
         let mut bomb = BatchBuilder::new(Compression::of(Codec::Zstd));
         bomb.push(1, None, Some(&vec![0; 80 << 20]), &[]);
         let bomb = bomb.build().unwrap();
@@ -382,22 +383,22 @@ mod tests {
         let kept: usize = (0..3).map(|_| admit(&of(1_000_000)).unwrap()).sum();
         assert_eq!(admit(&of(1_000_000)).unwrap_err().code, ErrorCode::MESSAGE_TOO_LARGE);
         assert_eq!(admit(&of(1000)).unwrap_err().code, ErrorCode::MESSAGE_TOO_LARGE, "the budget is spent");
-        assert!(admit(&built(Codec::None, &[(1, None)])).is_ok(), "what is not inflated needs none");
+        assert!(admit(&build_batch(Codec::None, &[(1, None)])).is_ok(), "an uncompressed batch needs no budget");
         assert_eq!(memory.bytes(), kept);
         drop(budget);
         assert_eq!(memory.bytes(), 0);
     }
 
-    /// A batch of records with these times, whose head claims another largest one.
-    fn claiming(max_timestamp: i64, codec: Codec, times: &[i64]) -> Bytes {
+    /// Builds a batch of records with the timestamps `times`, whose header claims `max_timestamp` as the maximum.
+    fn batch_with_max_timestamp(max_timestamp: i64, codec: Codec, times: &[i64]) -> Bytes {
         let records: Vec<_> = times.iter().map(|time| (*time, None)).collect();
-        let honest = validate(single(&built(codec, &records)).unwrap(), &Limits::broker()).unwrap();
+        let honest = validate(single(&build_batch(codec, &records)).unwrap(), &Limits::broker()).unwrap();
         let (head, rest) = PatchedHead::split(&honest);
         head.with_max_timestamp(max_timestamp).join(&rest)
     }
 
     #[test]
-    fn a_lying_head_is_put_right() {
+    fn wrong_max_timestamp_is_corrected() {
         for codec in [Codec::None, Codec::Lz4] {
             for (claim, times, max_timestamp) in [
                 (NOW_MS * 2, &[5, 9][..], 9),
@@ -406,15 +407,15 @@ mod tests {
                 (-5, &[-5], -1),
                 (i64::MIN, &[-1, -7], -1),
             ] {
-                let admitted = admit(&LogConfig::default(), &claiming(claim, codec, times)).unwrap();
+                let admitted = admit(&LogConfig::default(), &batch_with_max_timestamp(claim, codec, times)).unwrap();
                 assert_eq!(admitted.header().max_timestamp, max_timestamp, "{codec} {claim} {times:?}");
             }
         }
     }
 
-    /// As Kafka computes it, a difference of more than 64 bits changes its sign: a time of very long ago is in the future.
+    /// As in Kafka, a difference that overflows 64 bits changes its sign, so an extremely old timestamp counts as a future one.
     #[test]
-    fn times_before_1970() {
+    fn negative_timestamps_are_bounded_as_in_kafka() {
         let log = LogConfig::default();
         let hour = LogConfig { timestamp_before_max_ms: 3_600_000, ..log.clone() };
         let ahead = LogConfig { timestamp_after_max_ms: i64::MAX, ..hour.clone() };
@@ -432,7 +433,7 @@ mod tests {
                 (&ahead, &[i64::MIN, 5, NOW_MS], false),
             ] {
                 let records: Vec<_> = times.iter().map(|time| (*time, None)).collect();
-                let admitted = admit(log, &built(codec, &records));
+                let admitted = admit(log, &build_batch(codec, &records));
                 let expected = if fits { None } else { Some(ErrorCode::INVALID_TIMESTAMP) };
                 assert_eq!(admitted.err().map(|refused| refused.code), expected, "{codec} {times:?}");
             }

@@ -1,7 +1,7 @@
-//! Notices a producer that can send no more until it gets a response.
+//! Detects a producer that can't send more until it gets a response.
 //!
-//! An idempotent producer has at most five requests in flight. If they are full, a shard that goes on gathering only limits its
-//! throughput. A producer with smaller requests loses nothing by the wait: its next requests are larger.
+//! An idempotent producer has at most five requests in flight. If these are all large, a shard that lingers to gather more batches only
+//! limits the producer's throughput. A producer with smaller requests loses nothing by the wait, because its next requests grow larger.
 
 use std::collections::BTreeMap;
 
@@ -9,35 +9,35 @@ use klamm_model::ShardId;
 use parking_lot::Mutex;
 
 const IN_FLIGHT_MAX: usize = 5;
-/// The requests in flight are full with so many bytes together. By default, clients send up to a megabyte in each.
+/// The total size at which the in-flight requests count as full. By default, clients send up to a megabyte per request.
 const FULL_BYTES: usize = 3 << 20;
 
-/// The idempotent requests of a connection that wait for remote shards.
+/// A connection's in-flight idempotent Produce requests that are waiting for shards in remote stores.
 #[derive(Default)]
-pub(crate) struct Window(Mutex<Requests>);
+pub(crate) struct Window(Mutex<InFlightRequests>);
 
 #[derive(Default)]
-struct Requests {
-    next: u64,
-    /// The bytes and the shards of each.
+struct InFlightRequests {
+    next_number: u64,
+    /// The frame size and the remote shards of each in-flight request, by request number.
     waiting: BTreeMap<u64, (usize, Vec<ShardId>)>,
 }
 
-/// A request leaves the window when this is dropped.
+/// A guard for one in-flight request. Dropping it removes the request from the window.
 pub(crate) struct InFlight<'a>(&'a Window, u64);
 
 impl Window {
     pub(crate) fn enter(&self, bytes: usize, shards: Vec<ShardId>) -> InFlight<'_> {
         let mut requests = self.0.lock();
-        let number = requests.next;
-        requests.next += 1;
+        let number = requests.next_number;
+        requests.next_number += 1;
         requests.waiting.insert(number, (bytes, shards));
         InFlight(self, number)
     }
 }
 
 impl InFlight<'_> {
-    /// The shards that the producer waits for, if its window is full; otherwise none.
+    /// Returns the shards that the producer is waiting for if its window is full, and an empty list otherwise.
     pub(crate) fn stalled_on(&self) -> Vec<ShardId> {
         let requests = self.0.0.lock();
         let waiting = || requests.waiting.values();

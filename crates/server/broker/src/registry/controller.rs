@@ -1,7 +1,7 @@
-//! The registry's calls to the controller, which may be this broker, and the controller's responses. Since format level 2.
+//! The schema registry's calls to the controller, which may be this broker, and their handlers. They exist since format level 2.
 //!
-//! Contract: both calls give a revision, and return once this broker's image has it. They are repeated through a change of the controller
-//! for [`WAIT_MAX`], so a command may be decided twice.
+//! Contract: both calls yield a registry revision, and return once this broker's image has reached it. They are retried for up to
+//! [`RETRY_TIMEOUT`], also across a controller change, so a command may be decided twice.
 
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ use crate::{
     cluster::calls::{RegistryDecision, GetRegistryRevision, Kind, SubmitToRegistry},
 };
 
-/// How long a call is repeated. It covers a failover, and the controller's wait for a follower that has ended.
-const WAIT_MAX: Duration = Duration::from_secs(15);
-/// The delay after a call that failed.
+/// The total time for which a call is retried. It covers a controller failover, and the controller's wait for a follower that has stopped.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The delay before a failed call is retried.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
-/// Why one attempt to reach the controller failed.
+/// The error of one attempt to call the controller.
 #[derive(Debug, thiserror::Error)]
 enum AttemptError {
     #[error("there is no controller")]
@@ -40,38 +40,38 @@ enum AttemptError {
     Peer(#[from] PeerError),
 }
 
-/// Repeats an attempt until it succeeds, or [`WAIT_MAX`] is over. `hint` ends the error.
-async fn persist<T, F: Future<Output = Result<T, AttemptError>>>(
+/// Retries `attempt` until it succeeds or [`RETRY_TIMEOUT`] has passed. On a timeout, `hint` is appended to the error message.
+async fn retry_until_timeout<T, F: Future<Output = Result<T, AttemptError>>>(
     attempt: impl Fn() -> F,
     hint: &str,
 ) -> Result<T, HostError> {
-    let mut last = None;
+    let mut last_error = None;
     let attempts = async {
         loop {
             match Box::pin(attempt()).await {
                 Ok(done) => return done,
-                Err(why) => last = Some(why),
+                Err(error) => last_error = Some(error),
             }
             sleep(BACKOFF.initial()).await;
         }
     };
-    let done = timeout(WAIT_MAX, attempts).await;
+    let done = timeout(RETRY_TIMEOUT, attempts).await;
     done.map_err(|_| {
-        let (seconds, why) = (WAIT_MAX.as_secs(), last.map(|why| format!(" ({why})")).unwrap_or_default());
+        let (seconds, error) = (RETRY_TIMEOUT.as_secs(), last_error.map(|error| format!(" ({error})")).unwrap_or_default());
         HostError::Unavailable(format!(
-            "the cluster's metadata could not be reached for {seconds} s{why}; {hint}"
+            "the cluster's metadata could not be reached for {seconds} s{error}; {hint}"
         ))
     })
 }
 
 impl Broker {
-    /// Has the controller decide a command. Afterwards this broker's image has its change, or the state that refused it. So do the
-    /// images of the other brokers, unless they are late.
+    /// Submits a registry command to the controller. On return, this broker's image has the change, or the state that caused its refusal.
+    /// So do the images of the other brokers, unless they are lagging.
     pub(crate) async fn submit_to_registry(&self, command: Command) -> Result<Outcome, HostError> {
         let allowed = self.local_shards.image.load().check_registry_level();
         allowed.map_err(|error| HostError::Refused(error.to_string()))?;
         let decided =
-            persist(|| self.try_submit(&command), "the change may have been made; try again").await?;
+            retry_until_timeout(|| self.try_submit(&command), "the change may have been made; try again").await?;
         match decided {
             RegistryDecision::Applied { outcome, .. } => Ok(outcome),
             RegistryDecision::Refused(message) => Err(HostError::Refused(message)),
@@ -80,11 +80,11 @@ impl Broker {
 
     /// Waits until this broker's image has all changes of the registry that any broker has acknowledged.
     pub(crate) async fn catch_up_with_registry(&self) -> Result<(), HostError> {
-        // Nobody else can have the metadata, and its image is published before a change is acknowledged.
+        // A standalone broker is the only owner of the metadata, and publishes its image before it acknowledges a change.
         if self.local_shards.peers().is_none() {
             return Ok(());
         }
-        persist(|| self.try_catch_up(), "try again").await
+        retry_until_timeout(|| self.try_catch_up(), "try again").await
     }
 
     async fn try_submit(&self, command: &Command) -> Result<RegistryDecision, AttemptError> {
@@ -100,9 +100,10 @@ impl Broker {
 
     async fn try_catch_up(&self) -> Result<(), AttemptError> {
         if self.local_shards.cluster().is_ok() {
-            return self.proven_revision().await.map(drop);
+            return self.confirmed_revision().await.map(drop);
         }
-        // The registry is empty, and the controller may not know the call. A raise of the level waits for all brokers that are in touch.
+        // Below the registry's format level, the registry is empty and the controller may not know this call. Raising the level waits for
+        // all connected brokers, so this broker's level is current unless it is cut off.
         if self.local_shards.image.load().check_registry_level().is_err() {
             return if self.local_shards.is_cut_off() { Err(AttemptError::CutOff) } else { Ok(()) };
         }
@@ -121,7 +122,7 @@ impl Broker {
         let (Some(others), Some(controller)) = (self.local_shards.peers(), controller) else {
             return Err(AttemptError::NoController);
         };
-        // A controller that stands still may hold a call for long after it was replaced.
+        // A stalled controller may leave a call pending long after it was replaced, so also watch for a controller change.
         let replaced = async {
             let mut changes = self.local_shards.image.changes();
             while self.local_shards.image.load().controller() == Some(controller) && changes.changed().await.is_ok()
@@ -129,7 +130,7 @@ impl Broker {
             }
         };
         tokio::select! { biased;
-            response = others.call(call, &image, controller, request, WAIT_MAX) => response.map_err(AttemptError::Peer),
+            response = others.call(call, &image, controller, request, RETRY_TIMEOUT) => response.map_err(AttemptError::Peer),
             () = replaced => Err(AttemptError::ControllerChanged),
         }
     }
@@ -139,7 +140,8 @@ impl Broker {
         while self.local_shards.image.load().registry().revision() < revision && changes.changed().await.is_ok() {}
     }
 
-    /// At the controller. The followers are waited for, so that any of them knows an id that a producer is about to use.
+    /// Decides a registry command on the controller. Waits for the followers, so that every broker knows a schema id before a producer uses
+    /// it.
     async fn decide_for_registry(&self, command: Command) -> Result<RegistryDecision, AttemptError> {
         let cluster = self.local_shards.cluster().map_err(|_| AttemptError::ControllerChanged)?;
         let reply = cluster.ask(klamm_cluster::Command::Registry(command)).await;
@@ -156,20 +158,20 @@ impl Broker {
         })
     }
 
-    /// At the controller: the registry's revision, once it is certain that no other broker has acknowledged a higher one.
-    async fn proven_revision(&self) -> Result<u64, AttemptError> {
+    /// Returns the registry's revision on the controller, after confirming that no newer controller can have acknowledged a higher one.
+    async fn confirmed_revision(&self) -> Result<u64, AttemptError> {
         let proven = self.freshness.prove_metadata(self).await;
         proven.map_err(AttemptError::Unproven)?;
         Ok(self.local_shards.image.load().registry().revision())
     }
 
     /// Serves [`SubmitToRegistry`].
-    pub(crate) async fn answer_registry_submit(&self, command: Command) -> Result<RegistryDecision, Refusal> {
+    pub(crate) async fn serve_registry_submit(&self, command: Command) -> Result<RegistryDecision, Refusal> {
         Ok(self.decide_for_registry(command).await?)
     }
 
     /// Serves [`GetRegistryRevision`].
-    pub(crate) async fn answer_registry_revision(&self) -> Result<u64, Refusal> {
-        Ok(self.proven_revision().await?)
+    pub(crate) async fn serve_registry_revision(&self) -> Result<u64, Refusal> {
+        Ok(self.confirmed_revision().await?)
     }
 }

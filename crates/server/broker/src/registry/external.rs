@@ -1,4 +1,4 @@
-//! The rights of a caller at the registry of `registry.url`, whose subjects have the same ACLs as those of the cluster's own.
+//! A caller's permissions for the external registry at `registry.url`. Its subjects have the same ACLs as those of the built-in registry.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -7,19 +7,20 @@ use klamm_registry::names;
 use super::topic_of;
 use crate::{Broker, Operation, Principal, Resource};
 
-/// Decides whether a caller may read at least one of these subjects.
+/// A check that returns true if a caller may read at least one of the given subjects.
 pub type MayReadAny = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 
 impl Broker {
-    /// The check of a caller's rights on subjects; None if the cluster has no ACLs. A denial gets an audit event.
-    pub fn subject_rights(self: &Arc<Self>, principal: Principal, address: SocketAddr) -> Option<MayReadAny> {
+    /// Returns the check of a caller's read permission on subjects, or None if the cluster has no ACLs. The check audits denials.
+    pub fn subject_read_check(self: &Arc<Self>, principal: Principal, address: SocketAddr) -> Option<MayReadAny> {
         if !self.authorizer.has_acls() {
             return None;
         }
         let broker = Arc::clone(self);
         Some(Arc::new(move |subjects: &[String]| {
             let Some((first, others)) = subjects.split_first() else {
-                // The schema may be anyone's. This right lets a user change the ACLs, so it reveals nothing more.
+                // A schema without subjects may belong to anyone. Alter on the cluster lets a user change the ACLs anyway, so it reveals
+                // nothing more.
                 return broker.authorize(&principal, address, Operation::Alter, Resource::Cluster);
             };
             let may_read = |subject: &String| {
@@ -31,7 +32,7 @@ impl Broker {
     }
 }
 
-/// The topic whose ACLs a subject has, whichever context it is in.
+/// Returns the topic whose ACLs apply to a subject, regardless of the subject's context.
 fn topic_for(subject: &str) -> Resource<'_> {
     Resource::Topic(topic_of(names::split(subject).1))
 }

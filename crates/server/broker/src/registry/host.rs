@@ -1,7 +1,7 @@
-//! Responds to the registry's requests for one caller: its rights, its quota and its audit lines.
+//! Serves schema registry requests for one caller, with its permissions, its quota and its audit lines.
 //!
-//! Contract: the subjects `T-key` and `T-value` have the access control lists of the topic T. Any other subject has those of a topic of
-//! its own name. Every caller that was let in may read the settings of the whole registry; changing them needs AlterConfigs on the cluster.
+//! Contract: the subjects `T-key` and `T-value` have the ACLs of the topic T. Any other subject has the ACLs of the topic with the same
+//! name. Every admitted caller may read the registry's global settings; changing them needs AlterConfigs on the cluster.
 
 use std::{cell::Cell, net::SocketAddr, sync::Arc};
 
@@ -18,26 +18,27 @@ use crate::{
 };
 
 tokio::task_local! {
-    /// Whether the request of this task has submitted a command.
+    /// True once the request that runs in this task has submitted a command to the controller.
     static HAS_SUBMITTED: Cell<bool>;
 }
 
-/// Somebody who asks the registry, and is logged in where that is required.
+/// A client of the schema registry. It has been authenticated, if the listener requires that.
 pub struct Caller {
-    /// The broker that responds.
+    /// The broker that serves the request.
     pub broker: Arc<Broker>,
-    /// Who asks.
+    /// The client's principal.
     pub principal: Principal,
-    /// Where it connects from.
+    /// The client's network address.
     pub address: SocketAddr,
-    /// Its client id, for quotas and audit lines.
+    /// The client id, for quotas and audit lines.
     pub client: Arc<str>,
 }
 
 impl Caller {
     /// Responds to a request of Confluent's REST API.
     ///
-    /// Dropping the future stops the request, unless it has submitted a change. Then it goes on, so that the change is audited.
+    /// Dropping the future cancels the request, unless it has already submitted a change. In that case it runs to completion, so that the
+    /// change is audited.
     #[klamm_env::boxed]
     pub async fn respond(self, request: Request) -> Response {
         if request.method == "GET" {
@@ -75,19 +76,19 @@ impl Caller {
         if request.body.len() > BODY_BYTES_MAX {
             return Some(Response::error(413, &format!("a request may have {BODY_BYTES_MAX} bytes at most")));
         }
-        let why = restoring::unfinished(&self.broker)?;
-        Some(Response::error(503, &why))
+        let reason = restoring::unfinished(&self.broker)?;
+        Some(Response::error(503, &reason))
     }
 }
 
-/// The topic whose access control lists a subject has. The subject is given without its context.
+/// Returns the name of the topic whose ACLs apply to a subject. `subject` must not include its context.
 pub(crate) fn topic_of(subject: &str) -> &str {
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
     topic.filter(|topic| !topic.is_empty()).unwrap_or(subject)
 }
 
-/// The right that an action needs; None if it needs none.
-fn right(action: Action, subject: Option<&str>) -> Option<(Operation, Resource<'_>)> {
+/// Returns the operation and resource that an action must be authorized for, or None if it needs no permission.
+fn required_permission(action: Action, subject: Option<&str>) -> Option<(Operation, Resource<'_>)> {
     let Some(subject) = subject else {
         return (action != Action::Read).then_some((Operation::AlterConfigs, Resource::Cluster));
     };
@@ -115,30 +116,30 @@ impl Host for Caller {
     }
 
     async fn submit(&self, command: Command) -> Result<Outcome, HostError> {
-        // A caller of this trait need not be in such a task.
+        // The task-local may be unset, because this trait can also be called outside the task that `respond` spawns.
         HAS_SUBMITTED.try_with(|has_submitted| has_submitted.set(true)).ok();
         self.broker.submit_to_registry(command).await
     }
 
     async fn offload(&self, job: &mut (dyn FnMut() + Send)) {
         klamm_env::offload(job).await;
-        // A request whose client has left ends here.
+        // A cancellation point: if the client has disconnected, the request is dropped here.
         tokio::task::yield_now().await;
     }
 
     fn may(&self, action: Action, subject: Option<&str>) -> bool {
-        right(action, subject).is_none_or(|(operation, resource)| {
+        required_permission(action, subject).is_none_or(|(operation, resource)| {
             self.broker.may(&self.principal, self.address.ip(), operation, resource)
         })
     }
 
     fn deny(&self, action: Action, subject: Option<&str>) -> String {
         let (operation, resource) =
-            right(action, subject).unwrap_or((Operation::Describe, Resource::Cluster));
+            required_permission(action, subject).unwrap_or((Operation::Describe, Resource::Cluster));
         let on = resource_name(resource);
-        let why = format!("{} lacks the right {} on {on}", self.principal, operation.name());
-        self.broker.log_registry_denial(&self.principal, self.address, &why, &on);
-        format!("{why}; `klamm acl allow` grants it")
+        let reason = format!("{} lacks the right {} on {on}", self.principal, operation.name());
+        self.broker.log_registry_denial(&self.principal, self.address, &reason, &on);
+        format!("{reason}; `klamm acl allow` grants it")
     }
 
     fn audit(&self, change: &str, subject: &str) {
@@ -156,7 +157,7 @@ impl Host for Caller {
 
 #[cfg(test)]
 #[test]
-fn subjects_have_the_rights_of_topics() {
+fn subjects_use_the_acls_of_topics() {
     for (subject, topic) in [
         ("orders-value", "orders"),
         ("orders-key", "orders"),
@@ -164,8 +165,8 @@ fn subjects_have_the_rights_of_topics() {
         ("shop.Order", "shop.Order"),
         ("-value", "-value"),
     ] {
-        assert_eq!(right(Action::Write, Some(subject)), Some((Operation::Write, Resource::Topic(topic))));
+        assert_eq!(required_permission(Action::Write, Some(subject)), Some((Operation::Write, Resource::Topic(topic))));
     }
-    assert_eq!(right(Action::Read, None), None);
-    assert_eq!(right(Action::Configure, None), Some((Operation::AlterConfigs, Resource::Cluster)));
+    assert_eq!(required_permission(Action::Read, None), None);
+    assert_eq!(required_permission(Action::Configure, None), Some((Operation::AlterConfigs, Resource::Cluster)));
 }

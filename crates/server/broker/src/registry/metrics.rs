@@ -1,4 +1,4 @@
-//! What the registry holds, and how many responses of each status this broker gave. Counting takes no lock.
+//! Metrics of the schema registry: its size, and this broker's response count for each HTTP status. Counting takes no lock.
 
 use std::{
     ops::Range,
@@ -7,33 +7,33 @@ use std::{
 
 use crate::Broker;
 
-/// The statuses of final responses in HTTP.
+/// The HTTP status codes of final (not informational) responses.
 const STATUSES: Range<u16> = 200..600;
 
-/// A counter for each of [`STATUSES`].
-pub(crate) struct Responses(Box<[AtomicU64]>);
+/// A response counter for each status in [`STATUSES`].
+pub(crate) struct ResponseCounters(Box<[AtomicU64]>);
 
-impl Default for Responses {
+impl Default for ResponseCounters {
     fn default() -> Self {
         Self(STATUSES.map(|_| AtomicU64::new(0)).collect())
     }
 }
 
-/// The schema registry, as this broker knows it.
+/// The metrics of the schema registry, as this broker sees it.
 #[derive(Debug, Clone)]
 pub struct RegistryMetrics {
-    /// Subjects with a version that is not deleted.
+    /// The number of subjects with at least one version that is not deleted.
     pub subjects: u64,
-    /// Schemas with an id.
+    /// The number of schemas that have an id.
     pub schemas: u64,
-    /// The bytes of their texts.
+    /// The total size of the schemas' texts.
     pub bytes: u64,
-    /// How often this broker responded with a status since it started: for 200, and for any other that it gave.
+    /// The number of responses for each HTTP status since this broker started. Statuses without responses are omitted, except 200.
     pub responses: Vec<(u16, u64)>,
 }
 
 impl Broker {
-    /// The figures of the schema registry.
+    /// Returns the metrics of the schema registry.
     pub fn registry_metrics(&self) -> RegistryMetrics {
         let counts = self.local_shards.image.load().registry().counts();
         let responses = STATUSES.zip(self.registry_responses.0.iter().map(|count| count.load(Relaxed)));
@@ -45,7 +45,7 @@ impl Broker {
         }
     }
 
-    /// Counts a response of the registry. An interface calls this for the requests that it refuses by itself.
+    /// Counts a response of the registry. A listener also calls this for requests that it rejects before they reach the registry.
     pub fn count_registry_response(&self, status: u16) {
         if STATUSES.contains(&status) {
             self.registry_responses.0[usize::from(status - STATUSES.start)].fetch_add(1, Relaxed);

@@ -15,11 +15,11 @@ use crate::request::{
     private_api::{self, PrivateApi, Response},
 };
 
-/// The API's key, far from Kafka's: the bytes `KR`.
+/// The API's key: the bytes `KR`, far outside the range of Kafka's keys.
 pub(crate) const API_KEY: i16 = 0x4b52;
-/// Its only version.
+/// The API's only version.
 pub(crate) const API_VERSION: i16 = 0;
-/// ApiVersions names the API only to clients with this `client_software_name`.
+/// ApiVersions advertises this API only to clients with this `client_software_name`.
 pub(crate) const SOFTWARE_NAME: &str = "klamm";
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
@@ -39,7 +39,7 @@ fn handle(caller: private_api::Caller, request: private_api::Request) -> Option<
     }))
 }
 
-/// None if the body is malformed.
+/// Parses the method, target and body of a REST request from a frame's body. Returns None if it is malformed.
 fn parse(body: Bytes) -> Option<Request> {
     let mut input = PayloadReader::new(body);
     let (method, target) = (input.text().ok()?, input.text().ok()?);

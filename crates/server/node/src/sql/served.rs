@@ -131,7 +131,7 @@ impl Host for InBroker {
 
     fn registry(&self, caller: &Caller) -> Option<RegistryClient> {
         let registry = self.registry.as_ref()?;
-        Some(registry.restricted_to(self.broker.subject_rights(principal(caller), (caller.from, 0).into())))
+        Some(registry.restricted_to(self.broker.subject_read_check(principal(caller), (caller.from, 0).into())))
     }
 
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool {

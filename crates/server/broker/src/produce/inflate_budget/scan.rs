@@ -1,11 +1,11 @@
 //! Limits the work of validating a request's compressed batches, and keeps it from delaying other connections.
 //!
-//! Validation never yields, so the batches of a connection keep their order. A batch does not declare its decompressed
-//! size, so it starts in the cheapest of three lanes that may fit, and starts again in the next when it outgrows one:
+//! Validation never yields, so the batches of a connection keep their order. A batch does not declare its decompressed size, so it starts
+//! in the cheapest of three lanes that may fit, and restarts in the next lane when it outgrows one:
 //!
-//! 1. on the runtime's worker, for small batches;
-//! 2. on a thread that the runtime replaces meanwhile;
-//! 3. the same, but one batch at a time in each broker. Decompression bombs thus share one core and one zstd window.
+//! 1. inline: on the Tokio worker, for small batches;
+//! 2. parallel: on the same thread, while the runtime moves the worker's other tasks to a new one;
+//! 3. serial: like the parallel lane, but one batch at a time per broker. Decompression bombs thus share one core and one zstd window.
 
 use klamm_env::busy;
 use klamm_protocol::ErrorCode;
@@ -15,20 +15,20 @@ use tokio::sync::Semaphore;
 
 use crate::produce::refusal::Refused;
 
-/// Every batch may expand by this factor. LZ4 and snappy can't exceed it.
+/// The compression ratio that every batch is allowed. LZ4 and snappy can't exceed it.
 const RATIO_MAX: usize = 256;
-/// By how much the batches of a request may exceed [`RATIO_MAX`], together.
+/// The total decompressed bytes by which a request's batches may exceed [`RATIO_MAX`].
 const EXCESS_BYTES_MAX: usize = 256 << 20;
-/// The expansion that the first two lanes allow for.
+/// The compression ratio that the inline and parallel lanes allow.
 const RATIO_USUAL: usize = 32;
-/// The compressed bytes of a request that the first lane takes.
+/// The total compressed bytes of one request that may be validated in the inline lane.
 const INLINE_BYTES_MAX: usize = 32 << 10;
-/// The decompressed size that the second lane takes at any ratio.
+/// The decompressed size that the parallel lane allows regardless of the compression ratio.
 const PARALLEL_BYTES_MAX: usize = 8 << 20;
-/// The batches that may run in the third lane or wait for it. Each holds one of the threads that disk I/O needs, too.
+/// The maximum number of batches running in or waiting for the serial lane. Each holds a blocking thread, which disk I/O also needs.
 const SERIAL_BATCHES_MAX: usize = 64;
 
-/// A broker's third lane, which validates one batch at a time.
+/// A broker's lane for highly compressed batches, which validates one batch at a time.
 pub(crate) struct SerialLane {
     running: FairMutex<()>,
     queue: Semaphore,
@@ -40,7 +40,7 @@ impl Default for SerialLane {
     }
 }
 
-/// What the validation of a request may still decompress.
+/// The bytes that the streaming validation of one request may still decompress.
 #[derive(Debug)]
 pub(crate) struct ScanBudget {
     inline_bytes: usize,
@@ -54,7 +54,7 @@ impl Default for ScanBudget {
 }
 
 impl ScanBudget {
-    /// Takes so many compressed bytes into the first lane, if it has room. Returns what they may expand to there.
+    /// Charges `bytes` compressed bytes to the inline lane. Returns the decompressed size allowed for them, or None if they don't fit.
     pub(super) fn take_inline(&mut self, bytes: usize) -> Option<usize> {
         self.inline_bytes = self.inline_bytes.checked_sub(bytes)?;
         Some(bytes * RATIO_USUAL)
@@ -69,7 +69,7 @@ impl ScanBudget {
         let bytes = batch.bytes().len();
         let (usual_bytes, own_bytes) = (bytes.saturating_mul(RATIO_USUAL), bytes.saturating_mul(RATIO_MAX));
         let limit_bytes = own_bytes.saturating_add(self.excess_bytes);
-        // None if the batch outgrew the lane.
+        // Scans the batch with a limit on its decompressed size. Returns None if the batch outgrew this lane but may fit a later one.
         let mut attempt = |lane_bytes: usize| {
             let lane_bytes = lane_bytes.min(limit_bytes);
             let mut left_bytes = lane_bytes;
@@ -94,9 +94,9 @@ impl ScanBudget {
             })
         });
         scanned.unwrap_or_else(|| {
-            let why =
+            let message =
                 "too many highly compressed batches wait for validation; retry, or send smaller batches";
-            Err(Refused::new(ErrorCode::REQUEST_TIMED_OUT, why))
+            Err(Refused::new(ErrorCode::REQUEST_TIMED_OUT, message))
         })
     }
 }
