@@ -1,5 +1,5 @@
-//! Finds the commit that `klamm --version` names: in the variable `KLAMM_COMMIT`, in a packaged crate's notes, or by git.
-//! In a release build, it also has the linker merge duplicates and pack relocations.
+//! Finds the commit that `klamm --version` prints: in the variable `KLAMM_COMMIT`, in a packaged crate's `.cargo_vcs_info.json`, or with
+//! git. In a release build, it also sets linker flags that merge duplicates and pack relocations.
 
 #![allow(clippy::disallowed_methods, reason = "a build script has no `Env`")]
 
@@ -9,16 +9,16 @@ use std::{
     process::Command,
 };
 
-/// They merge identical functions, and strings that end alike. Rust's own linker has both; GNU ld lacks the first.
+/// Linker flags that merge identical functions, and strings with a common suffix. Rust's own linker supports both; GNU ld lacks the first.
 const MERGING_FLAGS: [&str; 2] = ["-Wl,--icf=all", "-Wl,-O2"];
 
-/// It shrinks the table of relocations by 1.4 MB. The binary then needs glibc 2.36.
+/// The linker flag that shrinks the relocation table by 1.4 MB. The binary then needs glibc 2.36.
 const PACKING_FLAG: &str = "-Wl,-z,pack-relative-relocs";
 
 fn main() {
     if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         let merges = link_probe(&MERGING_FLAGS).is_some();
-        // The profile `dist` is for packages, which must also run on older systems. Only the path tells it from `release`.
+        // The profile `dist` is for packages, which must also run on older systems. Only the output path distinguishes it from `release`.
         let is_for_this_machine = env::var("HOST") == env::var("TARGET")
             && env::var("OUT_DIR").is_ok_and(|out| out.contains("/release/build/"));
         let runs = |probe: PathBuf| {
@@ -34,10 +34,10 @@ fn main() {
 
     println!("cargo::rerun-if-env-changed=KLAMM_COMMIT");
     let given = env::var("KLAMM_COMMIT").ok().map(|commit| commit.trim().to_owned());
-    let commit = given.filter(|commit| !commit.is_empty()).or_else(packaged).or_else(checked_out);
+    let commit = given.filter(|commit| !commit.is_empty()).or_else(packaged_commit).or_else(git_commit);
     let commit = commit.unwrap_or_else(|| "unknown".to_owned());
     let is_hash = commit.bytes().all(|byte| byte.is_ascii_hexdigit());
-    // `cargo run` passes this variable to the broker too, which refuses unknown names that begin with KLAMM_.
+    // The name has no KLAMM_ prefix: `cargo run` passes this variable to the broker too, which rejects unknown names with that prefix.
     println!("cargo::rustc-env=BUILD_COMMIT={}", commit.get(..8).filter(|_| is_hash).unwrap_or(&commit));
 }
 
@@ -54,13 +54,13 @@ fn link_probe(flags: &[&str]) -> Option<PathBuf> {
     rustc.output().ok()?.status.success().then(|| Path::new(&out).join("probe"))
 }
 
-fn packaged() -> Option<String> {
-    let notes = fs::read_to_string(".cargo_vcs_info.json").ok()?;
-    Some(notes.split_once("\"sha1\"")?.1.split('"').nth(1)?.to_owned())
+fn packaged_commit() -> Option<String> {
+    let vcs_info = fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    Some(vcs_info.split_once("\"sha1\"")?.1.split('"').nth(1)?.to_owned())
 }
 
-fn checked_out() -> Option<String> {
-    // A copy of the source may lie in another project's repository.
+fn git_commit() -> Option<String> {
+    // Check that git tracks this file: a copy of the source may be inside another project's repository.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
     for name in ["HEAD", "logs/HEAD"] {
         let path = git(&["rev-parse", "--git-path", name])?;

@@ -1,10 +1,8 @@
-//! The command line. `klamm` alone is `klamm serve`. The other commands talk to a broker, either Klamm or Apache
-//! Kafka.
+//! The command line. `klamm` without a command runs `klamm serve`. The other commands connect to a broker, either Klamm or Apache Kafka.
 //!
-//! Contract: an error is printed on standard error as `klamm: <what, where, what to do>`, and the exit code is 1.
-//! A denial by `klamm acl check` is a result, and has the exit code 2.
-//! Results go to standard output, everything else goes to standard error. When the reader of standard output goes
-//! away, the command ends quietly.
+//! Contract: an error is printed on standard error as `klamm: <what, where, what to do>`, and the exit code is 1. A denial by `klamm acl
+//! check` is a result, and has the exit code 2. Results go to standard output, and everything else goes to standard error. When the reader
+//! closes standard output, the command exits quietly.
 
 mod acl;
 mod backup;
@@ -76,7 +74,7 @@ struct Cli {
     serve: ServeArgs,
 }
 
-/// What to do.
+/// The top-level commands of `klamm`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a broker
@@ -168,12 +166,12 @@ const WITHOUT_SQL: &str = "\
 this binary was built without SQL; get it in a clone of Klamm with
   cargo install --locked --path crates/klamm --features sql";
 
-/// A command line that was understood.
+/// A parsed command line.
 #[derive(Debug)]
 pub(crate) struct Invocation {
-    /// What to do.
+    /// The command to run.
     pub(crate) command: Command,
-    /// Whom to talk to.
+    /// The connection settings, for commands that connect to a broker.
     pub(crate) remote: Remote,
 }
 
@@ -184,19 +182,19 @@ fn assignment(text: &str) -> Result<(String, String), InvalidValue> {
     }
 }
 
-/// Reads the command line, the program's name first.
-pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, Stop> {
+/// Parses the command line. The first argument is the program's name.
+pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, Stop> {
     let keys = serve::keys_help();
     let command = Cli::command().mut_subcommand("serve", |serve| serve.after_long_help(keys));
-    let words: Vec<_> = words.into_iter().collect();
-    let matches = command.clone().try_get_matches_from(&words);
+    let args: Vec<_> = args.into_iter().collect();
+    let matches = command.clone().try_get_matches_from(&args);
     let matches = matches.map_err(|error| match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(name))
-            if name == "sql" && cfg!(not(feature = "sql")) && is_first_command(&command, &words) =>
+            if name == "sql" && cfg!(not(feature = "sql")) && is_first_command(&command, &args) =>
         {
             Stop::failed(WITHOUT_SQL)
         }
-        _ => Stop::Clap(suggest_json(error, &command, &words)),
+        _ => Stop::Clap(suggest_json(error, &command, &args)),
     })?;
     let cli = Cli::from_arg_matches(&matches).map_err(Stop::Clap)?;
     let serves = matches!(cli.command, None | Some(Command::Serve(_)));
@@ -212,30 +210,30 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
     Ok(Invocation { command, remote: cli.remote })
 }
 
-/// Whether no command stands before the word `sql`, as one does in `klamm topic sql`.
-fn is_first_command(root: &clap::Command, words: &[OsString]) -> bool {
-    let before = words.iter().take_while(|word| *word != "sql");
+/// Returns true if no command precedes the word `sql`. In `klamm topic sql`, one does.
+fn is_first_command(root: &clap::Command, args: &[OsString]) -> bool {
+    let before = args.iter().take_while(|word| *word != "sql");
     let lenient = root.clone().ignore_errors(true).try_get_matches_from(before);
     lenient.is_ok_and(|matches| matches.subcommand().is_none())
 }
 
-/// Records are written as JSON with `--json`, lists with `--output json`. Whoever takes one for the other is told.
-fn suggest_json(mut error: clap::Error, root: &clap::Command, words: &[OsString]) -> clap::Error {
-    let command = words.iter().fold(root, |command, word| command.find_subcommand(word).unwrap_or(command));
+/// Suggests the right flag to a user who confuses `--json`, which formats records, with `--output json`, which formats lists.
+fn suggest_json(mut error: clap::Error, root: &clap::Command, args: &[OsString]) -> clap::Error {
+    let command = args.iter().fold(root, |command, word| command.find_subcommand(word).unwrap_or(command));
     let has = |long| command.get_arguments().any(|argument| argument.get_long() == Some(long));
-    let right = match error.get(ContextKind::InvalidArg) {
+    let suggestion = match error.get(ContextKind::InvalidArg) {
         _ if error.kind() != ErrorKind::UnknownArgument => return error,
-        Some(ContextValue::String(wrong)) if wrong == "--json" && has("output") => "--output json",
-        Some(ContextValue::String(wrong)) if wrong == "--output" && has("json") => "--json",
+        Some(ContextValue::String(flag)) if flag == "--json" && has("output") => "--output json",
+        Some(ContextValue::String(flag)) if flag == "--output" && has("json") => "--json",
         _ => return error,
     };
-    error.insert(ContextKind::SuggestedArg, ContextValue::String(right.to_owned()));
-    // It shows the flag that clap had guessed.
+    error.insert(ContextKind::SuggestedArg, ContextValue::String(suggestion.to_owned()));
+    // The usage line would show the flag that clap had guessed.
     error.remove(ContextKind::Usage);
     error
 }
 
-/// Does it.
+/// Runs the parsed command.
 pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<(), Stop> {
     match command {
         Command::Serve(args) => serve::run(&args).await,
@@ -268,28 +266,28 @@ pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<()
     }
 }
 
-/// Why the program ends.
+/// The reason why a command exits early. It determines the message and the exit code.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// Help, the version, or a command line that was not understood.
+    /// A request for help or for the version, or an invalid command line.
     Clap(clap::Error),
-    /// What went wrong, where, and what to do.
+    /// A failure, with a message that states what went wrong, where, and what to do.
     Failed(String),
-    /// The command has failed, and its output or the log says why.
+    /// The command has failed, and the reason is already in its output or in the log.
     Logged,
     /// An access check has printed a denial.
     Denied,
-    /// Nobody reads standard output any more.
+    /// The reader has closed standard output. The command exits without a message, with the code 0.
     Quiet,
 }
 
 impl Stop {
-    /// Something went wrong.
-    pub(crate) fn failed(what: impl fmt::Display) -> Self {
-        Self::Failed(what.to_string())
+    /// Creates a failure with this message.
+    pub(crate) fn failed(message: impl fmt::Display) -> Self {
+        Self::Failed(message.to_string())
     }
 
-    /// Says it: help on standard output, all else on standard error.
+    /// Prints help on standard output, or any other message on standard error, and returns the exit code.
     pub(crate) fn print(&self) -> ExitCode {
         match self {
             Self::Clap(help) if !help.use_stderr() => match help.print() {
@@ -311,7 +309,7 @@ impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Quiet | Self::Logged | Self::Denied => Ok(()),
-            Self::Failed(what) => write!(f, "klamm: {what}"),
+            Self::Failed(message) => write!(f, "klamm: {message}"),
             Self::Clap(help) if help.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 write!(f, "klamm: a command is missing\n\n{}", help.to_string().trim_end())
             }
@@ -341,7 +339,7 @@ impl From<klamm_access_api::Error> for Stop {
     }
 }
 
-/// Of standard output, which is what commands write to.
+/// Treats an I/O error as a failed write to standard output. Commands convert their other I/O errors explicitly.
 impl From<std::io::Error> for Stop {
     fn from(error: std::io::Error) -> Self {
         match error.kind() {

@@ -10,7 +10,7 @@ use super::{
     listing::{ListArgs, Listing, Shape, print, print_json},
 };
 
-/// What to do with access control lists.
+/// The subcommands of `klamm acl`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
     /// List ACLs
@@ -63,7 +63,7 @@ pub(crate) struct CheckArgs {
     list: ListArgs,
 }
 
-/// A rule.
+/// The arguments of `klamm acl allow`, `deny` and `remove`. They describe one ACL for each operation.
 #[derive(Debug, Args)]
 pub(crate) struct Rule {
     /// The user, Group:NAME, Role:NAME, or * for everyone
@@ -79,13 +79,13 @@ pub(crate) struct Rule {
 
 impl Rule {
     fn acls(&self, permission: Permission) -> Result<Vec<Acl>, Stop> {
-        let unfit = || {
+        let invalid_resource = || {
             let expected = "expected topic:NAME, group:NAME, transactionalid:NAME or cluster";
             Stop::failed(format!("{:?} is not a resource; {expected}", self.resource))
         };
-        let (resource, pattern, name) = klamm_security::resource(&self.resource).ok_or_else(unfit)?;
+        let (resource, pattern, name) = klamm_security::resource(&self.resource).ok_or_else(invalid_resource)?;
         let acl = |operation: &str| {
-            let known: Vec<_> = Operation::ALL.iter().map(|one| one.name().to_lowercase()).collect();
+            let known: Vec<_> = Operation::ALL.iter().map(|operation_kind| operation_kind.name().to_lowercase()).collect();
             let unknown =
                 || Stop::failed(format!("{operation:?} is not an operation; expected {}", known.join(", ")));
             Ok(Acl {
@@ -102,18 +102,18 @@ impl Rule {
     }
 }
 
-/// A name without a type is a user's.
+/// Converts a name to a principal. A name without a type prefix gets `User:`.
 pub(super) fn principal(user: &str) -> String {
     if user.contains(':') { user.to_owned() } else { format!("User:{user}") }
 }
 
-/// Runs it.
+/// Runs `klamm acl`.
 pub(super) async fn run(command: AclCommand, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     let add = async |rule: &Rule, permission| {
         let acls = rule.acls(permission)?;
         client.add_acls(&acls).await?;
-        print(&format!("{} {} {} on {}\n", said(permission), rule.user, rule.operations, rule.resource))
+        print(&format!("{} {} {} on {}\n", past_tense(permission), rule.user, rule.operations, rule.resource))
     };
     match command {
         AclCommand::List { user, list } => {
@@ -135,19 +135,19 @@ pub(super) async fn run(command: AclCommand, remote: &Remote) -> Result<(), Stop
         AclCommand::Allow(rule) => add(&rule, Permission::Allow).await,
         AclCommand::Deny(rule) => add(&rule, Permission::Deny).await,
         AclCommand::Remove(rule) => {
-            let known = client.acls(&AclFilter::default()).await?;
+            let existing = client.acls(&AclFilter::default()).await?;
             let all = [rule.acls(Permission::Allow)?, rule.acls(Permission::Deny)?].concat();
-            let gone: Vec<_> = all.into_iter().filter(|acl| known.contains(acl)).collect();
-            if gone.is_empty() {
+            let to_remove: Vec<_> = all.into_iter().filter(|acl| existing.contains(acl)).collect();
+            if to_remove.is_empty() {
                 return Err(Stop::failed("there is no such ACL; `klamm acl list` lists them"));
             }
-            client.remove_acls(&gone).await?;
-            print(&format!("removed {} rules\n", gone.len()))
+            client.remove_acls(&to_remove).await?;
+            print(&format!("removed {} rules\n", to_remove.len()))
         }
     }
 }
 
-fn said(permission: Permission) -> &'static str {
+fn past_tense(permission: Permission) -> &'static str {
     match permission {
         Permission::Allow => "allowed",
         Permission::Deny => "denied",
@@ -168,7 +168,7 @@ async fn check(args: CheckArgs, access: &Access) -> Result<(), Stop> {
 }
 
 fn explain(decision: &Decision) -> String {
-    let why = match decision.reason {
+    let reason = match decision.reason {
         Reason::NoAuthorizer => "the cluster has no authorizer",
         Reason::SuperUser => "the user, or one of its groups or roles, is in super.users",
         Reason::DenyRule | Reason::AllowRule => "the first of these ACLs decides",
@@ -178,7 +178,7 @@ fn explain(decision: &Decision) -> String {
         Reason::Unknown => "the ACLs changed during the check; repeat it",
     };
     let mut text =
-        format!("{} from {}: {why}\n", if decision.allowed { "allowed" } else { "denied" }, decision.host);
+        format!("{} from {}: {reason}\n", if decision.allowed { "allowed" } else { "denied" }, decision.host);
     let mut rules = Listing::new(&["principal", "permission", "operation", "resource", "host"]);
     for rule in &decision.rules {
         let cells = [&rule.principal, &rule.permission, &rule.operation, &rule.resource, &rule.host];

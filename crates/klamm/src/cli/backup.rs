@@ -25,14 +25,14 @@ use super::{
     text, units,
 };
 
-/// How often notes and progress are looked at.
+/// The interval at which new notes and the progress are polled.
 const TICK: Duration = Duration::from_secs(1);
-/// A log gets a line of progress after so many ticks; a terminal after each.
+/// If standard error is not a terminal, progress is printed once in this many ticks. A terminal is updated on every tick.
 const TICKS_PER_LOG_LINE: u64 = 10;
-/// A longer file has no key.
+/// The size limit of a key file. A larger file is rejected as an invalid key.
 const KEY_FILE_BYTES_MAX: usize = 4096;
 
-/// What to do with backups.
+/// The subcommands of `klamm backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// Back up a running cluster; only what the location lacks is copied
@@ -76,16 +76,16 @@ Examples:
     Prune(PruneArgs),
 }
 
-/// Which backups stay.
+/// The arguments of `klamm backup prune`, which choose the backups to keep.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("keep").required(true).multiple(true)))]
 pub(crate) struct PruneArgs {
     #[command(flatten)]
     location: Location,
-    /// Keep so many of the newest backups of each cluster
+    /// Keep this many of the newest backups of each cluster
     #[arg(long, value_name = "COUNT", group = "keep", value_parser = clap::value_parser!(u32).range(1..))]
     keep_last: Option<u32>,
-    /// Keep the backups that are at most so much older than the newest, such as 12h or 30d
+    /// Keep the backups that are at most this much older than the newest, such as 12h or 30d
     #[arg(long, value_name = "DURATION", group = "keep", value_parser = age)]
     keep_within: Option<Duration>,
     /// Only show what would be deleted
@@ -95,14 +95,14 @@ pub(crate) struct PruneArgs {
     list: ListArgs,
 }
 
-/// A duration with a unit.
+/// Parses the value of `--keep-within`: a duration, which must have a unit.
 fn age(text: &str) -> Result<Duration, InvalidValue> {
     let millis = units::number(Kind::Millis { min: 0, max: i64::MAX }, text)
         .filter(|_| text.trim().ends_with(char::is_alphabetic));
     millis.map(Duration::from_millis).ok_or(InvalidValue::BackupAge)
 }
 
-/// Where the backups are, and their key.
+/// The location of the backups, and their encryption key.
 #[derive(Debug, Args)]
 pub(crate) struct Location {
     /// A directory, or a URL such as s3://BUCKET/PREFIX
@@ -132,7 +132,7 @@ impl Location {
     }
 }
 
-/// The beginning of a file, or all of a pipe such as `<(pass show backups)`.
+/// Reads the start of a key file, enough to detect an oversized one. A pipe such as `<(pass show backups)` is read to its end.
 async fn read_key_file(env: &Env, path: &Path) -> io::Result<Vec<u8>> {
     match env.disk.open(path, OpenMode::Read).await?.read_at(0, KEY_FILE_BYTES_MAX + 1).await {
         Err(error) if error.kind() == io::ErrorKind::NotSeekable => env.disk.read_input(path).await,
@@ -140,7 +140,7 @@ async fn read_key_file(env: &Env, path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Where the backups are, and what is printed.
+/// The location and output options that `create`, `verify` and `restore` share.
 #[derive(Debug, Args)]
 pub(crate) struct ArchiveArgs {
     #[command(flatten)]
@@ -152,7 +152,7 @@ pub(crate) struct ArchiveArgs {
     list: ListArgs,
 }
 
-/// What to restore.
+/// The arguments of `klamm restore`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -205,11 +205,11 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
     match command {
         BackupCommand::Create(args) => {
             let (options, token) = remote.settings().await?;
-            // The archive has salted passwords.
+            // The archive contains salted passwords, so only its owner may read the files.
             umask(Mode::RWXG | Mode::RWXO);
             let archive = args.location.open_or_create(&env).await?;
             let work = Box::pin(klamm_backup::create(env, options, token, &archive, &progress));
-            let summary = watch(work, &progress, args.quiet).await?;
+            let summary = await_with_progress(work, &progress, args.quiet).await?;
             let line =
                 format!("created {}, of which {} were copied", describe(&summary), mib(summary.copied_bytes));
             report(&line, &summary, &progress, &args.list)
@@ -219,7 +219,7 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
         BackupCommand::Verify { archive: args, backup } => {
             let archive = args.location.open(&env).await?;
             let work = Box::pin(klamm_backup::verify(&archive, backup.as_deref(), &progress));
-            let summary = watch(work, &progress, args.quiet).await?;
+            let summary = await_with_progress(work, &progress, args.quiet).await?;
             report(&format!("verified {}", describe(&summary)), &summary, &progress, &args.list)
         }
     }
@@ -229,7 +229,7 @@ async fn prune(env: &Env, args: PruneArgs) -> Result<(), Stop> {
     let PruneArgs { location, keep_last, keep_within, dry_run, list } = args;
     let archive = location.open(env).await?;
     let policy = PrunePolicy { keep_last: keep_last.unwrap_or(1) as usize, keep_within, dry_run };
-    // Manifests are written again, and they have salted passwords.
+    // Pruning rewrites manifests, which contain salted passwords, so only their owner may read them.
     umask(Mode::RWXG | Mode::RWXO);
     let pruned = klamm_backup::prune(&archive, &policy).await.map_err(Stop::failed)?;
     if list.output == Shape::Json {
@@ -247,25 +247,25 @@ async fn prune(env: &Env, args: PruneArgs) -> Result<(), Stop> {
 pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), Stop> {
     let RestoreArgs { archive: args, backup, topic: topics, until, without_sql, no_retention, no_verify } =
         args;
-    let how = RestoreOptions { backup, without_sql, no_retention, no_verify };
+    let restore_options = RestoreOptions { backup, without_sql, no_retention, no_verify };
     let (env, progress) = (Env::os(), Progress::default());
     let (options, token) = remote.settings().await?;
     let archive = args.location.open(&env).await?;
     let summary = if topics.is_empty() {
-        let work = Box::pin(klamm_backup::restore(env, options, token, &archive, &how, &progress));
-        watch(work, &progress, args.quiet).await?
+        let work = Box::pin(klamm_backup::restore(env, options, token, &archive, &restore_options, &progress));
+        await_with_progress(work, &progress, args.quiet).await?
     } else {
-        let how = TopicsOptions { topics, until_ms: until, common: how };
-        let work = Box::pin(klamm_backup::restore_topics(env, options, token, &archive, &how, &progress));
-        watch(work, &progress, args.quiet).await?
+        let restore_options = TopicsOptions { topics, until_ms: until, common: restore_options };
+        let work = Box::pin(klamm_backup::restore_topics(env, options, token, &archive, &restore_options, &progress));
+        await_with_progress(work, &progress, args.quiet).await?
     };
     report(&format!("restored {}", describe(&summary)), &summary, &progress, &args.list)
 }
 
-/// Lists the readable backups, and fails if there are others.
+/// Lists the readable backups, and then fails if any backup is unreadable.
 async fn list(archive: &Archive, args: &ListArgs) -> Result<(), Stop> {
     let mut listing = Listing::new(&["id", "cluster", "topics", "groups", "size", "copied"]);
-    let (mut summaries, mut faults) = (Vec::new(), Vec::new());
+    let (mut summaries, mut errors) = (Vec::new(), Vec::new());
     for (id, summary) in archive.list().await.map_err(Stop::failed)? {
         match summary {
             Ok(one) => {
@@ -280,33 +280,33 @@ async fn list(archive: &Archive, args: &ListArgs) -> Result<(), Stop> {
                 ]);
                 summaries.push(one);
             }
-            Err(error) => faults.push(format!("{id}: {error}")),
+            Err(error) => errors.push(format!("{id}: {error}")),
         }
     }
     match args.output {
         Shape::Table => listing.print(args)?,
         Shape::Json => print_json(&json!(summaries))?,
     }
-    if faults.is_empty() { Ok(()) } else { Err(Stop::failed(faults.join("\n"))) }
+    if errors.is_empty() { Ok(()) } else { Err(Stop::failed(errors.join("\n"))) }
 }
 
-/// Awaits a procedure, and prints its notes and its progress meanwhile.
-async fn watch(
+/// Awaits a backup, verification or restore, and meanwhile prints its notes and progress on standard error.
+async fn await_with_progress(
     work: impl Future<Output = klamm_backup::Result<Summary>>,
     progress: &Progress,
     quiet: bool,
 ) -> Result<Summary, Stop> {
     let is_terminal = std::io::stderr().is_terminal();
-    let (mut work, mut noted, mut ticks) = (pin!(work), 0, 0_u64);
+    let (mut work, mut printed_notes, mut ticks) = (pin!(work), 0, 0_u64);
     loop {
         let outcome = tokio::time::timeout(TICK, work.as_mut()).await;
         if is_terminal && !quiet {
-            // Erases the last progress.
+            // Erase the previous progress line.
             let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
-        for note in progress.notes(noted) {
+        for note in progress.notes(printed_notes) {
             say(format_args!("note: {}", note.replace(char::is_control, "\u{fffd}")));
-            noted += 1;
+            printed_notes += 1;
         }
         if let Ok(outcome) = outcome {
             return outcome.map_err(Stop::failed);

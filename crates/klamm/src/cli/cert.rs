@@ -1,4 +1,4 @@
-//! `klamm cert`: certificates for a first try.
+//! `klamm cert`: generates certificates for development.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use rustix::{fs::Mode, process::umask};
 
 use super::{Stop, listing::print};
 
-/// What to do with certificates.
+/// The subcommands of `klamm cert`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertCommand {
     /// Generate a CA, a broker certificate and a client certificate, for development
@@ -26,7 +26,7 @@ Clients trust the broker through ca.pem. Anyone with these files can impersonate
     Dev(DevArgs),
 }
 
-/// Whose certificates.
+/// The arguments of `klamm cert dev`.
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
     /// A host name or IP address of the broker; may be repeated
@@ -40,20 +40,20 @@ pub(crate) struct DevArgs {
     out: PathBuf,
 }
 
-/// Runs it.
+/// Runs `klamm cert`.
 pub(super) async fn run(CertCommand::Dev(args): &CertCommand) -> Result<(), Stop> {
-    let made = make(args).map_err(|error| Stop::failed(format!("can't generate certificates: {error}")))?;
+    let files = generate_certificates(args).map_err(|error| Stop::failed(format!("can't generate certificates: {error}")))?;
     let out = args.out.display();
-    let wrong = |what: &str, error| Stop::failed(format!("can't write {out}/{what}: {error}"));
+    let write_error = |file_name: &str, error| Stop::failed(format!("can't write {out}/{file_name}: {error}"));
     let disk = Env::os().disk;
-    disk.create_folder(&args.out).await.map_err(|error| wrong("", error))?;
-    for (name, text) in made {
-        // Others must not read keys.
-        let others = if name.ends_with(".key") { Mode::RWXG | Mode::RWXO } else { Mode::WGRP | Mode::WOTH };
-        let usual = umask(others);
+    disk.create_folder(&args.out).await.map_err(|error| write_error("", error))?;
+    for (name, text) in files {
+        // Only the owner may read private keys.
+        let mask = if name.ends_with(".key") { Mode::RWXG | Mode::RWXO } else { Mode::WGRP | Mode::WOTH };
+        let previous_mask = umask(mask);
         let written = disk.replace(&args.out.join(name), text.as_bytes()).await;
-        umask(usual);
-        written.map_err(|error| wrong(name, error))?;
+        umask(previous_mask);
+        written.map_err(|error| write_error(name, error))?;
     }
     print(&format!(
         "\
@@ -65,20 +65,20 @@ made ca.pem, broker.pem, broker.key, client.pem and client.key in {out}
     ))
 }
 
-fn make(args: &DevArgs) -> Result<[(&'static str, String); 5], rcgen::Error> {
-    let named = |names: Vec<String>, name: &str| {
+fn generate_certificates(args: &DevArgs) -> Result<[(&'static str, String); 5], rcgen::Error> {
+    let params_for = |names: Vec<String>, name: &str| {
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
         Ok::<_, rcgen::Error>(params)
     };
-    let mut authority = named(Vec::new(), "Klamm development authority")?;
+    let mut authority = params_for(Vec::new(), "Klamm development authority")?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
-    let mut broker = named(args.hosts.clone(), args.hosts.first().map_or("broker", |host| host))?;
+    let mut broker = params_for(args.hosts.clone(), args.hosts.first().map_or("broker", |host| host))?;
     broker.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let mut client = named(Vec::new(), &args.user)?;
+    let mut client = params_for(Vec::new(), &args.user)?;
     client.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     let (broker_key, client_key) = (KeyPair::generate()?, KeyPair::generate()?);
     Ok([

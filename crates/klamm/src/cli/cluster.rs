@@ -1,4 +1,4 @@
-//! `klamm cluster`: brokers and what they serve.
+//! `klamm cluster`: shows the brokers and their shards, and changes the cluster.
 
 mod balance;
 mod change;
@@ -17,7 +17,7 @@ use super::{
     say::say,
 };
 
-/// What to do with the cluster.
+/// The subcommands of `klamm cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Show the cluster's status, and whether all partitions have a leader
@@ -92,10 +92,10 @@ Examples:
   klamm cluster upgrade -o json")]
     Upgrade(upgrade::UpgradeArgs),
     #[command(flatten)]
-    Change(change::Change),
+    Change(change::MembershipChange),
 }
 
-/// How to balance.
+/// The arguments of `klamm cluster balance`.
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
     /// Only show how many partitions would move
@@ -106,7 +106,7 @@ pub(crate) struct BalanceArgs {
     no_wait: bool,
 }
 
-/// Runs it.
+/// Runs `klamm cluster`.
 pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), Stop> {
     let command = match command {
         ClusterCommand::Change(change) => return change::run(change).await,
@@ -135,17 +135,17 @@ pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), 
 async fn status(client: &Client, args: &ListArgs) -> Result<(), Stop> {
     let mut topics = client.topics().await?;
     topics.retain(|topic| !topic.internal);
-    let known = client.refresh(Some(&[]), false).await?;
+    let metadata = client.refresh(Some(&[]), false).await?;
     let partitions: Vec<_> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let columns = ["cluster", "controller", "brokers", "topics", "partitions", "leaderless", "moving"];
     let mut listing = Listing::new(&columns);
     listing.push(vec![
-        json!(known.cluster_id),
-        json!(known.controller),
-        json!(known.brokers.len()),
+        json!(metadata.cluster_id),
+        json!(metadata.controller),
+        json!(metadata.brokers.len()),
         json!(topics.len()),
         json!(partitions.len()),
-        json!(partitions.iter().filter(|one| one.leader < 0).count()),
+        json!(partitions.iter().filter(|partition| partition.leader < 0).count()),
         json!(client.reassignments().await?),
     ]);
     listing.print(args)
@@ -154,16 +154,16 @@ async fn status(client: &Client, args: &ListArgs) -> Result<(), Stop> {
 async fn brokers(client: &Client, args: &ListArgs) -> Result<(), Stop> {
     let mut topics = client.topics().await?;
     topics.retain(|topic| !topic.internal);
-    let known = client.refresh(Some(&[]), false).await?;
+    let metadata = client.refresh(Some(&[]), false).await?;
     let mut listing = Listing::new(&["broker", "address", "rack", "controller", "leads", "shards"]);
-    for broker in known.brokers.values() {
-        let leads = topics.iter().flat_map(|topic| &topic.partitions).filter(|one| one.leader == broker.id);
+    for broker in metadata.brokers.values() {
+        let leads = topics.iter().flat_map(|topic| &topic.partitions).filter(|partition| partition.leader == broker.id);
         let shards = served(client, broker.id).await;
         listing.push(vec![
             json!(broker.id),
             json!(broker.address),
             json!(broker.rack),
-            json!(broker.id == known.controller),
+            json!(broker.id == metadata.controller),
             json!(leads.count()),
             json!(shards.map(|all| all.iter().map(|shard| shard.id).collect::<Vec<_>>())),
         ]);
@@ -172,9 +172,9 @@ async fn brokers(client: &Client, args: &ListArgs) -> Result<(), Stop> {
 }
 
 async fn shards(client: &Client, args: &ListArgs) -> Result<(), Stop> {
-    let known = client.refresh(Some(&[]), false).await?;
+    let metadata = client.refresh(Some(&[]), false).await?;
     let mut all = Vec::new();
-    for broker in known.brokers.keys() {
+    for broker in metadata.brokers.keys() {
         all.extend(
             served(client, *broker).await.into_iter().flatten().map(|shard| (shard.id, *broker, shard)),
         );

@@ -17,7 +17,7 @@ use super::{
     say::{plural, say},
 };
 
-/// What to do with the configuration.
+/// The subcommands of `klamm config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Show every key with its value and source
@@ -36,7 +36,7 @@ Examples:
     /// Show the configuration of running brokers
     Show {
         #[command(flatten)]
-        whose: Whose,
+        whose: ResourceArgs,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -52,7 +52,7 @@ Examples:
         #[arg(value_name = "KEY=VALUE", value_parser = assignment, required = true)]
         values: Vec<(String, String)>,
         #[command(flatten)]
-        whose: Whose,
+        whose: ResourceArgs,
     },
     /// Remove what was set with `klamm config set`
     Unset {
@@ -60,13 +60,13 @@ Examples:
         #[arg(value_name = "KEY", required = true)]
         keys: Vec<String>,
         #[command(flatten)]
-        whose: Whose,
+        whose: ResourceArgs,
     },
 }
 
-/// Whose configuration it is; by default that of all brokers.
+/// The flags that choose the configuration resource. The default is the configuration of all brokers.
 #[derive(Debug, Args)]
-pub(crate) struct Whose {
+pub(crate) struct ResourceArgs {
     /// Only this broker [default: all]
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
@@ -75,7 +75,7 @@ pub(crate) struct Whose {
     client_metrics: Option<String>,
 }
 
-/// What to show.
+/// The arguments of `klamm config print`.
 #[derive(Debug, Args)]
 pub(crate) struct PrintArgs {
     #[command(flatten)]
@@ -84,7 +84,7 @@ pub(crate) struct PrintArgs {
     list: ListArgs,
 }
 
-/// What to check.
+/// The arguments of `klamm config check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
     /// A file in TOML or YAML, as --config; or an Apache Kafka broker's server.properties, whose equivalent in TOML is printed
@@ -94,7 +94,7 @@ pub(crate) struct CheckArgs {
     serve: ServeArgs,
 }
 
-/// Runs it.
+/// Runs `klamm config`.
 pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), Stop> {
     match command {
         ConfigCommand::Print(args) => {
@@ -110,19 +110,19 @@ pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), S
             }
             listing.print(&args.list)
         }
-        ConfigCommand::Show { whose, list } => {
+        ConfigCommand::Show { whose: resource, list } => {
             let mut listing = Listing::new(&["key", "value", "set"]);
-            for config in remote.client().await?.configs(&whose.owner().0).await? {
+            for config in remote.client().await?.configs(&resource.owner().0).await? {
                 listing.push(vec![json!(config.name), json!(config.value), json!(config.own)]);
             }
             listing.print(&list)
         }
-        ConfigCommand::Set { values, whose } => {
+        ConfigCommand::Set { values, whose: resource } => {
             let changes = values.into_iter().map(|(key, value)| ConfigChange::Set(key, value)).collect();
-            alter(remote, &whose, changes).await
+            alter(remote, &resource, changes).await
         }
-        ConfigCommand::Unset { keys, whose } => {
-            alter(remote, &whose, keys.into_iter().map(ConfigChange::Delete).collect()).await
+        ConfigCommand::Unset { keys, whose: resource } => {
+            alter(remote, &resource, keys.into_iter().map(ConfigChange::Delete).collect()).await
         }
         ConfigCommand::Check(CheckArgs { properties, mut serve }) => {
             if let Some(file) = &properties {
@@ -141,19 +141,19 @@ pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), S
             let config = load(&serve).await?;
             check_plan(&config).map_err(Stop::failed)?;
             config.caveats().iter().for_each(|caveat| say(format!("note: {caveat}")));
-            for (key, why) in serve.unused(&*Env::os().disk, &config).await {
-                say(format!("{} has no effect: {why}", key.escape_debug()));
+            for (key, reason) in serve.unused(&*Env::os().disk, &config).await {
+                say(format!("{} has no effect: {reason}", key.escape_debug()));
             }
-            let own = KEYS.iter().filter(|key| config.sources.of(key.name).is_set()).count();
+            let set_count = KEYS.iter().filter(|key| config.sources.of(key.name).is_set()).count();
             print(&format!(
-                "the configuration is good: {own} of {} keys are set, the others have defaults\n",
+                "the configuration is good: {set_count} of {} keys are set, the others have defaults\n",
                 KEYS.len()
             ))
         }
     }
 }
 
-impl Whose {
+impl ResourceArgs {
     fn owner(&self) -> (ConfigOwner, String) {
         match (&self.client_metrics, self.broker) {
             (Some(name), _) => (ConfigOwner::ClientMetrics(name.clone()), format!("client metrics {name}")),
@@ -163,37 +163,38 @@ impl Whose {
     }
 }
 
-async fn alter(remote: &Remote, whose: &Whose, changes: Vec<ConfigChange>) -> Result<(), Stop> {
-    let (owner, whose) = whose.owner();
+async fn alter(remote: &Remote, resource: &ResourceArgs, changes: Vec<ConfigChange>) -> Result<(), Stop> {
+    let (owner, resource) = resource.owner();
     remote.client().await?.alter_configs(&owner, &changes).await?;
-    print(&format!("{whose}: {} changed\n", plural(changes.len(), "configuration")))
+    print(&format!("{resource}: {} changed\n", plural(changes.len(), "configuration")))
 }
 
 async fn load(args: &ServeArgs) -> Result<Config, Stop> {
     Ok(args.configure(&*Env::os().disk).await?.0)
 }
 
-/// Fails if no broker would start with a file whose settings are good one by one. Kafka needs no `--insecure`, so that is only a note.
+/// Fails if a broker could not start with a translated file, although each of its settings is valid. Kafka needs no `--insecure`, so the
+/// need for that flag is only a note.
 async fn check_translated(mut serve: ServeArgs) -> Result<(), Stop> {
-    if let Err(open @ ConfigError::Open { .. }) = serve.configure(&*Env::os().disk).await {
-        say(format!("note: {open}"));
+    if let Err(insecure_error @ ConfigError::Open { .. }) = serve.configure(&*Env::os().disk).await {
+        say(format!("note: {insecure_error}"));
         serve.insecure = true;
     }
     let mut config = load(&serve).await?;
-    if let Err(open) = check_plan(&config) {
+    if let Err(insecure_error) = check_plan(&config) {
         config.insecure = true;
         check_plan(&config).map_err(Stop::failed)?;
-        say(format!("note: {open}"));
+        say(format!("note: {insecure_error}"));
     }
     Ok(())
 }
 
 fn translate(text: &str) -> Result<(), Stop> {
-    let all = kafka::translate(text);
-    let lines: String = all.iter().map(|one| format!("{one}\n")).collect();
+    let settings = kafka::translate(text);
+    let lines: String = settings.iter().map(|setting| format!("{setting}\n")).collect();
     print(&lines)?;
-    say(kafka::Summary::of(&all).to_string());
+    say(kafka::Summary::of(&settings).to_string());
     let refused: Vec<_> =
-        all.iter().filter_map(|one| Some(format!("{}: {}", one.key, one.refusal()?))).collect();
+        settings.iter().filter_map(|setting| Some(format!("{}: {}", setting.key, setting.refusal()?))).collect();
     if refused.is_empty() { Ok(()) } else { Err(Stop::failed(refused.join("\nklamm: "))) }
 }

@@ -23,7 +23,7 @@ use super::{
     signals::Signals,
 };
 
-/// What to read, and how to show it.
+/// The arguments of `klamm consume`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -110,7 +110,7 @@ pub(crate) struct ConsumeArgs {
 /// The flags that do not apply to share groups.
 const NOT_IN_SHARE_GROUPS: [&str; 4] = ["group", "partition", "filter", "read_uncommitted"];
 
-/// How a member joins its group.
+/// The group protocol that `--group-protocol` selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Protocol {
     /// A member assigns the partitions
@@ -126,8 +126,8 @@ impl ConsumeArgs {
 
     async fn decoder(&self, remote: &Remote) -> Result<Option<Decoder>, Stop> {
         let Some(sides) = self.decode else {
-            let is_idle = self.registry.is_given();
-            return if is_idle {
+            let has_unused_flags = self.registry.is_given();
+            return if has_unused_flags {
                 Err(Stop::failed("--registry-url and --registry-ca need --decode"))
             } else {
                 Ok(None)
@@ -142,7 +142,7 @@ impl ConsumeArgs {
         let format = match (&self.format, self.json) {
             (_, true) => None,
             (Some(text), _) => {
-                Some(Format::parse(text, null).map_err(|why| Stop::failed(format!("-f: {why}")))?)
+                Some(Format::parse(text, null).map_err(|error| Stop::failed(format!("-f: {error}")))?)
             }
             (None, false) => {
                 let separator = self.key_separator.clone().map(|separator| separator.0);
@@ -153,12 +153,12 @@ impl ConsumeArgs {
     }
 }
 
-/// After a signal, a reader may take so long for the records that were begun.
-const GRACE: Duration = Duration::from_secs(1);
-/// The last commit and leaving the group take no longer: a broker that is gone must not hold up the end.
+/// After a signal, the reader of standard output has this long to read the records that are already buffered.
+const FLUSH_GRACE: Duration = Duration::from_secs(1);
+/// The time limit of the final commit and of leaving the group, so that an unreachable broker can't block the exit.
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Runs it.
+/// Runs `klamm consume`.
 pub(super) async fn run(args: ConsumeArgs, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     let mut printer = args.printer(args.decoder(remote).await?)?;
@@ -180,18 +180,18 @@ async fn read(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Resul
     let start = args.offset.unwrap_or(Start::Beginning);
     let partitions = client.partitions(&args.topic, args.partition).await?;
     let positions = start.positions(&client, &partitions, args.isolation()).await?;
-    let mut waiting = Ends::new(partitions);
+    let mut unfinished = UnfinishedPartitions::new(partitions);
     let isolation = args.isolation();
     let mut fetcher = Fetcher::new(client, isolation, positions).only(args.filter);
     let mut signals = Signals::new()?;
     let reading = async {
         loop {
-            if printer.is_done()? || args.exit_eof && waiting.is_over() {
+            if printer.is_done()? || args.exit_eof && unfinished.all_at_end() {
                 return Ok(());
             }
             for fetched in &fetcher.poll().await? {
                 printer.print(fetched).await?;
-                waiting.heard(fetched);
+                unfinished.record_fetch(fetched);
             }
             printer.flush().await?;
         }
@@ -200,28 +200,28 @@ async fn read(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Resul
         _ = signals.next() => {}
         done = reading => return done,
     }
-    // No record is cut in two, unless nobody reads.
-    match timeout(GRACE, printer.flush()).await {
+    // After a signal, flush the buffer so that no record is truncated, unless the reader has stalled.
+    match timeout(FLUSH_GRACE, printer.flush()).await {
         Ok(flushed) => Ok(flushed?),
         Err(_) => Ok(()),
     }
 }
 
-/// Which partitions were not yet read to their end.
-struct Ends(BTreeSet<klamm_client::TopicPartition>);
+/// The partitions that have not yet been read to their end, for `--exit-eof`.
+struct UnfinishedPartitions(BTreeSet<klamm_client::TopicPartition>);
 
-impl Ends {
+impl UnfinishedPartitions {
     fn new(partitions: impl IntoIterator<Item = klamm_client::TopicPartition>) -> Self {
         Self(partitions.into_iter().collect())
     }
 
-    fn heard(&mut self, fetched: &Fetched) {
+    fn record_fetch(&mut self, fetched: &Fetched) {
         if fetched.at_end() {
             self.0.remove(&fetched.of);
         }
     }
 
-    fn is_over(&self) -> bool {
+    fn all_at_end(&self) -> bool {
         self.0.is_empty()
     }
 }

@@ -1,5 +1,5 @@
-//! A broker in place of a Kafka container. With `KLAMM_KAFKA_ENV=true`, which the image sets, it obeys that container's settings.
-//! A properties file that `--config` names takes the place of the mounted one, also outside a container.
+//! Lets Klamm replace a Kafka container. With `KLAMM_KAFKA_ENV=true`, which Klamm's image sets, the broker applies that container's
+//! settings. A properties file that `--config` names is treated like a mounted one, even outside a container.
 
 mod secrets;
 
@@ -17,43 +17,43 @@ use klamm::{
 };
 use klamm_env::Disk;
 
-const SWITCH: &str = "KLAMM_KAFKA_ENV";
-/// Where Apache Kafka's image and Bitnami's look for a file.
-const MOUNTED: [&str; 3] = [
+const KAFKA_ENV_VARIABLE: &str = "KLAMM_KAFKA_ENV";
+/// The paths at which Apache Kafka's and Bitnami's images look for a mounted `server.properties`.
+const MOUNTED_CONFIG_PATHS: [&str; 3] = [
     "/mnt/shared/config/server.properties",
     "/bitnami/kafka/config/server.properties",
     "/opt/bitnami/kafka/config/server.properties",
 ];
-/// Where Bitnami's image and Confluent's keep their data by default.
-const THEIR_DATA: [&str; 2] = ["/bitnami/kafka/data", "/var/lib/kafka/data"];
-/// What `deploy/Dockerfile` sets `KLAMM_LISTEN` and `KLAMM_DATA` to.
+/// The default data directories of Bitnami's and Confluent's images.
+const KAFKA_DATA_DIRS: [&str; 2] = ["/bitnami/kafka/data", "/var/lib/kafka/data"];
+/// The values that `deploy/Dockerfile` gives `KLAMM_LISTEN` and `KLAMM_DATA`.
 const IMAGE_LISTEN: &str = "0.0.0.0:9092";
 const IMAGE_DATA: &str = "/var/lib/klamm/data";
 
-/// Kafka's settings; None if there are none to obey. Their file is taken out of the inputs.
+/// Reads Kafka's settings, or returns `None` if none apply. A properties file is removed from `inputs`.
 async fn read(disk: &dyn Disk, inputs: &mut Inputs) -> Result<Option<Container>, ConfigError> {
-    let named = inputs.file.take_if(|(path, text)| Format::of(path, text) == Format::Properties);
+    let config_file = inputs.file.take_if(|(path, text)| Format::of(path, text) == Format::Properties);
     if !is_container(&inputs.environment) {
-        // Kafka's start script takes its JAAS file from this variable, in a container or not.
+        // Kafka's start script takes its JAAS file from `KAFKA_OPTS`, even outside a container.
         let names_jaas =
             |(name, value): &&(String, String)| name == "KAFKA_OPTS" && value.contains("auth.login.config");
         let options: Vec<_> = inputs.environment.iter().filter(names_jaas).cloned().collect();
-        return Ok(named.map(|(path, text)| Container::new(Some((&path, &text)), &options)));
+        return Ok(config_file.map(|(path, text)| Container::new(Some((&path, &text)), &options)));
     }
-    let file = match (mounted(disk).await?, named) {
-        (Some((mounted, _)), Some((named, _))) if named != mounted => {
+    let file = match (mounted(disk).await?, config_file) {
+        (Some((mounted, _)), Some((config_file, _))) if config_file != mounted => {
             let problem = format!("{} has Kafka's settings too; keep one file", mounted.display());
-            return Err(ConfigError::unreadable(&named, problem));
+            return Err(ConfigError::unreadable(&config_file, problem));
         }
-        (mounted, named) => mounted.or(named),
+        (mounted, config_file) => mounted.or(config_file),
     };
     let environment = secrets::resolve(disk, &with_mounted_jaas(disk, &inputs.environment).await).await?;
     Ok(Some(Container::new(file.as_ref().map(|(path, text)| (path.as_path(), text.as_str())), &environment)))
 }
 
-/// The path and text of the first mounted file.
+/// Returns the path and text of the first mounted `server.properties`.
 async fn mounted(disk: &dyn Disk) -> Result<Option<(PathBuf, String)>, ConfigError> {
-    for path in MOUNTED.map(Path::new) {
+    for path in MOUNTED_CONFIG_PATHS.map(Path::new) {
         match disk.read_input(path).await {
             Ok(bytes) => return Ok(Some((path.to_owned(), decode(path, &bytes)?))),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -63,7 +63,8 @@ async fn mounted(disk: &dyn Disk) -> Result<Option<(PathBuf, String)>, ConfigErr
     Ok(None)
 }
 
-/// Bitnami's image passes a mounted `kafka_jaas.conf` to Java by itself.
+/// Returns the environment with `KAFKA_OPTS` set to a mounted `kafka_jaas.conf`, if there is one. Bitnami's image passes that file to Java
+/// automatically.
 async fn with_mounted_jaas(disk: &dyn Disk, environment: &[(String, String)]) -> Vec<(String, String)> {
     let mut environment = environment.to_vec();
     for path in ["/bitnami/kafka/config/kafka_jaas.conf", "/opt/bitnami/kafka/config/kafka_jaas.conf"] {
@@ -77,67 +78,69 @@ async fn with_mounted_jaas(disk: &dyn Disk, environment: &[(String, String)]) ->
 }
 
 fn is_container(environment: &[(String, String)]) -> bool {
-    variable(environment, SWITCH).is_some_and(|value| !value.eq_ignore_ascii_case("false"))
+    variable(environment, KAFKA_ENV_VARIABLE).is_some_and(|value| !value.eq_ignore_ascii_case("false"))
 }
 
-/// Loads the configuration, over Kafka's settings if they are obeyed.
+/// Loads the configuration. If Kafka's settings apply, Klamm's own settings override them.
 pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, ConfigError> {
     let Some(container) = read(disk, &mut inputs).await? else { return Config::load(&inputs) };
     if !is_container(&inputs.environment) {
         return container.load(&inputs);
     }
-    // The image's defaults are variables, too. They give way, and the user's values do not; but a folder with data is never left for an empty one.
+    // The image's defaults are variables too. Kafka's settings override these defaults, but not values that the user set. In either case, a
+    // data directory that has data wins over an empty one.
     if container.get("listen").is_some() {
         inputs.environment.retain(|(name, value)| name != "KLAMM_LISTEN" || value != IMAGE_LISTEN);
     }
-    if let (Some(theirs), Some(ours)) = (container.get("data"), variable(&inputs.environment, "KLAMM_DATA")) {
-        let gives_way = match (is_used(disk, &theirs).await, is_used(disk, ours).await) {
-            (theirs_is_used, ours_is_used) if theirs_is_used != ours_is_used => theirs_is_used,
-            _ => ours == IMAGE_DATA,
+    if let (Some(kafka_dir), Some(klamm_dir)) = (container.get("data"), variable(&inputs.environment, "KLAMM_DATA")) {
+        let prefers_kafka_dir = match (has_data(disk, &kafka_dir).await, has_data(disk, klamm_dir).await) {
+            (kafka_has_data, klamm_has_data) if kafka_has_data != klamm_has_data => kafka_has_data,
+            _ => klamm_dir == IMAGE_DATA,
         };
-        if gives_way {
+        if prefers_kafka_dir {
             inputs.environment.retain(|(name, _)| name != "KLAMM_DATA");
         }
     }
     if container.get("data").is_none()
-        && let Some((_, ours)) =
+        && let Some((_, klamm_dir)) =
             inputs.environment.iter_mut().find(|(name, value)| name == "KLAMM_DATA" && value == IMAGE_DATA)
-        && !is_used(disk, IMAGE_DATA).await
+        && !has_data(disk, IMAGE_DATA).await
         && let Ok(mounts) = disk.read(Path::new("/proc/self/mounts")).await
-        && let Some(theirs) = data_on_volume(&String::from_utf8_lossy(&mounts))
+        && let Some(kafka_dir) = data_on_volume(&String::from_utf8_lossy(&mounts))
     {
-        theirs.clone_into(ours);
+        kafka_dir.clone_into(klamm_dir);
     }
     container.load(&inputs)
 }
 
-/// The default data directory of another image, if it is on a volume and this image's is not. `mounts` is the kernel's table.
+/// Returns the default data directory of a Kafka image, if it is on a volume and the directory of Klamm's image is not. `mounts` is the
+/// text of `/proc/self/mounts`.
 fn data_on_volume(mounts: &str) -> Option<&'static str> {
     let is_on_volume = |folder: &str| {
         let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
         points.any(|point| point != "/" && Path::new(folder).starts_with(point))
     };
-    THEIR_DATA.into_iter().find(|folder| is_on_volume(folder) && !is_on_volume(IMAGE_DATA))
+    KAFKA_DATA_DIRS.into_iter().find(|folder| is_on_volume(folder) && !is_on_volume(IMAGE_DATA))
 }
 
-/// Kafka's settings that have no effect, each with the reason. Their values may be secret.
+/// Returns Kafka's settings that have no effect, as keys with the reason. The values are omitted because they may be secret.
 pub(super) async fn unused(disk: &dyn Disk, mut inputs: Inputs, config: &Config) -> Vec<(String, String)> {
     let Ok(Some(container)) = read(disk, &mut inputs).await else { return Vec::new() };
-    // The image's default may have given way.
+    // Drop `KLAMM_DATA` if `load` has overridden it.
     let data = config.sources.of("data");
     inputs.environment.retain(|(name, _)| name != "KLAMM_DATA" || *data == Source::Environment(name.clone()));
     let Ok(container) = container.under(&inputs) else { return Vec::new() };
     let mut unused = Vec::new();
-    for (one, source) in container.settings() {
-        let why = match &one.fate {
-            Fate::Ignored(why) => (*why).to_owned(),
+    for (setting, source) in container.settings() {
+        let reason = match &setting.fate {
+            Fate::Ignored(reason) => (*reason).to_owned(),
             Fate::Unfit { expected } => format!("expected {expected}"),
             Fate::Applies { key, .. } => match config.sources.of(key) {
-                stronger if stronger.is_set() && stronger != source => format!("{stronger} overrides it"),
+                winning_source if winning_source.is_set() && winning_source != source => format!("{winning_source} overrides it"),
                 _ => continue,
             },
         };
-        unused.push((one.key.clone(), why));
+        unused.push((setting.key.clone(), reason));
     }
     unused
 }
@@ -146,13 +149,13 @@ fn variable<'a>(environment: &'a [(String, String)], wanted: &str) -> Option<&'a
     environment.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
 }
 
-async fn is_used(disk: &dyn Disk, folder: &str) -> bool {
+async fn has_data(disk: &dyn Disk, folder: &str) -> bool {
     disk.read(&Path::new(folder).join("format")).await.is_ok()
 }
 
 #[cfg(test)]
 #[test]
-fn data_goes_where_the_volume_is() {
+fn picks_the_data_directory_on_a_volume() {
     let mounted = |points: &[&str]| {
         data_on_volume(
             &points.iter().flat_map(|point| ["/dev/a ", point, " ext4 rw 0 0\n"]).collect::<String>(),
@@ -166,7 +169,7 @@ fn data_goes_where_the_volume_is() {
 
 #[cfg(test)]
 #[test]
-fn the_defaults_are_the_images() {
+fn image_defaults_match_the_dockerfile() {
     let words: Vec<_> = include_str!("../../../../deploy/Dockerfile").split_whitespace().collect();
     for variable in [format!("KLAMM_LISTEN={IMAGE_LISTEN}"), format!("KLAMM_DATA={IMAGE_DATA}")] {
         assert!(words.contains(&variable.as_str()), "{variable}");

@@ -1,4 +1,4 @@
-//! `klamm context`: clusters by name, with how to reach them and who the user is there. They are kept in a file of the user's.
+//! `klamm context`: named connection settings and credentials for clusters. They are stored in the user's `contexts.toml`.
 
 use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 
@@ -13,7 +13,7 @@ use super::{
     listing::{ListArgs, Listing, print},
 };
 
-/// What to do with contexts.
+/// The subcommands of `klamm context`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
     /// Save connection settings under a name, and make it the current context
@@ -43,12 +43,12 @@ Examples:
     },
 }
 
-/// How to reach a cluster, as [`Remote`] has it.
+/// The saved connection settings of a cluster. The fields match those of [`Remote`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Context {
     pub(super) bootstrap: Option<String>,
-    /// USER:PASSWORD
+    /// The SASL credentials, as `USER:PASSWORD`.
     #[serde(rename = "as")]
     pub(super) login: Option<String>,
     pub(super) token_file: Option<PathBuf>,
@@ -58,7 +58,7 @@ pub(super) struct Context {
     pub(super) tls_key: Option<PathBuf>,
 }
 
-/// The file.
+/// The contents of `contexts.toml`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Contexts {
@@ -67,7 +67,7 @@ struct Contexts {
     contexts: BTreeMap<String, Context>,
 }
 
-/// Where the file is.
+/// Returns the path of `contexts.toml`.
 fn path() -> Result<PathBuf, Stop> {
     let folder = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
     let folder = folder.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".config")));
@@ -85,7 +85,7 @@ impl Contexts {
             Err(error) => return Err(Stop::failed(format!("can't read {}: {error}", path.display()))),
         };
         let text = String::from_utf8_lossy(&text);
-        // The parser's own message quotes the line, which may have a password.
+        // The parser's full error quotes the line, which may contain a password, so report only the line number.
         toml::from_str(&text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
@@ -98,10 +98,10 @@ impl Contexts {
         let text = toml::to_string(self).map_err(Stop::failed)?;
         let failed = |error| Stop::failed(format!("can't write {}: {error}", path.display()));
         env.disk.create_folder(path.parent().expect("it is in a folder")).await.map_err(failed)?;
-        // There may be passwords in it.
-        let usual = umask(Mode::RWXG | Mode::RWXO);
+        // The file may contain passwords, so only its owner may read it.
+        let previous_mask = umask(Mode::RWXG | Mode::RWXO);
         let written = env.disk.replace(&path, text.as_bytes()).await;
-        umask(usual);
+        umask(previous_mask);
         written.map_err(failed)
     }
 
@@ -111,26 +111,26 @@ impl Contexts {
     }
 }
 
-/// The context of this name; without a name the one that is in use, if there is one.
+/// Returns the context with this name. Without a name, returns the current context, if one is set.
 pub(super) async fn find(env: &Env, name: Option<&str>) -> Result<Option<Context>, Stop> {
     if name.is_none() && path().is_err() {
         return Ok(None);
     }
-    let all = Contexts::read(env).await?;
-    name.or(all.current.as_deref()).map(|name| all.named(name).cloned()).transpose()
+    let saved = Contexts::read(env).await?;
+    name.or(saved.current.as_deref()).map(|name| saved.named(name).cloned()).transpose()
 }
 
-/// Runs it.
+/// Runs `klamm context`.
 pub(super) async fn run(command: ContextCommand, remote: &Remote) -> Result<(), Stop> {
     let env = Env::os();
-    let mut all = Contexts::read(&env).await?;
-    let done = match command {
+    let mut saved = Contexts::read(&env).await?;
+    let message = match command {
         ContextCommand::List(args) => {
             let mut listing = Listing::new(&["name", "broker", "user", "tls", "current"]);
-            for (name, context) in &all.contexts {
+            for (name, context) in &saved.contexts {
                 let user = context.login.as_deref().and_then(|login| login.split(':').next());
                 let tls = context.tls || context.tls_ca.is_some() || context.tls_cert.is_some();
-                let is_current = all.current.as_ref() == Some(name);
+                let is_current = saved.current.as_ref() == Some(name);
                 listing.push(vec![
                     json!(name),
                     json!(context.bootstrap),
@@ -146,26 +146,26 @@ pub(super) async fn run(command: ContextCommand, remote: &Remote) -> Result<(), 
             if context.bootstrap.is_none() {
                 return Err(Stop::failed("specify the cluster's address: -b HOST:PORT"));
             }
-            all.contexts.insert(name.clone(), context);
-            all.current = Some(name.clone());
+            saved.contexts.insert(name.clone(), context);
+            saved.current = Some(name.clone());
             format!("commands go to {name} from now on\n")
         }
         ContextCommand::Use { name } => {
-            all.named(&name)?;
-            all.current = Some(name.clone());
+            saved.named(&name)?;
+            saved.current = Some(name.clone());
             format!("commands go to {name} from now on\n")
         }
         ContextCommand::Leave => {
-            all.current = None;
+            saved.current = None;
             "commands go to 127.0.0.1:9092 from now on\n".to_owned()
         }
         ContextCommand::Delete { name } => {
-            all.named(&name)?;
-            all.contexts.remove(&name);
-            all.current.take_if(|current| *current == name);
+            saved.named(&name)?;
+            saved.contexts.remove(&name);
+            saved.current.take_if(|current| *current == name);
             format!("{name} is forgotten\n")
         }
     };
-    all.write(&env).await?;
-    print(&done)
+    saved.write(&env).await?;
+    print(&message)
 }

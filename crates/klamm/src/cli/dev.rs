@@ -1,4 +1,4 @@
-//! `klamm dev`: brokers in memory, for people and for tests. Nothing is kept.
+//! `klamm dev`: in-memory brokers for development and tests. Nothing is persisted.
 
 use std::{io::Write as _, time::Duration};
 
@@ -17,10 +17,10 @@ use super::{
 };
 
 const FREE_PORT: &str = "127.0.0.1:0";
-/// How often the process of `--parent` is looked for.
-const PARENT_POLL: Duration = Duration::from_millis(100);
+/// The interval between checks that the process of `--parent` is still alive.
+const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What brokers in memory are told.
+/// The arguments of `klamm dev`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
@@ -57,7 +57,7 @@ pub(crate) struct DevArgs {
     set: Vec<(String, String)>,
 }
 
-/// Before what the user sets.
+/// The settings of `klamm dev` that differ from those of `klamm serve`. The user's `-c` flags override them.
 const DEFAULTS: &[(&str, &str)] =
     &[("store", "memory:"), ("auto.create.topics.enable", "true"), ("klamm.log", "warn")];
 
@@ -96,7 +96,7 @@ impl DevArgs {
     }
 }
 
-/// Groups do not wait for more members, unless somebody asks for that.
+/// Removes the delays with which groups wait for more members, unless the user has configured them.
 fn without_delays(mut config: Config) -> Config {
     if !config.sources.of("group.initial.rebalance.delay.ms").is_set() {
         config.group_initial_rebalance_delay_ms = 0;
@@ -107,16 +107,16 @@ fn without_delays(mut config: Config) -> Config {
     serve::with_machine(config)
 }
 
-/// Runs it.
+/// Runs `klamm dev`.
 pub(super) async fn run(args: &DevArgs) -> Result<(), Stop> {
     let (env, serve) = (Env::os(), args.serve_args());
     let parent = args.parent.and_then(Pid::from_raw).map(Parent::new).transpose()?;
     let (config, fit) = serve.configure(&*env.disk).await?;
-    let live = Box::pin(live(args, &serve, env, config.clone(), fit, parent));
-    serve::with_log(&config, live).await
+    let run_cluster = Box::pin(run_cluster(args, &serve, env, config.clone(), fit, parent));
+    serve::with_log(&config, run_cluster).await
 }
 
-async fn live(
+async fn run_cluster(
     args: &DevArgs,
     serve: &ServeArgs,
     env: Env,
@@ -136,7 +136,7 @@ async fn live(
         true => serde_json::to_string(&state).map_err(Stop::failed)?,
         false => welcome(&state),
     };
-    // `serve` logs this, but here the log has only warnings. Programs read standard output.
+    // `serve` logs this URL, but here the log level is `warn`. It goes to standard error because programs parse standard output.
     if let Some(url) = state.console.filter(|_| !args.json) {
         let _ = writeln!(std::io::stderr(), "The web console is at {url}");
     }
@@ -148,7 +148,7 @@ async fn live(
             () = Parent::ended(parent) => break,
         };
         match event {
-            DevEvent::Failed(why) => return Err(Stop::failed(why)),
+            DevEvent::Failed(reason) => return Err(Stop::failed(reason)),
             DevEvent::LogFilter(filter) => log::set_filter(&filter),
             DevEvent::ReloadAsked => {
                 let reloaded = match serve.configure(&*env.disk).await {
@@ -170,7 +170,7 @@ async fn live(
 #[derive(Debug, Clone, Copy)]
 struct Parent {
     pid: Pid,
-    /// Whether it started this process. Then its end shows even while nobody has reaped it.
+    /// True if it is this process's direct parent. Its exit is then detected even before it is reaped.
     is_direct: bool,
 }
 
@@ -190,16 +190,16 @@ impl Parent {
         }
     }
 
-    /// Never returns without a parent.
+    /// Waits until the parent exits. Never returns if `parent` is `None`.
     async fn ended(parent: Option<Self>) {
         let Some(parent) = parent else { return std::future::pending().await };
         while parent.is_alive() {
-            tokio::time::sleep(PARENT_POLL).await;
+            tokio::time::sleep(PARENT_POLL_INTERVAL).await;
         }
     }
 }
 
-/// A line to copy for each client.
+/// Returns the ready message, with an example line for each client.
 fn welcome(state: &DevState) -> String {
     let address = state.brokers[0].address;
     let others = match state.brokers.len() {

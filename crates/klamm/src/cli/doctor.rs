@@ -1,4 +1,4 @@
-//! `klamm doctor`: looks at what a broker needs of its machine, and says what to do about it.
+//! `klamm doctor`: checks that this machine meets a broker's needs, and prints advice for each problem.
 
 use std::{fmt, io::IoSlice, path::Path, process::Stdio, time::Duration};
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{ServeArgs, Stop, listing::print, say::plural};
 
-/// For which broker.
+/// The arguments of `klamm doctor`: the configuration of the broker to check for.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -27,208 +27,208 @@ pub(crate) struct DoctorArgs {
     serve: ServeArgs,
 }
 
-/// How things are.
+/// The severity of a finding, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum Severity {
     Good,
     Advice,
     Bad,
 }
 
-/// Something that was looked at.
+/// The result of one check.
 struct Finding {
     what: String,
-    state: State,
-    /// How it is, and what to do.
-    told: String,
+    state: Severity,
+    /// The observed state, and the remedy if one is needed.
+    message: String,
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = match self.state {
-            State::Good => "ok",
-            State::Advice => "advice",
-            State::Bad => "BAD",
+            Severity::Good => "ok",
+            Severity::Advice => "advice",
+            Severity::Bad => "BAD",
         };
-        writeln!(f, "{state:<7} {}: {}", self.what, self.told)
+        writeln!(f, "{state:<7} {}: {}", self.what, self.message)
     }
 }
 
-/// Longer waits are as good as no answer.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// So many writes are synced, one after the other.
-const SYNCS: usize = 20;
-/// Above this, each `acks=all` answer is slow.
-const SYNC_SLOW: Duration = Duration::from_millis(15);
-/// Clients have connections, and topics have files.
-const FILES_MIN: u64 = 4096;
+/// The timeout of one check. A later response counts as none.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of sequential synced writes that measure the disk's latency.
+const SYNC_SAMPLES: usize = 20;
+/// A sync latency above this makes every `acks=all` response slow.
+const SYNC_LATENCY_MAX: Duration = Duration::from_millis(15);
+/// The lowest advisable limit of open files. Client connections and topics both use file descriptors.
+const OPEN_FILES_MIN: u64 = 4096;
 const GIB: u64 = 1 << 30;
 const DAY_S: i64 = 86_400;
 
-/// Runs it.
+/// Runs `klamm doctor`.
 pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
     let env = Env::os();
     let (config, fit) = args.serve.configure(&*env.disk).await?;
-    let mut worst = State::Good;
-    let mut tell = |finding: Finding| {
+    let mut worst = Severity::Good;
+    let mut report = |finding: Finding| {
         worst = worst.max(finding.state);
         print(&finding.to_string())
     };
-    tell(Finding { what: "configuration".to_owned(), state: State::Good, told: "it is good".to_owned() })?;
-    for door in config.listeners()? {
-        tell(listener(&env, &door).await)?;
-        if let Some(address) = &door.advertised {
-            tell(advertised(&env, address).await)?;
+    report(Finding { what: "configuration".to_owned(), state: Severity::Good, message: "it is good".to_owned() })?;
+    for listener_config in config.listeners()? {
+        report(check_listener(&env, &listener_config).await)?;
+        if let Some(address) = &listener_config.advertised {
+            report(advertised(&env, address).await)?;
         }
     }
-    let others = [
+    let other_listeners = [
         ("http", &config.http),
         ("registry", &config.registry),
         ("grpc", &config.grpc),
         ("postgres", &config.postgres),
         ("peer.listen", &config.peer_listen),
     ];
-    for (key, address) in others.into_iter().filter(|(_, address)| !address.is_empty()) {
-        let (state, told) = match env.net.listen(address).await {
-            Ok(_) => (State::Good, "the port is free".to_owned()),
+    for (key, address) in other_listeners.into_iter().filter(|(_, address)| !address.is_empty()) {
+        let (state, message) = match env.net.listen(address).await {
+            Ok(_) => (Severity::Good, "the port is free".to_owned()),
             Err(error) => {
-                (State::Advice, format!("{error}; choose another address, unless this broker runs there"))
+                (Severity::Advice, format!("{error}; choose another address, unless this broker runs there"))
             }
         };
-        tell(Finding { what: format!("{key} {address}"), state, told })?;
+        report(Finding { what: format!("{key} {address}"), state, message })?;
     }
-    tell(open_files(&fit))?;
+    report(check_open_files(&fit))?;
     if let Some(folder) = storage::folder(&config).map_err(Stop::failed)? {
-        for finding in disk(&env, &folder).await {
-            tell(finding)?;
+        for finding in check_disk(&env, &folder).await {
+            report(finding)?;
         }
     }
-    for finding in certificates(&env, &config).await {
-        tell(finding)?;
+    for finding in check_certificates(&env, &config).await {
+        report(finding)?;
     }
     if !config.sasl_oauthbearer_jwks_endpoint_url.is_empty() {
-        tell(token_audience(&config.sasl_oauthbearer_expected_audience))?;
+        report(check_token_audience(&config.sasl_oauthbearer_expected_audience))?;
     }
     for reached in storage::reach(&config, &env).await.map_err(Stop::failed)? {
-        let (state, told) = match reached.took {
-            Ok(took) => (State::Good, format!("it answers in {}", shown(took))),
-            Err(why) => (State::Bad, why),
+        let (state, message) = match reached.took {
+            Ok(took) => (Severity::Good, format!("it answers in {}", format_ms(took))),
+            Err(why) => (Severity::Bad, why),
         };
-        tell(Finding { what: format!("store {}", reached.url), state, told })?;
+        report(Finding { what: format!("store {}", reached.url), state, message })?;
     }
-    tell(clock().await)?;
+    report(check_clock().await)?;
     match worst {
-        State::Bad => Err(Stop::failed("some checks failed; see the lines marked BAD")),
+        Severity::Bad => Err(Stop::failed("some checks failed; see the lines marked BAD")),
         _ => Ok(()),
     }
 }
 
-fn shown(took: Duration) -> String {
+fn format_ms(took: Duration) -> String {
     format!("{:.1} ms", took.as_secs_f64() * 1000.0)
 }
 
-/// Whether a broker can listen there, or does already.
-async fn listener(env: &Env, door: &Door) -> Finding {
-    let what = format!("listener {}", door.address);
-    let error = match env.net.listen(&door.address).await {
-        Ok(_) => return Finding { what, state: State::Good, told: "the port is free".to_owned() },
+/// Checks that a broker can listen on the address, or that one already does.
+async fn check_listener(env: &Env, config: &Door) -> Finding {
+    let what = format!("listener {}", config.address);
+    let error = match env.net.listen(&config.address).await {
+        Ok(_) => return Finding { what, state: Severity::Good, message: "the port is free".to_owned() },
         Err(error) => error,
     };
-    let options = Options { bootstrap: vec![door.address.clone()], timeout: PATIENCE, ..Options::default() };
+    let options = Options { bootstrap: vec![config.address.clone()], timeout: CHECK_TIMEOUT, ..Options::default() };
     let client = Client::new(env.clone(), options);
-    let runs = !door.protocol.has_tls() && client.serves(klamm_client::ApiKey::Metadata).await.is_ok();
-    let (state, told) = match runs {
-        true => (State::Good, "a broker runs there".to_owned()),
-        false => (State::Advice, format!("{error}; end what listens there, unless it is this broker")),
+    let runs = !config.protocol.has_tls() && client.serves(klamm_client::ApiKey::Metadata).await.is_ok();
+    let (state, message) = match runs {
+        true => (Severity::Good, "a broker runs there".to_owned()),
+        false => (Severity::Advice, format!("{error}; end what listens there, unless it is this broker")),
     };
-    Finding { what, state, told }
+    Finding { what, state, message }
 }
 
-/// Whether clients on this machine would get there. Others may not, or only others may.
+/// Checks that the advertised address is reachable from this machine. The result may differ on other machines.
 async fn advertised(env: &Env, address: &str) -> Finding {
-    let (state, told) = match timeout(PATIENCE, env.net.connect(address)).await {
-        Ok(Ok(_)) => (State::Good, "something answers there".to_owned()),
+    let (state, message) = match timeout(CHECK_TIMEOUT, env.net.connect(address)).await {
+        Ok(Ok(_)) => (Severity::Good, "something answers there".to_owned()),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => (
-            State::Good,
+            Severity::Good,
             "the machine is there; the port is closed, which is fine while no broker runs".to_owned(),
         ),
         Ok(Err(error)) => {
-            (State::Advice, format!("{error}; clients are sent there, so the name must lead to this broker"))
+            (Severity::Advice, format!("{error}; clients are sent there, so the name must lead to this broker"))
         }
         Err(_) => {
-            (State::Advice, "no answer; look for a firewall between clients and this address".to_owned())
+            (Severity::Advice, "no answer; look for a firewall between clients and this address".to_owned())
         }
     };
-    Finding { what: format!("advertised address {address}"), state, told }
+    Finding { what: format!("advertised address {address}"), state, message }
 }
 
-fn open_files(fit: &Fit) -> Finding {
+fn check_open_files(fit: &Fit) -> Finding {
     let limit = klamm_env::raise_open_files();
-    let (state, told) = match (fit, limit) {
-        (Fit::Short(why), _) => (State::Bad, why.clone()),
-        (_, Some(limit)) if limit < FILES_MIN => {
-            (State::Advice, format!("{limit}; raise it with `ulimit -n`, or LimitNOFILE= in systemd's unit"))
+    let (state, message) = match (fit, limit) {
+        (Fit::Short(reason), _) => (Severity::Bad, reason.clone()),
+        (_, Some(limit)) if limit < OPEN_FILES_MIN => {
+            (Severity::Advice, format!("{limit}; raise it with `ulimit -n`, or LimitNOFILE= in systemd's unit"))
         }
-        (_, Some(limit)) => (State::Good, limit.to_string()),
-        (_, None) => (State::Good, "no limit".to_owned()),
+        (_, Some(limit)) => (Severity::Good, limit.to_string()),
+        (_, None) => (Severity::Good, "no limit".to_owned()),
     };
-    Finding { what: "open files".to_owned(), state, told }
+    Finding { what: "open files".to_owned(), state, message }
 }
 
-/// Space, and how long a durable write takes.
-async fn disk(env: &Env, folder: &Path) -> Vec<Finding> {
+/// Checks the data directory's permissions, free space and sync latency.
+async fn check_disk(env: &Env, folder: &Path) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut tell = |what: &str, state, told| {
-        findings.push(Finding { what: format!("{what} {}", folder.display()), state, told });
+    let mut report = |what: &str, state, message| {
+        findings.push(Finding { what: format!("{what} {}", folder.display()), state, message });
     };
     if let Err(error) = env.disk.create_folder(folder).await {
-        tell("data in", State::Bad, format!("{error}; choose another folder with --data"));
+        report("data in", Severity::Bad, format!("{error}; choose another folder with --data"));
         return findings;
     }
-    // The broker closes an empty directory when it starts.
+    // The broker restricts the permissions of an empty directory when it starts.
     let has_data =
         env.disk.list(folder).await.is_ok_and(|names| names.iter().any(|name| name != "lost+found"));
     if has_data && env.disk.is_public(folder).await.unwrap_or(false) {
         let advice = "other accounts can read its records and secrets; close it with `chmod 700`";
-        tell("access to", State::Advice, advice.to_owned());
+        report("access to", Severity::Advice, advice.to_owned());
     }
     if let Ok(space) = env.disk.space(folder).await {
-        let free = format!("{:.0} GiB of {:.0} are free", ratio(space.usable), ratio(space.total));
+        let free = format!("{:.0} GiB of {:.0} are free", to_gib(space.usable), to_gib(space.total));
         match space.usable < space.total / 10 || space.usable < GIB {
-            true => tell(
+            true => report(
                 "space in",
-                State::Advice,
+                Severity::Advice,
                 format!("{free}; a broker stops writing when the disk is full"),
             ),
-            false => tell("space in", State::Good, free),
+            false => report("space in", Severity::Good, free),
         }
     }
     match sync_time(env, folder).await {
-        Ok(took) if took > SYNC_SLOW => {
-            let why = "each answer to acks=all waits for it; a local SSD takes 0.1 to 5 ms";
-            tell("a synced write in", State::Advice, format!("{}; {why}", shown(took)));
+        Ok(took) if took > SYNC_LATENCY_MAX => {
+            let advice_text = "each answer to acks=all waits for it; a local SSD takes 0.1 to 5 ms";
+            report("a synced write in", Severity::Advice, format!("{}; {advice_text}", format_ms(took)));
         }
-        Ok(took) => tell("a synced write in", State::Good, shown(took)),
-        Err(error) => tell("data in", State::Bad, format!("can't write there: {error}")),
+        Ok(took) => report("a synced write in", Severity::Good, format_ms(took)),
+        Err(error) => report("data in", Severity::Bad, format!("can't write there: {error}")),
     }
     findings
 }
 
-fn ratio(bytes: u64) -> f64 {
+fn to_gib(bytes: u64) -> f64 {
     bytes as f64 / GIB as f64
 }
 
-/// The median of some writes.
+/// Measures the median latency of a synced write in the directory.
 async fn sync_time(env: &Env, folder: &Path) -> std::io::Result<Duration> {
     let path = folder.join("doctor.tmp");
     let file = env.disk.open(&path, OpenMode::Create).await?;
     let mut times = Vec::new();
     let measured = async {
-        for index in 0..SYNCS as u64 {
-            let began = env.clock.monotonic();
+        for index in 0..SYNC_SAMPLES as u64 {
+            let started_at = env.clock.monotonic();
             file.write_at(index * BLOCK_BYTES as u64, &mut [IoSlice::new(&[7; BLOCK_BYTES])])?;
             file.sync_data().await?;
-            times.push(env.clock.monotonic() - began);
+            times.push(env.clock.monotonic() - started_at);
         }
         Ok(())
     };
@@ -238,49 +238,49 @@ async fn sync_time(env: &Env, folder: &Path) -> std::io::Result<Duration> {
     done.map(|()| times[times.len() / 2])
 }
 
-/// When certificates expire.
-async fn certificates(env: &Env, config: &Config) -> Vec<Finding> {
+/// Checks the expiry dates of the configured certificates.
+async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (file, expires) in klamm::certificate_expiries(env, config).await {
-        let (state, told) = match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(DAY_S)) {
-            Err(error) => (State::Bad, error.cause().to_owned()),
-            Ok(days) if days < 0 => (State::Bad, "it has expired; put a new one there".to_owned()),
+        let (state, message) = match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(DAY_S)) {
+            Err(error) => (Severity::Bad, error.cause().to_owned()),
+            Ok(days) if days < 0 => (Severity::Bad, "it has expired; put a new one there".to_owned()),
             Ok(days) if days < 30 => (
-                State::Advice,
+                Severity::Advice,
                 format!("it expires in {}; put a new one there", plural(days as usize, "day")),
             ),
-            Ok(days) => (State::Good, format!("it expires in {} days", days)),
+            Ok(days) => (Severity::Good, format!("it expires in {} days", days)),
         };
-        findings.push(Finding { what: format!("certificate {file}"), state, told });
+        findings.push(Finding { what: format!("certificate {file}"), state, message });
     }
     findings
 }
 
-/// Whether tokens that were issued for other services can log in.
-fn token_audience(expected: &str) -> Finding {
+/// Checks whether tokens that were issued for other services can log in.
+fn check_token_audience(expected: &str) -> Finding {
     let mut audiences = expected.split(',').map(str::trim);
     let (state, told) = if audiences.clone().all(str::is_empty) {
         let told = "none is expected, so a cluster from before the audience check accepts tokens for any service, \
             and a newer one refuses all tokens with an audience; set sasl.oauthbearer.expected.audience";
-        (State::Advice, told)
+        (Severity::Advice, told)
     } else if audiences.any(|audience| audience == klamm_bearer::ANY_AUDIENCE) {
-        (State::Good, "not checked, as configured")
+        (Severity::Good, "not checked, as configured")
     } else {
-        (State::Good, expected)
+        (Severity::Good, expected)
     };
-    Finding { what: "token audience".to_owned(), state, told: told.to_owned() }
+    Finding { what: "token audience".to_owned(), state, message: told.to_owned() }
 }
 
-/// Whether the system keeps its clock right: timestamps and retention go by it.
-async fn clock() -> Finding {
-    let mut ask = tokio::process::Command::new("timedatectl");
-    ask.args(["show", "--property=NTPSynchronized", "--value"]).stdin(Stdio::null()).kill_on_drop(true);
-    let answer = timeout(PATIENCE, ask.output()).await;
-    let answer = answer.ok().and_then(Result::ok).map(|output| output.stdout);
-    let (state, told) = match answer.as_deref() {
-        Some(b"yes\n") => (State::Good, "it is synchronized"),
-        Some(b"no\n") => (State::Advice, "it is not synchronized; timestamps and retention go by it"),
-        _ => (State::Good, "nobody here knows whether it is synchronized; timestamps and retention go by it"),
+/// Checks that the system clock is synchronized, because timestamps and retention depend on it.
+async fn check_clock() -> Finding {
+    let mut command = tokio::process::Command::new("timedatectl");
+    command.args(["show", "--property=NTPSynchronized", "--value"]).stdin(Stdio::null()).kill_on_drop(true);
+    let response = timeout(CHECK_TIMEOUT, command.output()).await;
+    let response = response.ok().and_then(Result::ok).map(|output| output.stdout);
+    let (state, told) = match response.as_deref() {
+        Some(b"yes\n") => (Severity::Good, "it is synchronized"),
+        Some(b"no\n") => (Severity::Advice, "it is not synchronized; timestamps and retention go by it"),
+        _ => (Severity::Good, "nobody here knows whether it is synchronized; timestamps and retention go by it"),
     };
-    Finding { what: "clock".to_owned(), state, told: told.to_owned() }
+    Finding { what: "clock".to_owned(), state, message: told.to_owned() }
 }

@@ -1,10 +1,10 @@
-//! Backslash escapes, as kcat reads them in delimiters and formats. Pure.
+//! Backslash escapes in delimiters and formats, compatible with kcat. No I/O.
 
 use std::str::FromStr;
 
 use super::InvalidValue;
 
-/// Reads `\n`, `\r`, `\t`, `\0`, `\\` and `\xNN`; any other character behind a backslash stands for itself.
+/// Decodes `\n`, `\r`, `\t`, `\0`, `\\` and `\xNN`. Any other character after a backslash stands for itself.
 pub(super) fn unescape(text: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let mut rest = text;
@@ -36,7 +36,7 @@ pub(super) fn unescape(text: &str) -> Vec<u8> {
     out
 }
 
-/// What stands between records, or between key and value: at least one byte.
+/// The bytes that separate records, or a key from its value. Never empty.
 #[derive(Debug, Clone)]
 pub(super) struct Delimiter(pub(super) Vec<u8>);
 
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes() {
+    fn decodes_escapes() {
         let check = |text: &str, expected: &[u8]| assert_eq!(unescape(text), expected, "{text}");
         check("a\\tb\\n", b"a\tb\n");
         check("\\x00\\xff\\xg\\\\", b"\0\xffxg\\");

@@ -1,4 +1,4 @@
-//! kcat's format strings (`-f`). Pure.
+//! kcat's format strings (`-f`). No I/O of its own.
 
 use std::io::{self, Write};
 
@@ -7,7 +7,7 @@ use klamm_client::{Record, TopicPartition};
 
 use super::escape::unescape;
 
-/// A part of a format.
+/// A literal text or a `%` token of a format string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
     Text(Vec<u8>),
@@ -34,7 +34,7 @@ pub(super) struct UnknownToken {
     token: Option<char>,
 }
 
-/// How a record is written.
+/// A parsed format string, which determines how a record is printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Format {
     parts: Vec<Part>,
@@ -42,7 +42,7 @@ pub(super) struct Format {
 }
 
 impl Format {
-    /// Reads a format; `null` is written for a null key or value.
+    /// Parses a format string. The text `null` is printed for a null key or value.
     pub(super) fn parse(text: &str, null: &'static str) -> Result<Self, UnknownToken> {
         let mut parts = Vec::new();
         let mut rest = text;
@@ -73,14 +73,14 @@ impl Format {
         Ok(Self { parts, null })
     }
 
-    /// The value and a delimiter; the key before it if there is a separator.
+    /// Creates the default format: the value and a delimiter, preceded by the key if there is a key separator.
     pub(super) fn plain(key_separator: Option<Vec<u8>>, delimiter: Vec<u8>, null: &'static str) -> Self {
         let key = key_separator.map(|separator| [Part::Key, Part::Text(separator)]);
         let parts = key.into_iter().flatten().chain([Part::Value, Part::Text(delimiter)]).collect();
         Self { parts, null }
     }
 
-    /// Writes a record.
+    /// Writes a record in this format.
     pub(super) fn write(&self, out: &mut impl Write, of: &TopicPartition, record: &Record) -> io::Result<()> {
         let length = |field: &Option<Bytes>| field.as_ref().map_or(-1, |bytes| bytes.len() as i64);
         let or_null =
@@ -105,8 +105,8 @@ impl Format {
 }
 
 fn headers(out: &mut impl Write, record: &Record) -> io::Result<()> {
-    for (place, (key, value)) in record.headers.iter().enumerate() {
-        let comma = if place > 0 { "," } else { "" };
+    for (index, (key, value)) in record.headers.iter().enumerate() {
+        let comma = if index > 0 { "," } else { "" };
         write!(out, "{comma}{key}=")?;
         match value {
             Some(value) => out.write_all(value)?,
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens() {
+    fn expands_format_tokens() {
         let record = Record {
             offset: 7,
             timestamp_ms: 99,

@@ -1,5 +1,5 @@
-//! `klamm group`: lists, describes, resets and deletes groups of all three types. A share group's start offsets stand
-//! where other groups have committed offsets.
+//! `klamm group`: lists, describes, resets and deletes classic, consumer and share groups. For a share group, the start offsets take the
+//! place of committed offsets.
 
 mod config;
 
@@ -15,7 +15,7 @@ use super::{
     say::plural,
 };
 
-/// What to do with groups.
+/// The subcommands of `klamm group`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
     /// List groups
@@ -26,7 +26,7 @@ Examples:
   klamm group list -o json | jq -r '.[].group'")]
     List {
         /// Only groups of this type: classic, consumer or share
-        #[arg(long = "type", value_name = "TYPE", value_parser = type_named)]
+        #[arg(long = "type", value_name = "TYPE", value_parser = parse_group_type)]
         group_type: Option<GroupType>,
         #[command(flatten)]
         list: ListArgs,
@@ -35,7 +35,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   klamm group describe billing")]
-    Describe(OneArgs),
+    Describe(GroupArgs),
     /// Show a group's lag for each partition
     #[command(after_help = "\
 Examples:
@@ -44,7 +44,7 @@ Examples:
   klamm group lag billing -o json | jq 'map(.lag) | add'")]
     Lag {
         #[command(flatten)]
-        one: OneArgs,
+        one: GroupArgs,
         /// Count up to the first record of an open transaction (the last stable offset)
         #[arg(long)]
         committed: bool,
@@ -80,16 +80,16 @@ Examples:
     Config(GroupConfigCommand),
 }
 
-/// One group.
+/// The arguments of a command that shows one group.
 #[derive(Debug, Args)]
-pub(crate) struct OneArgs {
+pub(crate) struct GroupArgs {
     /// The group
     group: String,
     #[command(flatten)]
     list: ListArgs,
 }
 
-/// Runs it.
+/// Runs `klamm group`.
 pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     match command {
@@ -120,27 +120,27 @@ async fn list(client: &Client, group_type: Option<GroupType>, args: &ListArgs) -
         None => client.groups().await?,
     };
     let mut listing = Listing::new(&["group", "state", "kind", "protocol"]);
-    let told = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
+    let or_null = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
     for group in groups {
-        listing.push(vec![json!(group.id), told(&group.state), told(&group.kind), told(&group.protocol)]);
+        listing.push(vec![json!(group.id), or_null(&group.state), or_null(&group.kind), or_null(&group.protocol)]);
     }
     listing.print(args)
 }
 
-fn type_named(text: &str) -> Result<GroupType, InvalidValue> {
+fn parse_group_type(text: &str) -> Result<GroupType, InvalidValue> {
     GroupType::named(text).ok_or(InvalidValue::GroupType)
 }
 
-/// The group, or an error if there is none.
-async fn known(client: &Client, group: &str) -> Result<GroupDetails, Stop> {
+/// Returns the group's details, or an error if the group does not exist.
+async fn existing_group(client: &Client, group: &str) -> Result<GroupDetails, Stop> {
     match client.group_details(group).await? {
         Some(described) => Ok(described),
         None => Err(Stop::failed(format!("there is no group {group}; `klamm group list` lists them"))),
     }
 }
 
-async fn describe(client: &Client, args: &OneArgs) -> Result<(), Stop> {
-    let described = known(client, &args.group).await?;
+async fn describe(client: &Client, args: &GroupArgs) -> Result<(), Stop> {
+    let described = existing_group(client, &args.group).await?;
     let mut members = Listing::new(&["member", "client", "host", "partitions", "instance"]);
     for member in &described.members {
         let partitions: Vec<_> = member.assigned.iter().map(ToString::to_string).collect();
@@ -173,7 +173,7 @@ async fn delete_offsets(
     partition: Option<i32>,
 ) -> Result<(), Stop> {
     let partitions = client.partitions(topic, partition).await?;
-    match (known(client, group).await?.group_type, partition) {
+    match (existing_group(client, group).await?.group_type, partition) {
         (GroupType::Share, None) => client.delete_share_offsets(group, topic).await?,
         (GroupType::Share, Some(_)) => {
             return Err(Stop::failed(format!(
@@ -193,18 +193,18 @@ fn lag_text(group: &str, offsets: &Listing) -> String {
 }
 
 async fn lag(client: &Client, group: &str, only_committed: bool) -> Result<Listing, Stop> {
-    let all = client.group_offsets(group, only_committed).await?;
-    if all.is_empty() {
-        known(client, group).await?;
+    let offsets = client.group_offsets(group, only_committed).await?;
+    if offsets.is_empty() {
+        existing_group(client, group).await?;
     }
     let mut listing = Listing::new(&["topic", "partition", "committed", "end", "lag"]);
-    for one in &all {
+    for entry in &offsets {
         listing.push(vec![
-            json!(one.of.topic),
-            json!(one.of.partition),
-            json!(one.offset),
-            json!(one.end),
-            json!(one.lag),
+            json!(entry.of.topic),
+            json!(entry.of.partition),
+            json!(entry.offset),
+            json!(entry.end),
+            json!(entry.lag),
         ]);
     }
     Ok(listing)

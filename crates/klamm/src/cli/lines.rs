@@ -1,23 +1,23 @@
-//! Cuts input into lines, and lines into records, as kcat does. Pure.
+//! Splits input into lines, and converts lines to records, as kcat does. No I/O.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use klamm_client::Record;
 use klamm_registry_client::{EncodeError, Encoders};
 use klamm_schema::Side;
 
-/// Cuts a stream at a delimiter. Never holds more than a piece may have, and what was pushed last.
+/// Splits a byte stream at a delimiter. It buffers at most `piece_bytes_max` bytes plus the last chunk that was pushed.
 #[derive(Debug)]
 pub(super) struct Splitter {
     delimiter: Vec<u8>,
     piece_bytes_max: usize,
     buffer: BytesMut,
-    /// Up to here there is no delimiter.
+    /// The length of the buffer's prefix that is known to contain no delimiter.
     searched: usize,
-    /// Whether the beginning of this piece was thrown away.
+    /// True if the start of the current piece was discarded because the piece is too long.
     too_long: bool,
 }
 
-/// A piece has more bytes than this.
+/// A piece exceeds the size limit, which the field holds in bytes.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it has more than {0} bytes, which is too large for a record; is the delimiter (-D) right?")]
 pub(super) struct TooLong(usize);
@@ -32,7 +32,7 @@ impl Splitter {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next piece that is complete, without its delimiter.
+    /// Returns the next complete piece, without its delimiter.
     pub(super) fn next_piece(&mut self) -> Option<Result<Bytes, TooLong>> {
         let Some(at) = find(&self.buffer[self.searched..], &self.delimiter) else {
             self.searched = (self.buffer.len() + 1).saturating_sub(self.delimiter.len());
@@ -44,26 +44,26 @@ impl Splitter {
         };
         let piece = self.buffer.split_to(self.searched + at).freeze();
         self.buffer.advance(self.delimiter.len());
-        Some(self.checked(piece))
+        Some(self.finish_piece(piece))
     }
 
-    /// What is left at the end; `None` if the input ended with a delimiter.
-    pub(super) fn rest(&mut self) -> Option<Result<Bytes, TooLong>> {
+    /// Returns the unterminated last piece at the end of the input, or `None` if the input ended with a delimiter.
+    pub(super) fn take_remainder(&mut self) -> Option<Result<Bytes, TooLong>> {
         let rest = self.buffer.split().freeze();
-        (self.too_long || !rest.is_empty()).then(|| self.checked(rest))
+        (self.too_long || !rest.is_empty()).then(|| self.finish_piece(rest))
     }
 
-    fn checked(&mut self, piece: Bytes) -> Result<Bytes, TooLong> {
+    fn finish_piece(&mut self, piece: Bytes) -> Result<Bytes, TooLong> {
         self.searched = 0;
         let too_long = std::mem::take(&mut self.too_long) || piece.len() > self.piece_bytes_max;
         if too_long { Err(TooLong(self.piece_bytes_max)) } else { Ok(piece) }
     }
 }
 
-fn find(bytes: &[u8], what: &[u8]) -> Option<usize> {
-    match what {
+fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
+    match needle {
         [one] => bytes.iter().position(|byte| byte == one),
-        _ => bytes.windows(what.len()).position(|window| window == what),
+        _ => bytes.windows(needle.len()).position(|window| window == needle),
     }
 }
 
@@ -78,33 +78,33 @@ pub(super) enum LineError {
     Encode(#[from] EncodeError),
 }
 
-/// How a line becomes a record.
+/// The rules that convert an input line to a record.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LineFormat {
-    /// Stands between key and value.
+    /// The separator between key and value.
     pub(super) key_separator: Option<Vec<u8>>,
     /// Whether an empty key or value is null.
     pub(super) empty_is_null: bool,
     /// Whether a line is a JSON object.
     pub(super) json: bool,
-    /// Headers of every record.
+    /// The headers to add to every record.
     pub(super) headers: Vec<klamm_client::Header>,
     /// The schemas of keys and values that are given as JSON.
     pub(super) encoders: Encoders,
 }
 
-/// A record and the partition it names.
+/// A record, and the partition that its line specifies, if any.
 pub(super) type Line = (Record, Option<i32>);
 
 impl LineFormat {
-    /// Whether a line, or a part of it, is JSON.
+    /// Returns true if a line, or its key or value, is JSON.
     pub(super) fn has_json(&self) -> bool {
         self.json || !self.encoders.is_empty()
     }
 
-    /// Reads a line; `None` for one that is empty, which kcat passes over. A record without a time gets `now_ms`.
+    /// Converts a line to a record. Returns `None` for an empty line, which kcat skips too. A record without a timestamp gets `now_ms`.
     pub(super) fn read(&self, line: &Bytes, now_ms: i64) -> Result<Option<Line>, LineError> {
-        // Windows marks a file as UTF-8 by its first three bytes.
+        // Strip the byte order mark with which Windows starts a UTF-8 file.
         let text = line.strip_prefix(b"\xef\xbb\xbf").filter(|_| self.has_json()).unwrap_or(line);
         let text = text.strip_suffix(b"\r").filter(|_| self.encoders.has(Side::Value)).unwrap_or(text);
         let content = if self.has_json() { text.trim_ascii() } else { text };
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces() {
+    fn splits_at_the_delimiter_and_limits_the_size() {
         let check = |delimiter: &str, input: &[&str], expected: &str| {
             let mut splitter = Splitter::new(delimiter.as_bytes().to_vec(), 4);
             let show = |piece: Result<Bytes, TooLong>| match piece {
@@ -162,7 +162,7 @@ mod tests {
                     got.push(show(piece));
                 }
             }
-            got.extend(splitter.rest().map(|rest| format!("rest:{}", show(rest))));
+            got.extend(splitter.take_remainder().map(|rest| format!("rest:{}", show(rest))));
             assert_eq!(got.join("|"), expected);
         };
         check("\n", &["a\nb", "b\n", "\nc"], "a|bb||rest:c");
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn lines() {
+    fn converts_lines_to_records() {
         let format = |separator: &str, empty_is_null| LineFormat {
             key_separator: (!separator.is_empty()).then(|| separator.as_bytes().to_vec()),
             empty_is_null,
@@ -203,8 +203,8 @@ mod tests {
         check(format("", true), "", "null null");
         let json = LineFormat { json: true, ..LineFormat::default() };
         assert_eq!(json.read(&Bytes::from_static(b" \r"), 7).unwrap(), None);
-        let why = json.read(&Bytes::from_static(b"{\"value\":x}"), 7).unwrap_err();
-        assert_eq!(why.to_string(), "not JSON: expected value at column 10");
+        let error = json.read(&Bytes::from_static(b"{\"value\":x}"), 7).unwrap_err();
+        assert_eq!(error.to_string(), "not JSON: expected value at column 10");
         check(format("", false), "", "none");
     }
 }

@@ -1,4 +1,4 @@
-//! Lists: as a table for people, as JSON for programs. Pure but for [`print()`].
+//! Formats lists as a table for people, or as JSON for programs. All output goes through [`print()`].
 
 use std::io::Write as _;
 
@@ -7,10 +7,10 @@ use serde_json::{Map, Value};
 
 use super::Stop;
 
-/// No column is wider. A longer cell shifts the rest of its own row, and can still be copied whole.
+/// The maximum width of a column. A longer cell is not truncated, so that it can be copied; it shifts only the rest of its own row.
 const COLUMN_CHARS_MAX: usize = 60;
 
-/// How a list is shown.
+/// The output format of a list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Shape {
     /// Aligned columns
@@ -20,7 +20,7 @@ pub(crate) enum Shape {
     Json,
 }
 
-/// What each listing command takes.
+/// The `--output` flag, which all listing commands share.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ListArgs {
     /// The output format
@@ -58,26 +58,26 @@ impl Listing {
     }
 
     pub(super) fn table(&self) -> String {
-        let head: Vec<String> = self.columns.iter().map(|name| name.to_uppercase()).collect();
+        let header: Vec<String> = self.columns.iter().map(|name| name.to_uppercase()).collect();
         let rows: Vec<Vec<String>> = self.rows.iter().map(|row| row.iter().map(cell).collect()).collect();
         let width = |column: usize| {
             let cells = rows.iter().map(|row| row[column].chars().count());
             let cells = cells.filter(|chars| *chars <= COLUMN_CHARS_MAX);
-            cells.chain([head[column].chars().count()]).max().unwrap_or_default()
+            cells.chain([header[column].chars().count()]).max().unwrap_or_default()
         };
-        let widths: Vec<_> = (0..head.len()).map(width).collect();
-        let right: Vec<_> = (0..head.len())
+        let widths: Vec<_> = (0..header.len()).map(width).collect();
+        let is_right_aligned: Vec<_> = (0..header.len())
             .map(|column| {
                 let mut cells = self.rows.iter().map(|row| &row[column]);
                 cells.clone().any(Value::is_number) && cells.all(|cell| cell.is_number() || cell.is_null())
             })
             .collect();
         let mut text = String::new();
-        for row in std::iter::once(&head).chain(&rows) {
+        for row in std::iter::once(&header).chain(&rows) {
             let mut line = String::new();
             for (column, cell) in row.iter().enumerate() {
                 let pad = " ".repeat(widths[column].saturating_sub(cell.chars().count()));
-                let parts = if right[column] { [pad.as_str(), cell] } else { [cell, pad.as_str()] };
+                let parts = if is_right_aligned[column] { [pad.as_str(), cell] } else { [cell, pad.as_str()] };
                 line.extend(parts);
                 line.push_str("  ");
             }
@@ -87,7 +87,7 @@ impl Listing {
         text
     }
 
-    /// Shows it.
+    /// Prints the rows in the format that `--output` selects.
     pub(super) fn print(&self, args: &ListArgs) -> Result<(), Stop> {
         match args.output {
             Shape::Table => print(&self.table()),
@@ -99,7 +99,7 @@ impl Listing {
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
-        // Anybody may name a group, and a terminal obeys control characters.
+        // Clients choose names such as group ids, and a terminal would interpret control characters in them.
         Value::String(text) => text.replace(char::is_control, "\u{fffd}"),
         Value::Array(all) => all.iter().map(cell).collect::<Vec<_>>().join(","),
         other => other.to_string(),
@@ -113,7 +113,7 @@ pub(super) fn print(text: &str) -> Result<(), Stop> {
     Ok(out.flush()?)
 }
 
-/// Writes a value to standard output, for people and programs.
+/// Writes a value to standard output as indented JSON.
 pub(super) fn print_json(value: &Value) -> Result<(), Stop> {
     print(&format!("{value:#}\n"))
 }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn long_and_odd_cells_spoil_no_other_row() {
+    fn long_cells_and_control_characters_do_not_affect_other_rows() {
         let mut listing = Listing::new(&["topic", "n"]);
         let long = "x".repeat(249);
         for name in ["a", &long, "new\nline"] {

@@ -1,4 +1,4 @@
-//! `klamm cluster balance`: partitions move until each broker leads as many as the others. [`plan`] has the rules, and is pure.
+//! `klamm cluster balance`: moves partitions until each broker leads as many as the others. The pure function [`plan`] chooses the moves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,18 +16,18 @@ use crate::cli::{
     say::{plural, say},
 };
 
-/// How often the progress is asked for.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between polls of the reassignments' progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The controller can't tell this command from an operator's own reassignment.
-const PINNED: &str = "from format level 2 on, durable shards that get partitions are pinned, and do not move for load or to new brokers; \
+/// The notice that balancing pins shards. The controller can't distinguish this command from an operator's own reassignment.
+const PINNING_NOTICE: &str = "from format level 2 on, durable shards that get partitions are pinned, and do not move for load or to new brokers; \
     a pin ends when its broker restarts or is drained (docs/operate/clusters.md)";
 
-/// Who leads each partition.
+/// The id of the leader of each partition.
 type Leaders = BTreeMap<TopicPartition, i32>;
 
-/// The partitions that get another leader. Each topic is spread over the brokers first, then all partitions are. Nothing moves that
-/// need not.
+/// Returns the partitions to move, with their new leaders. It first spreads each topic over the brokers, and then evens out the brokers'
+/// totals. No partition moves unnecessarily.
 fn plan(leaders: &Leaders, brokers: &BTreeSet<i32>) -> Leaders {
     let mut topics = BTreeMap::<&str, BTreeMap<i32, Vec<&TopicPartition>>>::new();
     let mut totals: BTreeMap<i32, usize> = brokers.iter().map(|broker| (*broker, 0)).collect();
@@ -79,7 +79,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop>
     let mut brokers = BTreeMap::<String, BTreeSet<i32>>::new();
     for broker in client.refresh(Some(&[]), false).await?.brokers.keys() {
         let shards = served(client, *broker).await.unwrap_or_default();
-        // A drained broker keeps its shards with a single replica.
+        // A drained broker keeps its single-replica shards, so these do not show that a broker accepts partitions.
         for shard in shards.into_iter().filter(|shard| !ShardId(shard.id).is_single()) {
             brokers.entry(shard.contents).or_default().insert(*broker);
         }
@@ -91,9 +91,9 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop>
         // Only Klamm has storage classes.
         let Some(class) = class.and_then(|config| config.value) else { continue };
         for partition in topic.partitions {
-            let of = TopicPartition::new(topic.name.clone(), partition.index);
-            leaders.entry(class.clone()).or_default().insert(of.clone(), partition.leader);
-            replicas.insert(of, partition.replicas);
+            let topic_partition = TopicPartition::new(topic.name.clone(), partition.index);
+            leaders.entry(class.clone()).or_default().insert(topic_partition.clone(), partition.leader);
+            replicas.insert(topic_partition, partition.replicas);
         }
     }
     let of_class = |(class, leaders): (&String, &Leaders)| {
@@ -110,26 +110,26 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop>
     if args.dry_run {
         return print(&format!("{} of {total} would move: {counts}\n", moves.len()));
     }
-    let lists = moves.iter().map(|(of, leader)| {
-        let others = replicas[of].iter().copied().filter(|broker| broker != leader);
-        // A longer list would ask for another replica.
-        (of.clone(), std::iter::once(*leader).chain(others).take(replicas[of].len().max(1)).collect())
+    let replica_lists = moves.iter().map(|(topic_partition, leader)| {
+        let others = replicas[topic_partition].iter().copied().filter(|broker| broker != leader);
+        // Keep the length of the replica list: a longer list would request an additional replica.
+        (topic_partition.clone(), std::iter::once(*leader).chain(others).take(replicas[topic_partition].len().max(1)).collect())
     });
-    client.reassign(&lists.collect()).await?;
-    say(PINNED);
+    client.reassign(&replica_lists.collect()).await?;
+    say(PINNING_NOTICE);
     if args.no_wait {
         return print(&format!("{} of {total} move: {counts}\n", moves.len()));
     }
     let shows_progress = std::io::stderr().is_terminal();
     loop {
-        let left = client.reassignments().await?;
-        if left == 0 {
+        let remaining = client.reassignments().await?;
+        if remaining == 0 {
             break;
         }
         if shows_progress {
-            let _ = write!(std::io::stderr(), "\r{} to go   ", plural(left, "partition"));
+            let _ = write!(std::io::stderr(), "\r{} to go   ", plural(remaining, "partition"));
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     if shows_progress {
         say("");
@@ -141,7 +141,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop>
 mod tests {
     use super::*;
 
-    /// Topics as the leaders of their partitions; what moves as `topic-partition>broker`.
+    /// Checks a plan. Each topic is given as the leaders of its partitions, and each expected move as `topic-partition>broker`.
     fn check(topics: &[(&str, &[i32])], brokers: &[i32], expected: &str) {
         let brokers = brokers.iter().copied().collect();
         let partitions = topics.iter().flat_map(|(topic, leaders)| {
@@ -151,9 +151,9 @@ mod tests {
         });
         let mut leaders: Leaders = partitions.collect();
         let moves = plan(&leaders, &brokers);
-        let told: Vec<_> =
+        let actual: Vec<_> =
             moves.iter().map(|(of, to)| format!("{}-{}>{to}", of.topic, of.partition)).collect();
-        assert_eq!(told.join(" "), expected);
+        assert_eq!(actual.join(" "), expected);
         leaders.extend(moves);
         assert_eq!(plan(&leaders, &brokers), Leaders::new(), "the second time, nothing moves");
     }

@@ -1,4 +1,5 @@
-//! `klamm cluster init`, `join`, `remove`, `replace-disk` and `recover`: changes to a cluster that keeps everything on its own disks.
+//! `klamm cluster init`, `join`, `remove`, `replace-disk` and `recover`: membership changes of a cluster that stores everything on its
+//! brokers' disks.
 
 use std::time::Duration;
 
@@ -21,16 +22,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A wait reports its progress after this many polls, and then at intervals of `POLLS_PER_REPORT`.
 const POLLS_BEFORE_REPORT: usize = 2;
 const POLLS_PER_REPORT: usize = 20;
-/// A report names at most so many shards.
+/// The maximum number of shards that a progress report lists.
 const NAMED_SHARDS_MAX: usize = 5;
 
-/// `init` retries this often, because the brokers may have been started a moment ago.
+/// The number of times that `init` retries after an error, because the brokers may still be starting.
 const INIT_RETRIES_MAX: u32 = 6;
 const INIT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
 
-/// Where the brokers listen for each other.
+/// The flags that locate the brokers' peer listeners.
 #[derive(Debug, Args)]
-pub(crate) struct Where {
+pub(crate) struct SeedArgs {
     /// The peer addresses of some brokers of the cluster [default: cluster.seeds or cluster.brokers of the
     /// configuration]
     #[arg(long, value_name = "HOST:PORT,…")]
@@ -40,9 +41,9 @@ pub(crate) struct Where {
     config: Option<std::path::PathBuf>,
 }
 
-/// What to change.
+/// The subcommands of `klamm cluster` that change the membership. They need no Kafka client.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Change {
+pub(crate) enum MembershipChange {
     /// Bootstrap a cluster from the brokers that are running
     #[command(after_help = "\
 For brokers that were started with --seeds, and without --bootstrap-expect.
@@ -57,7 +58,7 @@ Examples:
         #[arg(long)]
         if_not_exists: bool,
         #[command(flatten)]
-        at: Where,
+        at: SeedArgs,
     },
     /// Add a waiting broker to a cluster
     #[command(after_help = "\
@@ -69,7 +70,7 @@ Examples:
         /// The broker's peer address
         broker: String,
         #[command(flatten)]
-        at: Where,
+        at: SeedArgs,
     },
     /// Decommission a broker: its data is copied to other brokers, then it stops
     #[command(after_help = "\
@@ -87,7 +88,7 @@ Examples:
         #[arg(long)]
         if_exists: bool,
         #[command(flatten)]
-        at: Where,
+        at: SeedArgs,
     },
     /// Let a broker that lost its disk rejoin with an empty one
     #[command(after_help = "\
@@ -108,7 +109,7 @@ Examples:
         #[arg(long)]
         if_exists: bool,
         #[command(flatten)]
-        at: Where,
+        at: SeedArgs,
     },
     /// Make a cluster of the one disk that is left, when most disks are lost for good
     #[command(after_help = "\
@@ -121,44 +122,44 @@ Examples:
     Recover(Box<RepairArgs>),
 }
 
-/// Carries it out.
-pub(super) async fn run(change: Change) -> Result<(), Stop> {
+/// Runs a membership change.
+pub(super) async fn run(change: MembershipChange) -> Result<(), Stop> {
     match change {
-        Change::Init { expect, if_not_exists, at } => init(&operator(at).await?, expect, if_not_exists).await,
-        Change::Join { broker, at } => {
+        MembershipChange::Init { expect, if_not_exists, at } => init(&operator(at).await?, expect, if_not_exists).await,
+        MembershipChange::Join { broker, at } => {
             let operator = operator(at).await?;
             operator.join(&broker).await.map_err(Stop::failed)?;
             loop {
                 let disks = operator.disks().await.map_err(Stop::failed)?;
-                if let Some(new) = disks.iter().find(|one| one.address == broker) {
+                if let Some(new) = disks.iter().find(|member| member.address == broker) {
                     return print(&format!("broker {} at {broker} is in the cluster\n", new.broker));
                 }
                 sleep(POLL_INTERVAL).await;
             }
         }
-        Change::Remove { broker, no_verify, if_exists, at } => {
+        MembershipChange::Remove { broker, no_verify, if_exists, at } => {
             let operator = operator(at).await?;
-            let Some(last) = disks_of(&operator, broker).await?.into_iter().next() else {
+            let Some(leaving) = disks_of(&operator, broker).await?.into_iter().next() else {
                 return no_such_broker(broker, if_exists);
             };
             if !no_verify {
-                verify(&operator, &last, false).await?;
+                verify_other_replicas(&operator, &leaving, false).await?;
             }
-            let last = last.disk;
-            operator.retire(last, false).await.map_err(Stop::failed)?;
+            let leaving = leaving.disk;
+            operator.retire(leaving, false).await.map_err(Stop::failed)?;
             say(format!(
                 "copying the replicas of broker {broker} to others; this continues if the command exits"
             ));
             let mut progress = Progress::default();
-            while operator.disks().await.map_err(Stop::failed)?.iter().any(|one| one.disk == last) {
+            while operator.disks().await.map_err(Stop::failed)?.iter().any(|member| member.disk == leaving) {
                 if let Ok(settlement) = operator.settlement().await {
-                    progress.report(|| waiting_for(&settlement));
+                    progress.report(|| settlement_progress(&settlement));
                 }
                 sleep(POLL_INTERVAL).await;
             }
             print(&format!("broker {broker} has left the cluster\n"))
         }
-        Change::ReplaceDisk { broker, no_wait, no_verify, if_exists, at } => {
+        MembershipChange::ReplaceDisk { broker, no_wait, no_verify, if_exists, at } => {
             let operator = operator(at).await?;
             let disks = disks_of(&operator, broker).await?;
             if disks.is_empty() {
@@ -168,7 +169,7 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             say(format!(
                 "broker {broker} can rejoin with an empty data directory; its replicas will be restored"
             ));
-            let is_new = |one: &ClusterDisk| one.broker == broker && !lost.contains(&one.disk);
+            let is_new = |member: &ClusterDisk| member.broker == broker && !lost.contains(&member.disk);
             if no_wait {
                 return Ok(());
             }
@@ -181,12 +182,12 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             while let settlement = operator.settlement().await.map_err(Stop::failed)?
                 && !settlement.is_complete()
             {
-                progress.report(|| waiting_for(&settlement));
+                progress.report(|| settlement_progress(&settlement));
                 sleep(POLL_INTERVAL).await;
             }
             print(&format!("broker {broker} has all copies\n"))
         }
-        Change::Recover(args) => Box::pin(recovery::recover(&args)).await,
+        MembershipChange::Recover(args) => Box::pin(recovery::recover(&args)).await,
     }
 }
 
@@ -214,11 +215,11 @@ async fn init(operator: &Operator, expect: usize, if_not_exists: bool) -> Result
             Err(_) => sleep(POLL_INTERVAL).await,
         }
     };
-    let all: Vec<_> = brokers.iter().map(|one| format!("{} at {}", one.broker, one.address)).collect();
+    let all: Vec<_> = brokers.iter().map(|member| format!("{} at {}", member.broker, member.address)).collect();
     print(&format!("the cluster begins with {expected} brokers: {}\n", all.join(", ")))
 }
 
-/// Counts the polls of a wait.
+/// Counts the polls of a wait, to limit how often its progress is reported.
 #[derive(Default)]
 struct Progress(usize);
 
@@ -231,7 +232,7 @@ impl Progress {
     }
 }
 
-fn waiting_for(Settlement { shards, pending_shards, silent_brokers }: &Settlement) -> String {
+fn settlement_progress(Settlement { shards, pending_shards, silent_brokers }: &Settlement) -> String {
     let pending = pending_shards.iter().take(NAMED_SHARDS_MAX).map(|shard| format!("shard {shard}"));
     let silent = silent_brokers.iter().map(|broker| format!("broker {broker}, which does not respond"));
     let awaited = Vec::from_iter(pending.chain(silent)).join("; ");
@@ -239,16 +240,16 @@ fn waiting_for(Settlement { shards, pending_shards, silent_brokers }: &Settlemen
     format!("{} of {shards} shards have their replicas; waiting for {awaited}", shards - pending_shards.len())
 }
 
-/// Refuses to give up a disk that may have the last intact copy of some data.
-async fn verify(operator: &Operator, leaving: &ClusterDisk, is_lost: bool) -> Result<(), Stop> {
+/// Has the other brokers verify their replicas, and fails if the leaving disk may have the last intact copy of some data.
+async fn verify_other_replicas(operator: &Operator, leaving: &ClusterDisk, is_lost: bool) -> Result<(), Stop> {
     let mut progress = Progress::default();
     let report = |done: &Verification| {
         let (mib, left) = (done.bytes >> 20, plural(done.pending_replicas as usize, "replica"));
         progress.report(|| format!("the other brokers have verified {mib} MiB; {left} left"));
     };
-    let (result, unable) =
+    let (result, unverified_brokers) =
         operator.verify_without(leaving.disk, is_lost, report).await.map_err(Stop::failed)?;
-    for broker in unable {
+    for broker in unverified_brokers {
         say(format!(
             "note: broker {broker} has not verified its replicas; it is starting, or runs an earlier release"
         ));
@@ -265,15 +266,15 @@ async fn verify(operator: &Operator, leaving: &ClusterDisk, is_lost: bool) -> Re
     )))
 }
 
-/// Retires the disks of a broker that do not answer. It has two if its new disk has joined before the old one has left.
+/// Retires a broker's unresponsive disks, and returns their ids. A broker has two disks if its new disk joined before the old one left.
 async fn retire_lost(operator: &Operator, disks: Vec<ClusterDisk>, no_verify: bool) -> Result<Vec<u64>, Stop> {
     let (mut lost, mut last_error) = (Vec::new(), None);
-    for one in disks {
+    for member in disks {
         if !no_verify {
-            verify(operator, &one, true).await?;
+            verify_other_replicas(operator, &member, true).await?;
         }
-        match operator.retire(one.disk, true).await {
-            Ok(()) => lost.push(one.disk),
+        match operator.retire(member.disk, true).await {
+            Ok(()) => lost.push(member.disk),
             Err(error) => last_error = Some(error),
         }
     }
@@ -285,7 +286,7 @@ async fn retire_lost(operator: &Operator, disks: Vec<ClusterDisk>, no_verify: bo
 
 async fn disks_of(operator: &Operator, broker: i32) -> Result<Vec<ClusterDisk>, Stop> {
     let mut disks = operator.disks().await.map_err(Stop::failed)?;
-    disks.retain(|one| one.broker == broker);
+    disks.retain(|member| member.broker == broker);
     Ok(disks)
 }
 
@@ -295,7 +296,7 @@ fn no_such_broker(broker: i32, if_exists: bool) -> Result<(), Stop> {
     if if_exists { print(&format!("{message}\n")) } else { Err(Stop::failed(message)) }
 }
 
-async fn operator(Where { seeds, config }: Where) -> Result<Operator, Stop> {
+async fn operator(SeedArgs { seeds, config }: SeedArgs) -> Result<Operator, Stop> {
     let env = Env::os();
     let config =
         ServeArgs { config, seeds, ..ServeArgs::default() }.load(&*env.disk, std::env::vars_os()).await?;

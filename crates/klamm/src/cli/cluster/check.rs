@@ -1,4 +1,4 @@
-//! `klamm cluster check`.
+//! `klamm cluster check`: has the leaders read all stored records, and reports lost or damaged ones.
 
 use std::time::Duration;
 
@@ -27,45 +27,45 @@ pub(crate) struct CheckArgs {
 }
 
 pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), Stop> {
-    let (mut all, clock) = (CheckPage::default(), &client.env().clock);
-    let checked = |all: &CheckPage| {
-        format!("checked {} and {} MiB", plural(all.partitions as usize, "partition"), all.bytes >> 20)
+    let (mut total, clock) = (CheckPage::default(), &client.env().clock);
+    let checked = |total: &CheckPage| {
+        format!("checked {} and {} MiB", plural(total.partitions as usize, "partition"), total.bytes >> 20)
     };
     let mut reported_at = clock.monotonic();
     loop {
         let page =
-            check_page(client, args.topic.as_deref(), all.next.as_deref()).await.map_err(Stop::failed)?;
-        (all.partitions, all.bytes, all.next) =
-            (all.partitions + page.partitions, all.bytes + page.bytes, page.next);
-        all.findings.extend(page.findings);
-        if all.next.is_none() {
+            check_page(client, args.topic.as_deref(), total.next.as_deref()).await.map_err(Stop::failed)?;
+        (total.partitions, total.bytes, total.next) =
+            (total.partitions + page.partitions, total.bytes + page.bytes, page.next);
+        total.findings.extend(page.findings);
+        if total.next.is_none() {
             break;
         }
         if clock.monotonic() >= reported_at + PROGRESS_INTERVAL {
             reported_at = clock.monotonic();
-            say(format!("{} so far, with {}", checked(&all), plural(all.findings.len(), "finding")));
+            say(format!("{} so far, with {}", checked(&total), plural(total.findings.len(), "finding")));
         }
     }
     if args.list.output == Shape::Json {
-        print_json(&json!({ "partitions": all.partitions, "bytes": all.bytes, "findings": all.findings }))?;
-    } else if all.findings.is_empty() {
-        print(&format!("{}; all records are intact\n", checked(&all)))?;
+        print_json(&json!({ "partitions": total.partitions, "bytes": total.bytes, "findings": total.findings }))?;
+    } else if total.findings.is_empty() {
+        print(&format!("{}; all records are intact\n", checked(&total)))?;
     } else {
         let mut listing = Listing::new(&["topic", "partition", "first", "last", "kind", "cause"]);
-        for one in &all.findings {
+        for finding in &total.findings {
             listing.push(vec![
-                json!(one.topic),
-                json!(one.partition),
-                json!(one.first_offset),
-                json!(one.last_offset),
-                json!(one.kind),
-                json!(one.message),
+                json!(finding.topic),
+                json!(finding.partition),
+                json!(finding.first_offset),
+                json!(finding.last_offset),
+                json!(finding.kind),
+                json!(finding.message),
             ]);
         }
         listing.print(&args.list)?;
     }
-    match all.findings.len() {
+    match total.findings.len() {
         0 => Ok(()),
-        count => Err(Stop::failed(format!("{}, with {}", checked(&all), plural(count, "finding")))),
+        count => Err(Stop::failed(format!("{}, with {}", checked(&total), plural(count, "finding")))),
     }
 }

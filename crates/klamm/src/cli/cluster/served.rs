@@ -1,4 +1,4 @@
-//! The shards of a broker, as its configuration `klamm.broker.shards` tells them. Pure but for [`served`].
+//! Reads the shards that a broker serves from its configuration key `klamm.broker.shards`. Only [`served`] does I/O.
 
 use klamm_client::{Client, ConfigOwner};
 
@@ -6,9 +6,9 @@ use klamm_client::{Client, ConfigOwner};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Served {
     pub(super) id: u32,
-    /// `metadata`, `groups`, or the storage class of its partitions.
+    /// The kind of shard: `metadata`, `groups`, or the storage class of its partitions.
     pub(super) contents: String,
-    /// How many topics, groups or partitions it has.
+    /// The number of topics, groups or partitions in the shard.
     pub(super) count: u64,
 }
 
@@ -20,16 +20,17 @@ impl Served {
     }
 }
 
-/// What a broker serves. None of one that just went, is no Klamm, or can't have others beside it.
+/// Returns the shards that a broker serves. Returns `None` if the broker is unreachable, is not Klamm, or has stores that allow only one
+/// broker.
 pub(super) async fn served(client: &Client, broker: i32) -> Option<Vec<Served>> {
-    let all = client.configs(&ConfigOwner::Broker(broker)).await.ok()?;
-    let told = all.into_iter().find(|config| config.name == "klamm.broker.shards")?.value?;
-    Some(told.split(',').filter_map(Served::parse).collect())
+    let configs = client.configs(&ConfigOwner::Broker(broker)).await.ok()?;
+    let value = configs.into_iter().find(|config| config.name == "klamm.broker.shards")?.value?;
+    Some(value.split(',').filter_map(Served::parse).collect())
 }
 
 #[cfg(test)]
 #[test]
-fn shards_are_read() {
+fn parses_a_served_shard() {
     let shard = Served { id: 3, contents: "object".to_owned(), count: 12 };
     assert_eq!(Served::parse("3:object:12"), Some(shard));
     assert_eq!(Served::parse("3"), None);

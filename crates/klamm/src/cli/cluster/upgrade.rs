@@ -13,7 +13,7 @@ use crate::cli::{
     say::say,
 };
 
-/// How to upgrade.
+/// The arguments of `klamm cluster upgrade`.
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeArgs {
     /// Only check whether the level can be raised
@@ -29,24 +29,25 @@ pub(crate) struct UpgradeArgs {
     list: ListArgs,
 }
 
-/// The levels of a broker that has responded. One that does not know the feature supports the first.
-fn levels(broker: &BrokerFeature) -> Option<RangeInclusive<i16>> {
+/// Returns the format levels that a broker supports, or `None` if it has not responded. A broker that does not know the feature supports
+/// only the first level.
+fn supported_levels(broker: &BrokerFeature) -> Option<RangeInclusive<i16>> {
     let first = FormatLevel::FIRST.0;
     broker.has_responded.then(|| broker.supports.clone().unwrap_or(first..=first))
 }
 
-/// Carries it out.
+/// Runs `klamm cluster upgrade`.
 pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Stop> {
     for id in &args.unregister {
         client.unregister_broker(*id).await?;
         say(format!("broker {id} is unregistered"));
     }
-    let found = client.feature_levels(FormatLevel::FEATURE).await?;
-    let before = found.finalized.unwrap_or(FormatLevel::FIRST.0);
-    let highest = found.brokers.iter().filter_map(levels).map(|levels| *levels.end());
+    let features = client.feature_levels(FormatLevel::FEATURE).await?;
+    let before = features.finalized.unwrap_or(FormatLevel::FIRST.0);
+    let highest = features.brokers.iter().filter_map(supported_levels).map(|supported_levels| *supported_levels.end());
     let newest = highest.fold(before.max(FormatLevel::NEWEST.0), i16::max);
     let target = args.level.unwrap_or(newest);
-    let refusal = if target == before { None } else { raise(client, &found, target, args.dry_run).await? };
+    let refusal = if target == before { None } else { raise(client, &features, target, args.dry_run).await? };
     let (result, level, line) = if refusal.is_some() {
         ("refused", before, format!("the cluster stays at format level {before}"))
     } else if target == before {
@@ -57,7 +58,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Stop>
     } else {
         ("raised", target, format!("the format level is raised from {before} to {target}"))
     };
-    let brokers = listing(&found.brokers);
+    let brokers = listing(&features.brokers);
     match args.list.output {
         Shape::Table => print(&format!("{}{line}\n", brokers.table()))?,
         Shape::Json => print_json(&json!({
@@ -68,20 +69,20 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Stop>
             "brokers": brokers.json(),
         }))?,
     }
-    refusal.map_or(Ok(()), |why| Err(Stop::failed(why)))
+    refusal.map_or(Ok(()), |reason| Err(Stop::failed(reason)))
 }
 
-/// Asks the controller for a level. Returns why that is refused, if it is.
+/// Requests a format level from the controller. Returns the reason if the request is refused.
 async fn raise(
     client: &Client,
-    found: &FeatureLevels,
+    features: &FeatureLevels,
     level: i16,
     is_dry_run: bool,
 ) -> Result<Option<String>, Stop> {
-    // A controller that does not know the feature can't name the brokers that lack it.
-    if found.controller_supports.is_none() {
-        let is_behind = |broker: &&BrokerFeature| levels(broker).is_some_and(|levels| *levels.end() < level);
-        let behind = found.brokers.iter().filter(is_behind).map(|broker| format!("broker {}", broker.broker));
+    // A controller that does not know the feature can't list the brokers that lack it, so list them here.
+    if features.controller_supports.is_none() {
+        let is_behind = |broker: &&BrokerFeature| supported_levels(broker).is_some_and(|supported_levels| *supported_levels.end() < level);
+        let behind = features.brokers.iter().filter(is_behind).map(|broker| format!("broker {}", broker.broker));
         let behind = behind.collect::<Vec<_>>().join(", ");
         return Ok(Some(format!(
             "format level {level} is not supported by {behind}; start them with a newer release (docs/operate/upgrading.md)"
@@ -102,7 +103,7 @@ fn listing(brokers: &[BrokerFeature]) -> Listing {
             (false, true) => "live",
             (false, false) => "unreachable",
         };
-        let (min, max) = levels(broker).map(RangeInclusive::into_inner).unzip();
+        let (min, max) = supported_levels(broker).map(RangeInclusive::into_inner).unzip();
         listing.push(vec![json!(broker.broker), json!(broker.address), json!(state), json!(min), json!(max)]);
     }
     listing

@@ -1,18 +1,18 @@
-//! Reads as a member of a group. It commits the offsets up to which its reader has read, and leaves the group at the
-//! end.
+//! Consumes as a member of a group. It commits the offsets of the records that the reader of standard output has read, and leaves the group
+//! on exit.
 //!
-//! Contract: a record counts as read when standard output has taken it. If standard output is a pipe, the record
-//! counts only when the pipe's reader has taken it. So `head -3` leaves the fourth record to the next member.
+//! Contract: a record counts as read once it is written to standard output. If standard output is a pipe, the record counts only once the
+//! pipe's reader has read it. So `head -3` leaves the fourth record to the next member.
 
 use std::time::Duration;
 
 use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions, GroupProtocol};
 use tokio::time::{Interval, interval, timeout};
 
-use super::{ConsumeArgs, Ends, GRACE, LEAVE_WAIT_MAX, Protocol, printer::Printer, start::Start};
+use super::{ConsumeArgs, UnfinishedPartitions, FLUSH_GRACE, LEAVE_WAIT_MAX, Protocol, printer::Printer, start::Start};
 use crate::cli::{Stop, say::say, signals::Signals};
 
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     args: &ConsumeArgs,
@@ -23,7 +23,7 @@ pub(super) async fn run(
     let options = GroupOptions {
         group: group.to_owned(),
         topics: vec![args.topic.clone()],
-        reset: reset(args, group)?,
+        reset: offset_reset(args, group)?,
         isolation: args.isolation(),
         filter: args.filter.clone(),
         session_timeout: Duration::from_secs(30),
@@ -39,38 +39,38 @@ pub(super) async fn run(
     if let Some(id) = &args.instance_id {
         member = member.with_instance_id(id.as_str());
     }
-    let (signals, every) = (Signals::new()?, interval(COMMIT_EVERY));
-    let mut reading = Reading { member, printer, signals, every, stopped: false };
-    let ended = reading.all(group, protocol, args.exit_eof).await;
-    // Also after an error: what was read is read.
-    let left = tokio::select! { biased;
-        _ = reading.signals.next() => None,
-        left = timeout(LEAVE_WAIT_MAX, reading.member.leave()) => left.ok(),
+    let (signals, commit_timer) = (Signals::new()?, interval(COMMIT_INTERVAL));
+    let mut reader = GroupReader { member, printer, signals, commit_timer, stopped: false };
+    let result = reader.consume(group, protocol, args.exit_eof).await;
+    // Leave the group even after an error, so that the records that were read are committed.
+    let leave_result = tokio::select! { biased;
+        _ = reader.signals.next() => None,
+        leave_result = timeout(LEAVE_WAIT_MAX, reader.member.leave()) => leave_result.ok(),
     };
-    if let Err(Stop::Failed(_)) = ended {
-        return ended;
+    if let Err(Stop::Failed(_)) = result {
+        return result;
     }
-    let unstored = "the broker did not respond before exit; the last records may be delivered again";
-    left.ok_or_else(|| Stop::failed(format!("group {group}: {unstored}")))??;
-    ended
+    let message = "the broker did not respond before exit; the last records may be delivered again";
+    leave_result.ok_or_else(|| Stop::failed(format!("group {group}: {message}")))??;
+    result
 }
 
-struct Reading<'a> {
+struct GroupReader<'a> {
     member: GroupConsumer,
     printer: &'a mut Printer,
     signals: Signals,
-    every: Interval,
-    /// Whether a signal came.
+    commit_timer: Interval,
+    /// True once a signal has been received.
     stopped: bool,
 }
 
-impl Reading<'_> {
-    async fn all(&mut self, group: &str, protocol: GroupProtocol, exit_eof: bool) -> Result<(), Stop> {
-        let mut waiting = None;
+impl GroupReader<'_> {
+    async fn consume(&mut self, group: &str, protocol: GroupProtocol, exit_eof: bool) -> Result<(), Stop> {
+        let mut unfinished = None;
         while !self.stopped && !self.printer.is_done()? {
             let event = tokio::select! { biased;
                 _ = self.signals.next() => return Ok(()),
-                _ = self.every.tick(), if self.member.is_joined() => {
+                _ = self.commit_timer.tick(), if self.member.is_joined() => {
                     self.commit().await?;
                     continue;
                 }
@@ -81,31 +81,31 @@ impl Reading<'_> {
                     let list: Vec<_> = partitions.iter().map(ToString::to_string).collect();
                     let list = if list.is_empty() { "nothing".to_owned() } else { list.join(" ") };
                     say(format_args!("group {group}: this member reads {list}"));
-                    // In the consumer protocol, a member's partitions may come after its join.
+                    // In the consumer protocol, a member may get its partitions after it has joined, so an empty assignment is not final.
                     let is_early = partitions.is_empty() && protocol == GroupProtocol::Consumer;
-                    waiting = (!is_early).then(|| Ends::new(partitions));
+                    unfinished = (!is_early).then(|| UnfinishedPartitions::new(partitions));
                 }
-                GroupEvent::Fetched(all) => {
-                    for fetched in &all {
-                        if !self.hand_over(fetched).await? {
+                GroupEvent::Fetched(fetches) => {
+                    for fetched in &fetches {
+                        if !self.deliver(fetched).await? {
                             break;
                         }
-                        waiting.iter_mut().for_each(|waiting: &mut Ends| waiting.heard(fetched));
+                        unfinished.iter_mut().for_each(|unfinished: &mut UnfinishedPartitions| unfinished.record_fetch(fetched));
                     }
                 }
             }
-            if exit_eof && waiting.as_ref().is_some_and(Ends::is_over) {
+            if exit_eof && unfinished.as_ref().is_some_and(UnfinishedPartitions::all_at_end) {
                 return Ok(());
             }
         }
         Ok(())
     }
 
-    /// Gives the reader one record after another; tells whether it has taken all of them.
-    async fn hand_over(&mut self, fetched: &Fetched) -> Result<bool, Stop> {
+    /// Delivers the records to the reader one at a time. Returns true if it has read all of them.
+    async fn deliver(&mut self, fetched: &Fetched) -> Result<bool, Stop> {
         for record in &fetched.records {
-            // In a rebalance another member may get the rest.
-            if self.stopped || self.printer.is_full() || !self.member.is_settled() {
+            // During a rebalance, the remaining records may go to another member.
+            if self.stopped || self.printer.is_at_limit() || !self.member.is_settled() {
                 return Ok(false);
             }
             tokio::select! { biased;
@@ -118,16 +118,16 @@ impl Reading<'_> {
             while !self.stopped {
                 tokio::select! { biased;
                     _ = self.signals.next() => self.stopped = true,
-                    _ = self.every.tick() => self.commit().await?,
-                    given = self.printer.hand_over() => {
-                        given?;
+                    _ = self.commit_timer.tick() => self.commit().await?,
+                    delivered = self.printer.deliver() => {
+                        delivered?;
                         break;
                     }
                 }
             }
             if self.stopped {
-                match timeout(GRACE, self.printer.hand_over()).await {
-                    Ok(given) => given?,
+                match timeout(FLUSH_GRACE, self.printer.deliver()).await {
+                    Ok(delivered) => delivered?,
                     Err(_) => return Ok(false),
                 }
             }
@@ -140,14 +140,14 @@ impl Reading<'_> {
     async fn commit(&mut self) -> Result<(), Stop> {
         tokio::select! { biased;
             _ = self.signals.next() => self.stopped = true,
-            stored = self.member.commit() => stored?,
+            committed = self.member.commit() => committed?,
         }
         Ok(())
     }
 }
 
-/// Where the group begins where it has stored nothing.
-fn reset(args: &ConsumeArgs, group: &str) -> Result<At, Stop> {
+/// Returns the position at which the group starts in partitions without a committed offset.
+fn offset_reset(args: &ConsumeArgs, group: &str) -> Result<At, Stop> {
     Ok(match args.offset {
         _ if args.from_beginning => At::Earliest,
         None | Some(Start::Stored | Start::End) => At::Latest,

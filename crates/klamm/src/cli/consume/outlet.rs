@@ -1,9 +1,9 @@
-//! Writes to standard output at the speed of its reader. It writes to a pipe only when the pipe has room, so the
-//! command notices signals even if nobody reads.
+//! Writes to standard output at the speed of its reader. It writes to a pipe only when the pipe is writable, so the command handles signals
+//! even if the reader has stalled.
 //!
-//! Contract of [`Outlet::hand_over`]: when it is done, the reader has taken all the bytes. `head -3` takes everything
-//! that is in the pipe and drops what it does not need, so the pipe must never hold more than one record. To make
-//! this cheap, the pipe has the size of one page: such a pipe has room only when it is empty.
+//! Contract of `StdoutWriter::deliver`: when it returns, the reader has read all the bytes. `head -3` reads everything that is in the
+//! pipe and drops what it does not need, so the pipe must never hold more than one record. To make this cheap, the pipe is shrunk to one
+//! page: such a pipe is writable only when it is empty.
 
 use std::{
     io::{self, Stdout, Write as _},
@@ -19,18 +19,18 @@ use rustix::{
     pipe::{PIPE_BUF, fcntl_setpipe_size},
 };
 
-/// After so long without room, the caller may look at other things.
-const WAIT: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
-/// Between two looks at a pipe that can't be made small yet.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The timeout of one poll for a writable pipe. After it the task yields, so that the caller can handle other events.
+const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+/// The interval between checks of a pipe that can't be shrunk yet.
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) struct Outlet {
+pub(super) struct StdoutWriter {
     out: Stdout,
-    /// A file, a terminal or a socket takes what it is given.
+    /// False for a file, a terminal or a socket, where written bytes count as read.
     is_pipe: bool,
 }
 
-impl Outlet {
+impl StdoutWriter {
     pub(super) fn new() -> io::Result<Self> {
         let out = io::stdout();
         let is_pipe = FileType::from_raw_mode(fstat(&out)?.st_mode) == FileType::Fifo;
@@ -41,7 +41,7 @@ impl Outlet {
         self.is_pipe
     }
 
-    /// Writes the bytes, and takes them out of the buffer as they are written. Dropping the future loses nothing.
+    /// Writes the bytes, and removes them from the buffer as they are written. Cancel-safe.
     pub(super) async fn write(&mut self, bytes: &mut BytesMut) -> io::Result<()> {
         if !self.is_pipe {
             self.out.write_all(bytes)?;
@@ -50,7 +50,7 @@ impl Outlet {
         }
         while !bytes.is_empty() {
             self.room().await?;
-            // So many bytes fit wherever there is room.
+            // A writable pipe accepts `PIPE_BUF` bytes without blocking.
             match write(&self.out, &bytes[..bytes.len().min(PIPE_BUF)]) {
                 Ok(written) => bytes.advance(written),
                 Err(Errno::AGAIN | Errno::INTR) => {}
@@ -60,9 +60,9 @@ impl Outlet {
         Ok(())
     }
 
-    /// Writes the bytes, and waits until the reader has taken them. Fails if it went away before. Dropping the future loses
-    /// nothing: called again, it goes on.
-    pub(super) async fn hand_over(&mut self, bytes: &mut BytesMut) -> io::Result<()> {
+    /// Writes the bytes, and waits until the reader has read them. Fails if the reader closes the pipe first. Cancel-safe: the next call
+    /// resumes the write.
+    pub(super) async fn deliver(&mut self, bytes: &mut BytesMut) -> io::Result<()> {
         self.write(bytes).await?;
         if !self.is_pipe {
             return Ok(());
@@ -75,29 +75,29 @@ impl Outlet {
             if self.is_closed()? {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
-            // The first time the pipe is large still. It can't be made small while much of others' output is in it.
+            // On the first call, the pipe still has its default size. Shrinking fails while it holds much output of other processes.
             let _ = fcntl_setpipe_size(&self.out, PIPE_BUF);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
         }
     }
 
-    /// Whether nobody can read what is written any more.
+    /// Returns true if the reader has closed standard output.
     pub(super) fn is_closed(&self) -> io::Result<bool> {
-        let found = self.look(PollFlags::empty(), Timespec::default())?;
-        Ok(found.intersects(PollFlags::ERR | PollFlags::HUP))
+        let events = self.poll_events(PollFlags::empty(), Timespec::default())?;
+        Ok(events.intersects(PollFlags::ERR | PollFlags::HUP))
     }
 
-    /// Waits until the pipe takes more, or nobody reads it.
+    /// Waits until the pipe is writable, or its reader has closed it.
     async fn room(&self) -> io::Result<()> {
-        while busy(|| self.look(PollFlags::OUT, WAIT))?.is_empty() {
+        while busy(|| self.poll_events(PollFlags::OUT, POLL_TIMEOUT))?.is_empty() {
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    fn look(&self, wanted: PollFlags, wait_max: Timespec) -> io::Result<PollFlags> {
-        let mut looked = [PollFd::new(&self.out, wanted)];
-        retry_on_intr(|| poll(&mut looked, Some(&wait_max)))?;
-        Ok(looked[0].revents())
+    fn poll_events(&self, events: PollFlags, wait_max: Timespec) -> io::Result<PollFlags> {
+        let mut fds = [PollFd::new(&self.out, events)];
+        retry_on_intr(|| poll(&mut fds, Some(&wait_max)))?;
+        Ok(fds[0].revents())
     }
 }

@@ -1,4 +1,5 @@
-//! Writes records to standard output, up to a count. A record that can't be decoded is named on standard error instead, and counts too.
+//! Writes records to standard output, up to the limit of `--count`. A record that can't be decoded is reported on standard error instead,
+//! and also counts toward the limit.
 
 use std::io::{self, Write as _};
 
@@ -6,17 +7,17 @@ use bytes::{BufMut as _, BytesMut};
 use klamm_client::{Fetched, Record, TopicPartition, json};
 use klamm_registry_client::Decoder;
 
-use super::outlet::Outlet;
+use super::outlet::StdoutWriter;
 use crate::cli::{Stop, format::Format, say::say};
 
-/// So much is written at a time.
+/// The buffer is flushed when it reaches this size.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Writes records.
+/// Formats records, and buffers them for standard output.
 pub(super) struct Printer {
-    outlet: Outlet,
+    stdout: StdoutWriter,
     buffer: BytesMut,
-    /// `None` is JSON.
+    /// The record format. `None` selects JSON.
     format: Option<Format>,
     decoder: Option<Decoder>,
     left: Option<u64>,
@@ -30,7 +31,7 @@ impl Printer {
         count: Option<u64>,
     ) -> io::Result<Self> {
         Ok(Self {
-            outlet: Outlet::new()?,
+            stdout: StdoutWriter::new()?,
             buffer: BytesMut::new(),
             format,
             decoder,
@@ -39,39 +40,39 @@ impl Printer {
         })
     }
 
-    /// How many records could not be decoded.
+    /// Returns the number of records that could not be decoded.
     pub(super) fn undecoded(&self) -> usize {
         self.undecoded
     }
 
     /// Whether standard output is a pipe.
     pub(super) fn is_pipe(&self) -> bool {
-        self.outlet.is_pipe()
+        self.stdout.is_pipe()
     }
 
-    /// How many more records it writes.
-    pub(super) fn room(&self) -> usize {
+    /// Returns the number of records left before the limit, or `usize::MAX` without a limit.
+    pub(super) fn remaining(&self) -> usize {
         self.left.and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX)
     }
 
-    /// Whether the count is reached.
-    pub(super) fn is_full(&self) -> bool {
+    /// Returns true if the limit of `--count` is reached.
+    pub(super) fn is_at_limit(&self) -> bool {
         self.left == Some(0)
     }
 
-    /// Whether there is no more to write: the count is reached, or nobody reads.
+    /// Returns true if the limit is reached, or the reader has closed standard output.
     pub(super) fn is_done(&self) -> io::Result<bool> {
-        Ok(self.is_full() || self.outlet.is_closed()?)
+        Ok(self.is_at_limit() || self.stdout.is_closed()?)
     }
 
-    /// Writes the records up to the count; the last of them maybe with the next [`Printer::flush`].
+    /// Writes the records up to the limit. The last ones may stay in the buffer until the next [`Printer::flush`].
     pub(super) async fn print(&mut self, fetched: &Fetched) -> Result<(), Stop> {
         for record in &fetched.records {
-            if self.is_full() {
+            if self.is_at_limit() {
                 break;
             }
             if let Err(stop) = self.add(&fetched.of, record).await {
-                // The records before it are good.
+                // Write the valid records that precede the failed one.
                 self.flush().await?;
                 return Err(stop);
             }
@@ -82,13 +83,13 @@ impl Printer {
         Ok(())
     }
 
-    /// Writes what is left. Dropping the future loses nothing.
+    /// Writes the buffered records. Cancel-safe.
     pub(super) async fn flush(&mut self) -> io::Result<()> {
-        self.outlet.write(&mut self.buffer).await
+        self.stdout.write(&mut self.buffer).await
     }
 
-    /// Adds a record that [`Printer::hand_over`] gives to the reader; false if it can't be decoded. Dropping the future adds nothing.
-    pub(super) async fn add(&mut self, of: &TopicPartition, record: &Record) -> Result<bool, Stop> {
+    /// Buffers a record for `Printer::deliver`. Returns false if it can't be decoded. If the future is dropped, nothing is buffered.
+    pub(super) async fn add(&mut self, partition: &TopicPartition, record: &Record) -> Result<bool, Stop> {
         let decoded = match &self.decoder {
             Some(decoder) => Some(decoder.decode(record).await?),
             None => None,
@@ -97,9 +98,9 @@ impl Printer {
         let mut out = (&mut self.buffer).writer();
         match (decoded, &self.format) {
             (Some(decoded), _) if !decoded.failures.is_empty() => {
-                for (side, why) in &decoded.failures {
+                for (side, error) in &decoded.failures {
                     say(format_args!(
-                        "klamm: {of}, offset {}: can't decode the {}: {why}",
+                        "klamm: {partition}, offset {}: can't decode the {}: {error}",
                         record.offset,
                         side.name()
                     ));
@@ -107,16 +108,16 @@ impl Printer {
                 self.undecoded += 1;
                 return Ok(false);
             }
-            (Some(decoded), Some(format)) => format.write(&mut out, of, &decoded.record)?,
-            (Some(decoded), None) => writeln!(out, "{}", decoded.into_json(of))?,
-            (None, Some(format)) => format.write(&mut out, of, record)?,
-            (None, None) => writeln!(out, "{}", json::write(of, record))?,
+            (Some(decoded), Some(format)) => format.write(&mut out, partition, &decoded.record)?,
+            (Some(decoded), None) => writeln!(out, "{}", decoded.into_json(partition))?,
+            (None, Some(format)) => format.write(&mut out, partition, record)?,
+            (None, None) => writeln!(out, "{}", json::write(partition, record))?,
         }
         Ok(true)
     }
 
-    /// Writes what was added, and waits until the reader has taken it. Dropping the future loses nothing.
-    pub(super) async fn hand_over(&mut self) -> io::Result<()> {
-        self.outlet.hand_over(&mut self.buffer).await
+    /// Writes the buffered records, and waits until the reader has read them. Cancel-safe.
+    pub(super) async fn deliver(&mut self) -> io::Result<()> {
+        self.stdout.deliver(&mut self.buffer).await
     }
 }

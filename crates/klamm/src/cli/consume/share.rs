@@ -1,19 +1,19 @@
-//! Reads as a member of a share group. It accepts each record that its reader has taken, rejects those that can't be
-//! decoded, and releases the others at the end.
+//! Consumes as a member of a share group. It accepts each record that the reader of standard output has read, rejects records that can't be
+//! decoded, and releases the others on exit.
 //!
-//! Contract: a record counts as taken as it does in `group`. While the reader is busy, the locks of the waiting records are renewed.
-//! Each release raises a record's delivery count, so it acquires no more records than are still to be written.
+//! Contract: a record counts as read under the same rule as in `group`. While the reader is busy, the locks of the waiting records are
+//! renewed. Each release raises a record's delivery count, so the member acquires no more records than `--count` still allows.
 
 use std::{num::NonZeroUsize, time::Duration};
 
 use klamm_client::{Acknowledgement, AcquireMode, Client, ShareConsumer, ShareOptions, ShareRecord};
 use tokio::time::{sleep, timeout};
 
-use super::{ConsumeArgs, GRACE, LEAVE_WAIT_MAX, printer::Printer};
+use super::{ConsumeArgs, FLUSH_GRACE, LEAVE_WAIT_MAX, printer::Printer};
 use crate::cli::{Stop, say::say, signals::Signals};
 
-/// The lock timeout of a broker that names none: Kafka's default.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The lock timeout to assume if the broker reports none. It is Kafka's default.
+const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(
     args: &ConsumeArgs,
@@ -32,11 +32,11 @@ pub(super) async fn run(
     }
     let mut options = ShareOptions::new(group, [args.topic.as_str()]);
     options.acquire_mode = AcquireMode::RecordLimit;
-    options.fetches_in_turn = printer.is_pipe() || printer.room() < usize::MAX;
-    // A program behind a pipe may take long for a record, and other members should get the next ones.
+    options.fetches_in_turn = printer.is_pipe() || printer.remaining() < usize::MAX;
+    // The program that reads the pipe may be slow, so acquire one record at a time and leave the next ones to other members.
     let default = if printer.is_pipe() { 1 } else { options.records_max };
     let records_max = args.max_records.map_or(default, NonZeroUsize::get);
-    let mut worker = Worker {
+    let mut reader = ShareReader {
         member: ShareConsumer::new(client.clone(), options),
         client,
         group,
@@ -45,36 +45,36 @@ pub(super) async fn run(
         renew_at: Duration::ZERO,
         stopped: false,
     };
-    let ended = worker.all(args, records_max).await;
-    // Also after an error: what was taken is accepted.
+    let result = reader.consume(args, records_max).await;
+    // Close the member even after an error, so that the records that were read are accepted.
     let closed = tokio::select! { biased;
-        _ = worker.signals.next() => None,
-        closed = timeout(LEAVE_WAIT_MAX, Box::pin(worker.member.close())) => closed.ok(),
+        _ = reader.signals.next() => None,
+        closed = timeout(LEAVE_WAIT_MAX, Box::pin(reader.member.close())) => closed.ok(),
     };
-    if let Err(Stop::Failed(_)) = ended {
-        return ended;
+    if let Err(Stop::Failed(_)) = result {
+        return result;
     }
-    let unconfirmed = "the broker did not respond before exit; the last records may be delivered again";
-    closed.ok_or_else(|| Stop::failed(format!("group {group}: {unconfirmed}")))??.check()?;
-    ended
+    let message = "the broker did not respond before exit; the last records may be delivered again";
+    closed.ok_or_else(|| Stop::failed(format!("group {group}: {message}")))??.check()?;
+    result
 }
 
-struct Worker<'a> {
+struct ShareReader<'a> {
     member: ShareConsumer,
     client: Client,
     group: &'a str,
     printer: &'a mut Printer,
     signals: Signals,
-    /// When the locks are renewed next, by the monotonic clock.
+    /// The time of the next lock renewal, on the monotonic clock.
     renew_at: Duration,
-    /// Whether a signal came.
+    /// True once a signal has been received.
     stopped: bool,
 }
 
-impl Worker<'_> {
-    async fn all(&mut self, args: &ConsumeArgs, records_max: usize) -> Result<(), Stop> {
+impl ShareReader<'_> {
+    async fn consume(&mut self, args: &ConsumeArgs, records_max: usize) -> Result<(), Stop> {
         while !self.stopped && !self.printer.is_done()? {
-            self.member.limit(records_max.min(self.printer.room()));
+            self.member.limit(records_max.min(self.printer.remaining()));
             let records = tokio::select! { biased;
                 _ = self.signals.next() => return Ok(()),
                 records = self.member.poll() => records?,
@@ -82,7 +82,7 @@ impl Worker<'_> {
             if self.renew_at.is_zero() && !records.is_empty() {
                 self.schedule_renewal();
             }
-            for (at, record) in records.iter().enumerate() {
+            for (index, record) in records.iter().enumerate() {
                 if self.stopped {
                     return Ok(());
                 }
@@ -90,7 +90,7 @@ impl Worker<'_> {
                     added = self.printer.add(&record.of, &record.record) => added?,
                     _ = self.signals.next() => return Ok(()),
                 };
-                if !self.hand_over(&records[at..]).await? {
+                if !self.deliver(&records[index..]).await? {
                     return Ok(());
                 }
                 self.member.acknowledge(
@@ -109,13 +109,13 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Gives the reader the record that was added, and tells whether it was taken. Meanwhile it renews the `held` ones.
-    async fn hand_over(&mut self, held: &[ShareRecord]) -> Result<bool, Stop> {
+    /// Delivers the buffered record, and returns true if the reader has read it. While it waits, it renews the locks of the `held` records.
+    async fn deliver(&mut self, held: &[ShareRecord]) -> Result<bool, Stop> {
         while !self.stopped {
-            let left = self.renew_at.saturating_sub(self.client.env().clock.monotonic());
-            if left.is_zero() {
-                for one in held {
-                    self.member.acknowledge(one, Acknowledgement::Renew);
+            let until_renewal = self.renew_at.saturating_sub(self.client.env().clock.monotonic());
+            if until_renewal.is_zero() {
+                for record in held {
+                    self.member.acknowledge(record, Acknowledgement::Renew);
                 }
                 self.commit().await;
                 self.schedule_renewal();
@@ -123,25 +123,25 @@ impl Worker<'_> {
             }
             tokio::select! { biased;
                 _ = self.signals.next() => self.stopped = true,
-                () = sleep(left) => {}
-                given = self.printer.hand_over() => {
-                    given?;
+                () = sleep(until_renewal) => {}
+                delivered = self.printer.deliver() => {
+                    delivered?;
                     return Ok(true);
                 }
             }
         }
-        match timeout(GRACE, self.printer.hand_over()).await {
-            Ok(given) => Ok(given.map(|()| true)?),
+        match timeout(FLUSH_GRACE, self.printer.deliver()).await {
+            Ok(delivered) => Ok(delivered.map(|()| true)?),
             Err(_) => Ok(false),
         }
     }
 
     fn schedule_renewal(&mut self) {
-        let lock_timeout = self.member.lock_timeout().unwrap_or(LOCK_TIMEOUT);
+        let lock_timeout = self.member.lock_timeout().unwrap_or(DEFAULT_LOCK_TIMEOUT);
         self.renew_at = self.client.env().clock.monotonic() + lock_timeout / 3;
     }
 
-    /// Commits the acknowledgements. A failure does not end the command: the group delivers those records again.
+    /// Commits the acknowledgements. A failure does not stop the command: the group delivers those records again.
     async fn commit(&mut self) {
         tokio::select! { biased;
             _ = self.signals.next() => self.stopped = true,
@@ -153,10 +153,10 @@ impl Worker<'_> {
         }
     }
 
-    /// Whether the group is done with all records of the topic, also with those of other members.
+    /// Returns true if the group has finished all records of the topic, including those that other members hold.
     async fn has_no_lag(&self, topic: &str) -> Result<bool, Stop> {
         let offsets = self.client.share_offsets(self.group).await?;
-        // A lag is unknown while a leader does not respond.
-        Ok(offsets.iter().all(|one| one.of.topic != topic || one.lag == Some(0)))
+        // The lag is `None` while a partition's leader does not respond.
+        Ok(offsets.iter().all(|offset| offset.of.topic != topic || offset.lag == Some(0)))
     }
 }

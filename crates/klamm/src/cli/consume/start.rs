@@ -1,4 +1,4 @@
-//! Where reading begins (`-o`).
+//! The start position of `klamm consume` (`-o`).
 
 use std::{collections::BTreeMap, str::FromStr};
 
@@ -6,20 +6,20 @@ use klamm_client::{At, Client, Isolation, TopicPartition};
 
 use crate::cli::{InvalidValue, Stop, datetime};
 
-/// A place to begin.
+/// The position at which consuming starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// The first record there is.
+    /// The earliest available record.
     Beginning,
-    /// What comes from now on.
+    /// The end of the log, so that only new records are read.
     End,
-    /// Where the group has stopped.
+    /// The group's committed offset.
     Stored,
-    /// An offset.
+    /// An absolute offset.
     Offset(i64),
-    /// So many records before the end of each partition.
+    /// This many records before the end of each partition.
     Back(i64),
-    /// The first record of this time or later, in milliseconds.
+    /// The first record at or after this timestamp, in milliseconds.
     Time(i64),
 }
 
@@ -49,7 +49,7 @@ impl FromStr for Start {
 }
 
 impl Start {
-    /// The offsets to begin with.
+    /// Resolves the position to an offset for each partition.
     pub(super) async fn positions(
         self,
         client: &Client,
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn starts() {
+    fn parses_start_positions() {
         let check = |text: &str, expected: Option<Start>| assert_eq!(text.parse().ok(), expected, "{text}");
         check("beginning", Some(Start::Beginning));
         check("latest", Some(Start::End));

@@ -1,4 +1,5 @@
-//! The variables by which the images of Apache Kafka and Confluent name files in `/etc/kafka/secrets`: stores, and their passwords.
+//! Resolves the variables with which Apache Kafka's and Confluent's images name files in `/etc/kafka/secrets`: key stores, trust stores and
+//! their password files.
 
 use std::path::Path;
 
@@ -7,9 +8,9 @@ use klamm_env::Disk;
 
 use super::variable;
 
-const FOLDER: &str = "/etc/kafka/secrets";
+const SECRETS_DIR: &str = "/etc/kafka/secrets";
 
-/// Each such variable, and the one that the images make of it.
+/// Each variable that names a secret file, with the variable that the images derive from it.
 const VARIABLES: [(&str, &str); 5] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "KAFKA_SSL_KEYSTORE_LOCATION"),
     ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "KAFKA_SSL_KEYSTORE_PASSWORD"),
@@ -18,34 +19,34 @@ const VARIABLES: [(&str, &str); 5] = [
     ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "KAFKA_SSL_TRUSTSTORE_PASSWORD"),
 ];
 
-/// The environment, with Kafka's keys in place of these variables.
+/// Returns the environment with each of `VARIABLES` replaced by its derived variable.
 ///
-/// The images use them only for a listener whose name ends in `SSL`, and the trust store only if clients show certificates. In other
-/// cases they apply here if the file is there and Kafka's key is not set.
+/// The images use these variables only with a listener whose name ends in `SSL`, and the trust store only with client authentication. In
+/// other cases, Klamm applies a variable if its file exists and the derived variable is not set.
 pub(super) async fn resolve(
     disk: &dyn Disk,
     environment: &[(String, String)],
 ) -> Result<Vec<(String, String)>, ConfigError> {
     let get = |name: &str| variable(environment, name).map(str::trim).filter(|value| !value.is_empty());
     let has_tls = get("KAFKA_ADVERTISED_LISTENERS").is_some_and(|listeners| listeners.contains("SSL://"));
-    let asks_clients = get("KAFKA_SSL_CLIENT_AUTH").is_some_and(|asked| asked.starts_with("requ"));
+    let has_client_auth = get("KAFKA_SSL_CLIENT_AUTH").is_some_and(|mode| mode.starts_with("requ"));
     let mut resolved = environment.to_vec();
     for (name, target) in VARIABLES {
         let Some(file) = get(name) else { continue };
         resolved.retain(|(other, _)| other != name);
-        let is_used_by_images = has_tls && (asks_clients || !name.contains("TRUSTSTORE"));
+        let is_used_by_images = has_tls && (has_client_auth || !name.contains("TRUSTSTORE"));
         if !is_used_by_images && get(target).is_some() {
             continue;
         }
-        let path = Path::new(FOLDER).join(file);
+        let path = Path::new(SECRETS_DIR).join(file);
         let value = match disk.read_input(&path).await {
             Ok(_) if name.ends_with("FILENAME") => path.display().to_string(),
             Ok(password) => escape(&String::from_utf8_lossy(&password)),
-            // The name is not shown: it may be the password, put there by mistake.
+            // The error omits the variable's value, which may be the password itself by mistake.
             Err(error) if is_used_by_images => {
                 return Err(ConfigError::unreadable(
                     Path::new(name),
-                    format!("it names a file in {FOLDER}: {}", error.kind()),
+                    format!("it names a file in {SECRETS_DIR}: {}", error.kind()),
                 ));
             }
             Err(_) => continue,
@@ -56,7 +57,7 @@ pub(super) async fn resolve(
     Ok(resolved)
 }
 
-/// A variable has characters beyond ASCII as `\uXXXX`.
+/// Escapes non-ASCII characters as `\uXXXX`, the form that Kafka's variables use.
 fn escape(password: &str) -> String {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),

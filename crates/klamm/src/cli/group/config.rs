@@ -4,21 +4,21 @@ use clap::Subcommand;
 use klamm_client::{Client, ConfigChange};
 use serde_json::json;
 
-use super::OneArgs;
+use super::GroupArgs;
 use crate::cli::{
     Stop, assignment,
     listing::{Listing, print},
     say::plural,
 };
 
-/// What to do with a group's configuration.
+/// The subcommands of `klamm group config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupConfigCommand {
     /// Show a group's configuration, with the defaults
     #[command(after_help = "\
 Examples:
   klamm group config show workers")]
-    Show(OneArgs),
+    Show(GroupArgs),
     /// Configure a group; it need not exist yet
     #[command(after_help = "\
 Examples:
@@ -44,7 +44,7 @@ Examples:
     },
 }
 
-/// Runs it.
+/// Runs `klamm group config`.
 pub(super) async fn run(client: &Client, command: GroupConfigCommand) -> Result<(), Stop> {
     let (group, changes): (String, Vec<ConfigChange>) = match command {
         GroupConfigCommand::Show(args) => {

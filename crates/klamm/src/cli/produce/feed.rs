@@ -160,7 +160,7 @@ impl Feed {
     }
 
     async fn end(&mut self) -> Result<(), Stop> {
-        match self.splitter.rest() {
+        match self.splitter.take_remainder() {
             // `printf 'a;b\n' | klamm produce -D ';'`: the line's end is not meant.
             Some(Ok(rest)) if self.delimiter != b"\n" && rest == "\n" => Ok(()),
             Some(rest) => self.piece(rest).await,
