@@ -41,7 +41,7 @@ use crate::{
     registry::metrics::ResponseCounters,
     request::quotas::Accounts,
     share::sessions::ShareSessions,
-    snapshot::Host,
+    snapshot::HostInfo,
     transactions::CommitGate,
 };
 
@@ -121,7 +121,7 @@ pub struct Broker {
     /// When the broker started, on the monotonic clock.
     pub(crate) started: Duration,
     /// Queries the surrounding process for its connection count, disk space and first listener.
-    pub(crate) host: OnceLock<Box<dyn Fn() -> Host + Send + Sync>>,
+    pub(crate) host: OnceLock<Box<dyn Fn() -> HostInfo + Send + Sync>>,
     /// Rate-limits warnings about certificates that map to an empty name.
     pub(crate) empty_name_log_limit: LogLimit,
     pub(crate) audit: Arc<AuditQueue>,

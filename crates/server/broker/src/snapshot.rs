@@ -12,7 +12,7 @@ mod topology;
 pub(crate) mod wire;
 
 pub use self::{
-    collect::{FirstListener, Host},
+    collect::{FirstListener, HostInfo},
     messages::{ClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicRanges},
     topology::{Member, Topology},
     wire::{API, CLIENT_ID, decode},

@@ -134,11 +134,11 @@ fn read<R: Request>(version: i16, frame: &[u8]) -> R::Response<'_> {
 }
 
 /// Sends a request on a new session. Returns the response, or `None` if the broker closes the connection.
-async fn ask<R: Request>(broker: &Arc<Broker>, version: i16, request: &R) -> Option<R::Response<'static>> {
+async fn send_request<R: Request>(broker: &Arc<Broker>, version: i16, request: &R) -> Option<R::Response<'static>> {
     match call(broker, frame(version, request)).await {
         Answer::Frame(segments) => Some(read::<R>(version, segments.concat().leak())),
         Answer::Close(_) => None,
-        Answer::Nothing => panic!("no answer"),
+        Answer::Nothing => panic!("no response"),
     }
 }
 
@@ -149,7 +149,7 @@ async fn call(broker: &Arc<Broker>, frame: Bytes) -> Answer {
 
 /// Produces [`two_records`] and returns the partition's error code.
 async fn append(broker: &Arc<Broker>, acks: i16, producer: Option<(i64, i16, i32)>) -> ErrorCode {
-    ask(broker, 9, &two_records(acks, producer)).await.unwrap().responses[0].partition_responses[0].error_code
+    send_request(broker, 9, &two_records(acks, producer)).await.unwrap().responses[0].partition_responses[0].error_code
 }
 
 /// Returns a request that produces two records with timestamps in 1970 to the topic's first partition. `producer` is the id, epoch and

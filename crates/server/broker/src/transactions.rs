@@ -1,5 +1,6 @@
-//! Transactions, for the handlers. The rules are in `klamm-transaction`; here its machine is asked, at this broker or at the one that
-//! coordinates the transactional id. `marker_sender` tells the participants of a transaction that it ended.
+//! Transaction support for the request handlers. The rules are in `klamm-transaction`. This module sends commands to that state machine, on
+//! this broker or on the one that coordinates the transactional id. `marker_sender` notifies a transaction's participants when it commits
+//! or aborts.
 
 mod commit_gate;
 mod deadlines;
@@ -18,19 +19,19 @@ use klamm_transaction::{Command, Participants, Producer, Reply, Request, Transac
 use crate::{Broker, cluster::calls::JoinTransaction, groups::coordinators::ask_transactions};
 
 pub(crate) use crate::cluster::calls::JoinTransactionRequest;
-pub(crate) use commit_gate::{CommitGate, LEASE};
+pub(crate) use commit_gate::{CommitGate, LEASE_DURATION};
 pub(crate) use marker_sender::run;
 pub(crate) use producing::join;
 pub(crate) use refusal_log::log_refused_end;
 
-/// How long a request waits for the end of the last transaction. After that, the client is told to ask again.
-const WAIT_MAX: Duration = Duration::from_secs(2);
-/// How often a waiting request checks whether that transaction has ended.
+/// How long a request waits for the previous transaction to complete. After that, the client gets CONCURRENT_TRANSACTIONS and retries.
+const COMPLETION_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often a waiting request checks whether the previous transaction has completed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long another coordinator may take.
+/// The timeout of a call to a coordinator on another broker.
 const CALL_MAX: Duration = Duration::from_secs(4);
 
-/// Kafka's code of the same name.
+/// Maps a state machine error to Kafka's error code.
 fn code(error: TransactionError) -> ErrorCode {
     match error {
         TransactionError::InvalidProducerIdMapping => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
@@ -41,8 +42,8 @@ fn code(error: TransactionError) -> ErrorCode {
     }
 }
 
-/// The code for a client that may not know newer ones (KIP-588, KIP-1050).
-pub(crate) fn known_to(code: ErrorCode, knows_fenced: bool, knows_abortable: bool) -> ErrorCode {
+/// Replaces an error code that the client's API version does not know with its older equivalent (KIP-588, KIP-1050).
+pub(crate) fn downgrade_error_code(code: ErrorCode, knows_fenced: bool, knows_abortable: bool) -> ErrorCode {
     match code {
         ErrorCode::PRODUCER_FENCED if !knows_fenced => ErrorCode::INVALID_PRODUCER_EPOCH,
         ErrorCode::TRANSACTION_ABORTABLE if !knows_abortable => ErrorCode::INVALID_TXN_STATE,
@@ -61,13 +62,13 @@ fn with_producer_id(request: Request, id: i64) -> Request {
 }
 
 impl JoinTransactionRequest {
-    /// A group's offsets.
+    /// Creates a request that adds a group's offsets to the transaction or, unless `adds` is set, verifies that they were added.
     pub(crate) fn group(producer: Producer, group: &str, adds: bool) -> Self {
         let participants = Participants { groups: [group.into()].into(), ..Participants::default() };
         Self { producer, participants, adds }
     }
 
-    /// Partitions.
+    /// Creates a request that adds partitions to the transaction or, unless `adds` is set, verifies that they were added.
     pub(crate) fn partitions(producer: Producer, partitions: BTreeSet<PartitionId>, adds: bool) -> Self {
         let participants = Participants { partitions, ..Participants::default() };
         Self { producer, participants, adds }
@@ -83,15 +84,15 @@ impl JoinTransactionRequest {
 }
 
 impl Broker {
-    /// Asks the coordinator of a transactional id, which is served here. Waits for the end of the last transaction, so that clients need
-    /// not ask again and again.
-    pub(crate) async fn transact(&self, id: &str, mut request: Request) -> Result<Reply, ErrorCode> {
-        let began = self.env.clock.monotonic();
+    /// Sends a request to the coordinator of a transactional id, which must be on this broker. Waits for the previous transaction to
+    /// complete, which saves clients repeated retries.
+    pub(crate) async fn call_transaction_coordinator(&self, id: &str, mut request: Request) -> Result<Reply, ErrorCode> {
+        let started = self.env.clock.monotonic();
         loop {
             let shard = self.coordinator_shard(id)?;
-            let ended = shard.transaction_completed.notified();
-            tokio::pin!(ended);
-            ended.as_mut().enable();
+            let completed = shard.transaction_completed.notified();
+            tokio::pin!(completed);
+            completed.as_mut().enable();
             let command = Command { id: id.into(), request: request.clone() };
             let permit = match request {
                 Request::End { commit: true, .. } => Some(self.commit_gate.enter(&*self.env.clock).await),
@@ -102,9 +103,9 @@ impl Broker {
             match reply.map_err(|_| ErrorCode::NOT_COORDINATOR)? {
                 Reply::NeedsProducerId => request = with_producer_id(request, self.producer_id().await?),
                 Reply::Refused(TransactionError::ConcurrentTransactions)
-                    if self.env.clock.monotonic() - began < WAIT_MAX =>
+                    if self.env.clock.monotonic() - started < COMPLETION_WAIT_MAX =>
                 {
-                    let _ = tokio::time::timeout(POLL_INTERVAL, ended).await;
+                    let _ = tokio::time::timeout(POLL_INTERVAL, completed).await;
                 }
                 Reply::Refused(error) => return Err(code(error)),
                 Reply::Full => return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
@@ -114,27 +115,28 @@ impl Broker {
         }
     }
 
-    async fn join_here(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
-        // This broker may hear of a new topic later than others. At the end of the transaction it would take the partition for a deleted one.
+    async fn join_locally(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
+        // This broker may learn of a new topic later than its peers. When the transaction ends, it would then mistake the partition for a
+        // deleted one.
         let image = self.local_shards.image.load();
         if joining.participants.partitions.iter().any(|partition| image.partition(*partition).is_none()) {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
-        match self.transact(id, joining.request()).await? {
+        match self.call_transaction_coordinator(id, joining.request()).await? {
             Reply::Joined(number) => Ok(number),
             _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
         }
     }
 
-    /// Has partitions or groups take part in a transaction, or makes sure that they do. Gives the transaction's number.
+    /// Adds partitions or groups to a transaction, or verifies that they are part of it. Returns the transaction's number.
     pub(crate) async fn join_transaction(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
         let shard = self.local_shards.shard_of_group(id).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        let others = self.local_shards.peers().filter(|_| !self.local_shards.serves(shard));
-        let Some(others) = others else { return self.join_here(id, joining).await };
+        let peers = self.local_shards.peers().filter(|_| !self.local_shards.serves(shard));
+        let Some(peers) = peers else { return self.join_locally(id, joining).await };
         let image = self.local_shards.image.load();
         let (owner, _) = image.owner(shard).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         let request = (id.to_owned(), joining);
-        match others.call_or_relay(JoinTransaction, &image, owner, &request, CALL_MAX).await {
+        match peers.call_or_relay(JoinTransaction, &image, owner, &request, CALL_MAX).await {
             Ok(result) => result,
             Err(PeerError::BadResponse(_)) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
             Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
@@ -142,10 +144,10 @@ impl Broker {
     }
 
     /// Serves [`JoinTransaction`].
-    pub(crate) async fn answer_join(
+    pub(crate) async fn serve_join_transaction(
         &self,
         (id, joining): (String, JoinTransactionRequest),
     ) -> Result<Result<u64, ErrorCode>, Refusal> {
-        Ok(self.join_here(&id, joining).await)
+        Ok(self.join_locally(&id, joining).await)
     }
 }

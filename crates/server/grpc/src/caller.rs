@@ -1,4 +1,4 @@
-//! Who calls, and a Kafka client that acts for them.
+//! Authenticates gRPC callers, and creates the in-process Kafka client that acts on a caller's behalf.
 
 use std::{
     net::SocketAddr,
@@ -13,21 +13,21 @@ use tonic::Status;
 
 use crate::Service;
 
-/// After this time a call gives up.
+/// The request timeout of the in-process Kafka client.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Credentials are verified in full again after this time: the key of a token may have been withdrawn.
-const KNOWN_MAX: Duration = Duration::from_secs(60);
+/// How long a login is cached. After that the credentials are verified in full, because a token's signing key may have been revoked.
+const LOGIN_CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// The other end of a connection.
+/// The client side of one gRPC connection.
 pub(crate) struct Peer {
     address: SocketAddr,
-    known: Mutex<Option<Known>>,
+    login: Mutex<Option<CachedLogin>>,
     has_called: AtomicBool,
 }
 
-/// What the last call showed, and who acts for that.
-struct Known {
-    shown: Option<String>,
+/// The connection's last credentials, with the identity and the Kafka client that belong to them.
+struct CachedLogin {
+    authorization: Option<String>,
     identity: Identity,
     client: Client,
     until: Duration,
@@ -35,37 +35,38 @@ struct Known {
 
 impl Peer {
     pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, known: Mutex::default(), has_called: AtomicBool::new(false) }
+        Self { address, login: Mutex::default(), has_called: AtomicBool::new(false) }
     }
 
-    /// Notes that it made a call that needs no login.
-    pub(crate) fn calls(&self) {
+    /// Records that the peer has made an admitted call, so that its connection is not closed as unused.
+    pub(crate) fn mark_called(&self) {
         self.has_called.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it ever made a call that was let in.
+    /// Returns whether the peer has ever made an admitted call.
     pub(crate) fn has_called(&self) -> bool {
         self.has_called.load(Ordering::Relaxed)
     }
 }
 
 impl Service {
-    /// Acts for a caller at this broker, and through it at all others. `shown` is the header `authorization`.
-    pub(crate) async fn act_for(
+    /// Authenticates a caller from its `authorization` header. Returns the identity, and a client that acts for the caller on this broker
+    /// and, through it, on all others.
+    pub(crate) async fn authenticate(
         &self,
         peer: &Peer,
         shown: Option<&str>,
     ) -> Result<(Identity, Client), Status> {
-        let mut known = peer.known.lock().await;
+        let mut login = peer.login.lock().await;
         let now = self.clock.monotonic();
-        if let Some(known) =
-            known.as_ref().filter(|known| known.shown.as_deref() == shown && known.until > now)
-            && let Some(identity) = self.broker.reauthenticate(&known.identity)
+        if let Some(login) =
+            login.as_ref().filter(|login| login.authorization.as_deref() == shown && login.until > now)
+            && let Some(identity) = self.broker.reauthenticate(&login.identity)
         {
-            return Ok((identity, known.client.clone()));
+            return Ok((identity, login.client.clone()));
         }
         let identity = self.broker.authenticate_header(shown, peer.address).await.map_err(unauthenticated)?;
-        peer.calls();
+        peer.mark_called();
         let options = Options {
             bootstrap: vec![INSIDE.to_owned()],
             client_id: "grpc".to_owned(),
@@ -73,27 +74,27 @@ impl Service {
             ..Options::default()
         };
         let client = Client::new(self.broker.inside(identity.principal.clone(), peer.address.ip()), options);
-        *known = Some(Known {
-            shown: shown.map(str::to_owned),
+        *login = Some(CachedLogin {
+            authorization: shown.map(str::to_owned),
             identity: identity.clone(),
             client: client.clone(),
-            until: now + KNOWN_MAX,
+            until: now + LOGIN_CACHE_TTL,
         });
         Ok((identity, client))
     }
 }
 
-/// The client that acts for whoever makes a call.
+/// Returns the Kafka client that acts for the caller of this request.
 pub(crate) fn client<T>(request: &tonic::Request<T>) -> Client {
-    request.extensions().get::<Client>().expect("each call that is let in has it").clone()
+    request.extensions().get::<Client>().expect("every authenticated call has this extension").clone()
 }
 
-/// Who makes a call.
+/// Returns the authenticated identity of the caller of this request.
 pub(crate) fn identity<T>(request: &tonic::Request<T>) -> Identity {
-    request.extensions().get::<Identity>().expect("each call that is let in has it").clone()
+    request.extensions().get::<Identity>().expect("every authenticated call has this extension").clone()
 }
 
-/// Clients take this status, unlike `PERMISSION_DENIED`, as the cue to get a new token.
+/// Converts a login error to `UNAUTHENTICATED`. Unlike `PERMISSION_DENIED`, that status makes clients fetch a new token.
 pub(crate) fn unauthenticated(error: LoginError) -> Status {
     let how = r#"log in: metadata authorization with "Basic BASE64(USER:PASSWORD)" or "Bearer TOKEN""#;
     Status::unauthenticated(if error == LoginError::Required { how.to_owned() } else { error.to_string() })

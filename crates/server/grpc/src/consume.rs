@@ -1,4 +1,4 @@
-//! Sends messages as they come: of partitions, or to a member of a group.
+//! The Consume call. It streams messages as they arrive, either from given partitions or as a member of a consumer group.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -22,39 +22,39 @@ use tokio::{
 };
 use tonic::Status;
 
-use crate::{Streamed, status::status, subscribe, unacknowledged::Unacknowledged, v1};
+use crate::{ResponseStream, status::status, subscribe, unacknowledged::Unacknowledged, v1};
 
-/// A response has about so many bytes at most: clients refuse those above 4 MB, unless they are told otherwise.
-const RESPONSE_BYTES: usize = 1 << 20;
-/// What the responses of all streams have, at most; so if there are many streams, they have smaller ones.
-const RESPONSES_BYTES: usize = 128 << 20;
-/// Streams beyond this number are refused.
+/// The approximate size limit of one response. By default, gRPC clients reject messages above 4 MB.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// The size limit for the responses of all streams together. With many streams, each gets smaller responses.
+const ALL_RESPONSES_BYTES_MAX: usize = 128 << 20;
+/// The maximum number of concurrent streams. Further ones are refused.
 const STREAMS_MAX: usize = 1000;
-/// Messages that the caller does not take in this time are dropped, and read again when it takes more.
-const PATIENCE: Duration = Duration::from_millis(200);
-/// So many messages may be open where the caller names no number.
-const UNACKNOWLEDGED_MAX: usize = 1_000_000;
-/// What is fetched at a time, uncompressed.
+/// If the caller does not accept a response within this time, the buffered messages are dropped, and fetched again once it resumes reading.
+const SLOW_CALLER_TIMEOUT: Duration = Duration::from_millis(200);
+/// The limit on unacknowledged messages if the request does not set one.
+const UNACKNOWLEDGED_MAX_DEFAULT: usize = 1_000_000;
+/// The maximum uncompressed size of one fetch.
 const FETCH_BYTES: usize = 8 << 20;
-/// Acknowledged messages are noted in the group this often.
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
-/// A member that waits for acknowledgements looks this often whether the group rebalances.
-const LOOK: Duration = Duration::from_millis(300);
-/// Acknowledgements that wait to be noted.
-const ACKNOWLEDGEMENTS_MAX: usize = 100;
+/// How often the offsets of acknowledged messages are committed to the group.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a member that waits for acknowledgements checks whether its group is rebalancing.
+const REBALANCE_CHECK_INTERVAL: Duration = Duration::from_millis(300);
+/// The capacity of a member's queue of acknowledgement requests.
+const ACKNOWLEDGEMENT_QUEUE_MAX: usize = 100;
 
-type Answers = Sender<Result<v1::ConsumeResponse, Status>>;
+type ResponseSender = Sender<Result<v1::ConsumeResponse, Status>>;
 
-/// A member's user, and where its acknowledgements go.
+/// The principal that owns a member's stream, and the channel for the member's acknowledgements.
 type Acknowledger = (Principal, Sender<v1::AcknowledgeRequest>);
 
-/// Who consumes here.
+/// The consume streams that are open on this broker.
 #[derive(Clone)]
 pub(crate) struct Consumers {
     broker: i32,
-    /// The members of groups, by the names that they were told: the broker's id, and a secret.
+    /// The group members, by the consumer id that their caller received. That id consists of the broker's id and a random secret.
     members: Arc<Mutex<BTreeMap<String, Acknowledger>>>,
-    /// A permit for each stream more.
+    /// One permit for each stream that may still be opened.
     streams: Arc<Semaphore>,
 }
 
@@ -66,9 +66,9 @@ impl Consumers {
     pub(crate) async fn acknowledge(
         &self,
         caller: &Principal,
-        told: v1::AcknowledgeRequest,
+        request: v1::AcknowledgeRequest,
     ) -> Result<v1::AcknowledgeResponse, Status> {
-        if let Some(Ok(broker)) = told.consumer.split_once('-').map(|(id, _)| id.parse::<i32>())
+        if let Some(Ok(broker)) = request.consumer.split_once('-').map(|(id, _)| id.parse::<i32>())
             && broker != self.broker
         {
             let mut elsewhere = Status::failed_precondition(format!(
@@ -77,7 +77,7 @@ impl Consumers {
             elsewhere.metadata_mut().insert("klamm-broker-id", broker.into());
             return Err(elsewhere);
         }
-        let of = self.members.lock().get(&told.consumer).cloned();
+        let of = self.members.lock().get(&request.consumer).cloned();
         let gone = || Status::not_found("no such consumer: its stream has ended");
         let (owner, member) = of.ok_or_else(gone)?;
         if owner.to_text() != caller.to_text() {
@@ -85,26 +85,26 @@ impl Consumers {
                 "the stream belongs to another user, or to other groups of this one: acknowledge with the same login",
             ));
         }
-        member.send(told).await.map_err(|_| gone())?;
+        member.send(request).await.map_err(|_| gone())?;
         Ok(v1::AcknowledgeResponse {})
     }
 
-    /// How large a response may be now.
+    /// Returns the current size limit of a response, which shrinks as more streams are open.
     fn response_bytes(&self) -> usize {
         let open = STREAMS_MAX - self.streams.available_permits();
-        RESPONSE_BYTES.min(RESPONSES_BYTES / open.max(1))
+        RESPONSE_BYTES_MAX.min(ALL_RESPONSES_BYTES_MAX / open.max(1))
     }
 }
 
-/// Begins a stream.
+/// Validates a Consume request and spawns the task that feeds its response stream.
 pub(crate) async fn consume(
     client: Client,
     owner: Principal,
-    mut asked: v1::ConsumeRequest,
+    mut request: v1::ConsumeRequest,
     consumers: Consumers,
-) -> Result<Streamed<v1::ConsumeResponse>, Status> {
-    let (answers, mut stream) = mpsc::channel(1);
-    let at = match asked.start {
+) -> Result<ResponseStream<v1::ConsumeResponse>, Status> {
+    let (sender, mut stream) = mpsc::channel(1);
+    let at = match request.start {
         None | Some(v1::consume_request::Start::Earliest(false)) => At::Latest,
         Some(v1::consume_request::Start::Earliest(true)) => At::Earliest,
         Some(v1::consume_request::Start::TimeMs(ms)) => At::Time(ms),
@@ -112,34 +112,34 @@ pub(crate) async fn consume(
     };
     let full = |_| Status::resource_exhausted(format!("there are {STREAMS_MAX} streams already"));
     let permit = Arc::clone(&consumers.streams).try_acquire_owned().map_err(full)?;
-    if asked.topics.is_empty() && !asked.group.is_empty() {
-        asked.topics = subscribe::topics(&client, &asked.group).await?;
+    if request.topics.is_empty() && !request.group.is_empty() {
+        request.topics = subscribe::topics(&client, &request.group).await?;
     }
-    if asked.topics.is_empty() {
+    if request.topics.is_empty() {
         return Err(Status::invalid_argument("specify the topics to consume"));
     }
-    let filter = match &*asked.r#where {
+    let filter = match &*request.r#where {
         "" => None,
         text => Some(text.parse::<Filter>().map_err(|error| Status::invalid_argument(error.to_string()))?),
     };
-    if asked.group.is_empty() {
-        let positions = positions(&client, &asked, at).await?;
+    if request.group.is_empty() {
+        let positions = positions(&client, &request, at).await?;
         let fetcher = Fetcher::new(client, Isolation::ReadCommitted, positions).only(filter);
         tokio::spawn(async move {
-            send_all(fetcher, answers, consumers).await;
+            send_all(fetcher, sender, consumers).await;
             drop(permit);
         });
     } else {
-        if !asked.partitions.is_empty() || matches!(asked.start, Some(v1::consume_request::Start::Offset(_)))
+        if !request.partitions.is_empty() || matches!(request.start, Some(v1::consume_request::Start::Offset(_)))
         {
             return Err(Status::invalid_argument("partitions and offsets can't be specified with a group"));
         }
-        for topic in &asked.topics {
+        for topic in &request.topics {
             client.topic(topic, false).await.map_err(status)?;
         }
         let options = GroupOptions {
-            group: asked.group,
-            topics: asked.topics,
+            group: request.group,
+            topics: request.topics,
             reset: at,
             isolation: Isolation::ReadCommitted,
             filter,
@@ -150,20 +150,20 @@ pub(crate) async fn consume(
         };
         let name =
             format!("{}-{:032x}", consumers.broker, u128::from_be_bytes(client.env().entropy.bytes16()));
-        let (acknowledge, acknowledged) = mpsc::channel(ACKNOWLEDGEMENTS_MAX);
+        let (acknowledge, acknowledged) = mpsc::channel(ACKNOWLEDGEMENT_QUEUE_MAX);
         consumers.members.lock().insert(name.clone(), (owner, acknowledge));
         let member = Member {
             group: GroupConsumer::new(client, options),
             unacknowledged: Unacknowledged::default(),
-            unacknowledged_max: match asked.unacknowledged_max {
-                0 => UNACKNOWLEDGED_MAX,
+            unacknowledged_max: match request.unacknowledged_max {
+                0 => UNACKNOWLEDGED_MAX_DEFAULT,
                 some => some as usize,
             },
             name: Some(name.clone()),
             outgoing: VecDeque::new(),
         };
         tokio::spawn(async move {
-            member.serve(acknowledged, &answers).await;
+            member.serve(acknowledged, &sender).await;
             consumers.members.lock().remove(&name);
             drop(permit);
         });
@@ -173,12 +173,12 @@ pub(crate) async fn consume(
 
 async fn positions(
     client: &Client,
-    asked: &v1::ConsumeRequest,
+    request: &v1::ConsumeRequest,
     at: At,
 ) -> Result<BTreeMap<TopicPartition, i64>, Status> {
     let mut all = Vec::new();
-    for topic in &asked.topics {
-        match &asked.partitions[..] {
+    for topic in &request.topics {
+        match &request.partitions[..] {
             [] => all.extend(client.partitions(topic, None).await.map_err(status)?),
             some => {
                 for partition in some {
@@ -187,7 +187,7 @@ async fn positions(
             }
         }
     }
-    if let Some(v1::consume_request::Start::Offset(offset)) = asked.start {
+    if let Some(v1::consume_request::Start::Offset(offset)) = request.start {
         if offset < 0 {
             let last =
                 client.offsets_of_last(&all, offset.unsigned_abs(), Isolation::ReadCommitted, FETCH_BYTES);
@@ -198,32 +198,32 @@ async fn positions(
     client.offsets(&all, at, true).await.map_err(status)
 }
 
-async fn send_all(mut fetcher: Fetcher, answers: Answers, consumers: Consumers) {
+async fn send_all(mut fetcher: Fetcher, sender: ResponseSender, consumers: Consumers) {
     loop {
         let bytes_max = consumers.response_bytes();
         fetcher.limit(FETCH_BYTES.min(bytes_max * 8));
         let fetched = tokio::select! { biased;
-            () = answers.closed() => return,
+            () = sender.closed() => return,
             fetched = fetcher.poll() => fetched,
         };
         let mut waiting: VecDeque<_> = match fetched {
             Ok(fetched) => fetched.into_iter().flat_map(|one| responses(one, bytes_max)).collect(),
             Err(error) => {
-                let _ = answers.send(Err(status(error))).await;
+                let _ = sender.send(Err(status(error))).await;
                 return;
             }
         };
         while !waiting.is_empty() {
-            match timeout(PATIENCE, answers.reserve()).await {
-                Ok(Ok(place)) => place.send(waiting.pop_front().map(Ok).expect("there is one")),
+            match timeout(SLOW_CALLER_TIMEOUT, sender.reserve()).await {
+                Ok(Ok(permit)) => permit.send(waiting.pop_front().map(Ok).expect("there is one")),
                 Ok(Err(_)) => return,
                 Err(_) => {
-                    // The earliest of each partition counts.
+                    // Iterate in reverse, so that the last seek in each partition is to its earliest dropped message.
                     for message in waiting.drain(..).rev().filter_map(|one| one.messages.into_iter().next()) {
                         fetcher.seek(&TopicPartition::new(message.topic, message.partition), message.offset);
                     }
                     fetcher.forget();
-                    if answers.reserve().await.is_err() {
+                    if sender.reserve().await.is_err() {
                         return;
                     }
                 }
@@ -232,7 +232,7 @@ async fn send_all(mut fetcher: Fetcher, answers: Answers, consumers: Consumers) 
     }
 }
 
-/// The messages of a partition, in pieces that clients take.
+/// Splits one partition's fetched records into responses of about `bytes_max` at most.
 fn responses(fetched: Fetched, bytes_max: usize) -> Vec<v1::ConsumeResponse> {
     let (mut all, mut open, mut bytes) = (Vec::new(), Vec::new(), 0);
     for record in fetched.records {
@@ -267,53 +267,53 @@ fn consumed(of: &TopicPartition, record: Record) -> v1::Consumed {
     }
 }
 
-/// A member of a group, on behalf of a caller.
+/// A consumer group member that consumes on behalf of a gRPC caller.
 struct Member {
     group: GroupConsumer,
     unacknowledged: Unacknowledged,
     unacknowledged_max: usize,
-    /// What the caller is told once it is a member: from then on it misses nothing.
+    /// The consumer id, until it is sent to the caller on the first assignment. From then on, the caller misses no messages.
     name: Option<String>,
     outgoing: VecDeque<v1::ConsumeResponse>,
 }
 
 impl Member {
-    /// Until the caller goes away, or something fails.
-    async fn serve(mut self, mut acknowledged: mpsc::Receiver<v1::AcknowledgeRequest>, answers: &Answers) {
-        let mut tick = interval(COMMIT_EVERY);
+    /// Streams messages and commits acknowledgements until the caller disconnects or an error occurs, then leaves the group.
+    async fn serve(mut self, mut acknowledged: mpsc::Receiver<v1::AcknowledgeRequest>, sender: &ResponseSender) {
+        let mut tick = interval(COMMIT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let is_joined = self.group.is_joined();
             if !is_joined {
-                // Others may have the partitions by now.
-                self.unacknowledged.forget();
+                // Other members may own the partitions by now.
+                self.unacknowledged.clear();
                 self.outgoing.retain(|response| response.messages.is_empty());
             }
-            let room = self.room();
-            let sends = self.outgoing.front().is_some_and(|next| next.messages.is_empty() || room > 0);
-            let polls = self.outgoing.is_empty() && room > 0;
-            // However busy the caller is, the others of the group wait for this member.
+            let capacity = self.send_capacity();
+            let sends = self.outgoing.front().is_some_and(|next| next.messages.is_empty() || capacity > 0);
+            let polls = self.outgoing.is_empty() && capacity > 0;
+            // Rejoin first, however busy the caller is, because the rest of the group waits for this member.
             let event = if is_joined && !self.group.is_settled() {
                 self.group.poll().await
             } else {
                 tokio::select! { biased;
-                () = answers.closed() => break,
-                // Whoever joins is not disturbed: it would begin again.
-                Some(told) = acknowledged.recv(), if is_joined => {
-                    self.acknowledge(told);
+                () = sender.closed() => break,
+                // This branch is disabled during a join, because canceling the join would restart it.
+                Some(request) = acknowledged.recv(), if is_joined => {
+                    self.acknowledge(request);
                     continue;
                 }
                 _ = tick.tick(), if is_joined => {
                     self.group.commit().await.map(|()| GroupEvent::Fetched(vec![]))
                 }
-                Ok(place) = answers.reserve(), if sends => {
-                    if let Some(response) = self.next(room) {
-                        place.send(Ok(response));
+                Ok(permit) = sender.reserve(), if sends => {
+                    if let Some(response) = self.next_response(capacity) {
+                        permit.send(Ok(response));
                     }
                     continue;
                 }
                 event = self.group.poll(), if polls => event,
-                () = sleep(LOOK), if !polls => match self.group.is_joined() && !self.group.is_settled() {
+                () = sleep(REBALANCE_CHECK_INTERVAL), if !polls => match self.group.is_joined() && !self.group.is_settled() {
                     true => self.group.poll().await,
                     false => continue,
                 },
@@ -321,57 +321,56 @@ impl Member {
             };
             match event {
                 Ok(GroupEvent::Assigned(_)) => {
-                    self.unacknowledged.forget();
-                    let told =
-                        self.name.take().map(|consumer| v1::ConsumeResponse { consumer, messages: vec![] });
-                    self.outgoing.extend(told);
+                    self.unacknowledged.clear();
+                    let greeting = self.name.take().map(|consumer| v1::ConsumeResponse { consumer, messages: vec![] });
+                    self.outgoing.extend(greeting);
                 }
-                Ok(GroupEvent::Fetched(all)) => all.into_iter().for_each(|fetched| self.take(fetched)),
+                Ok(GroupEvent::Fetched(all)) => all.into_iter().for_each(|fetched| self.enqueue(fetched)),
                 Err(error) => {
-                    // A caller that waits for its acknowledgement reads nothing.
+                    // Close the queue first: a caller that is blocked in Acknowledge does not read its stream.
                     acknowledged.close();
-                    let _ = answers.send(Err(status(error))).await;
+                    let _ = sender.send(Err(status(error))).await;
                     break;
                 }
             }
         }
         acknowledged.close();
-        while let Ok(told) = acknowledged.try_recv() {
-            self.acknowledge(told);
+        while let Ok(request) = acknowledged.try_recv() {
+            self.acknowledge(request);
         }
         if let Err(error) = self.group.leave().await {
             tracing::debug!(%error, "a caller's place in a group was given up without a word");
         }
     }
 
-    /// How many messages more may be open.
-    fn room(&self) -> usize {
+    /// Returns how many more messages may be sent before the limit on unacknowledged messages is reached.
+    fn send_capacity(&self) -> usize {
         let waiting: usize = self.outgoing.iter().map(|response| response.messages.len()).sum();
         let sent = self.unacknowledged.count().saturating_sub(waiting);
         self.unacknowledged_max.saturating_sub(sent)
     }
 
-    /// What is sent next: so many messages at most.
-    fn next(&mut self, room: usize) -> Option<v1::ConsumeResponse> {
+    /// Takes the next response from the queue, and splits it if it has more than `capacity` messages.
+    fn next_response(&mut self, capacity: usize) -> Option<v1::ConsumeResponse> {
         let mut response = self.outgoing.pop_front()?;
-        if response.messages.len() > room {
-            let rest = response.messages.split_off(room);
+        if response.messages.len() > capacity {
+            let rest = response.messages.split_off(capacity);
             self.outgoing.push_front(v1::ConsumeResponse { consumer: String::new(), messages: rest });
         }
         Some(response)
     }
 
-    fn take(&mut self, fetched: Fetched) {
+    fn enqueue(&mut self, fetched: Fetched) {
         let offsets = fetched.records.iter().map(|record| record.offset);
-        let position = self.unacknowledged.sent(&fetched.of, offsets, fetched.next);
+        let position = self.unacknowledged.record_sent(&fetched.of, offsets, fetched.next);
         self.group.read_up_to(&fetched.of, position);
-        self.outgoing.extend(responses(fetched, RESPONSE_BYTES));
+        self.outgoing.extend(responses(fetched, RESPONSE_BYTES_MAX));
     }
 
-    fn acknowledge(&mut self, told: v1::AcknowledgeRequest) {
-        for v1::Position { topic, partition, offset } in told.messages {
+    fn acknowledge(&mut self, request: v1::AcknowledgeRequest) {
+        for v1::Position { topic, partition, offset } in request.messages {
             let of = TopicPartition::new(topic, partition);
-            if let Some(position) = self.unacknowledged.acknowledge(&of, offset, told.cumulative) {
+            if let Some(position) = self.unacknowledged.acknowledge(&of, offset, request.cumulative) {
                 self.group.read_up_to(&of, position);
             }
         }

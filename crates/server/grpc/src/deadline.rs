@@ -1,8 +1,9 @@
-//! The deadline of a call, by its header `grpc-timeout`. It holds until the answer begins. Clients end their streams themselves.
+//! Parses a call's deadline from its `grpc-timeout` header. The deadline applies until the response starts; clients cancel their streams
+//! themselves.
 
 use std::time::Duration;
 
-/// Up to eight digits and a unit, as "gRPC over HTTP2" defines it.
+/// Parses a `grpc-timeout` value, which "gRPC over HTTP2" defines as up to eight digits and a unit.
 pub(crate) fn time_left(header: &str) -> Option<Duration> {
     let (number, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
     let unit = match unit {
@@ -19,7 +20,7 @@ pub(crate) fn time_left(header: &str) -> Option<Duration> {
 
 #[cfg(test)]
 #[test]
-fn units() {
+fn parses_timeout_units() {
     let ms =
         ["2M", "1500m", "", "S", "-1S", "1ä"].map(|header| time_left(header).map(|left| left.as_millis()));
     assert_eq!(ms, [Some(120_000), Some(1500), None, None, None, None]);

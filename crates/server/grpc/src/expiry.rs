@@ -1,4 +1,4 @@
-//! Ends a stream with its caller's login.
+//! Closes a response stream when its caller's login expires.
 
 use std::{sync::Arc, task::Poll};
 
@@ -7,12 +7,13 @@ use klamm_broker::{Identity, LoginError};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use crate::{Streamed, caller::unauthenticated};
+use crate::{ResponseStream, caller::unauthenticated};
 
-/// The responses until the login expires, and then `UNAUTHENTICATED`.
-pub(crate) fn until_expiry<T: 'static>(identity: Identity, responses: Streamed<T>) -> Streamed<T> {
+/// Wraps a response stream so that it fails with `UNAUTHENTICATED` when the login expires.
+pub(crate) fn until_expiry<T: 'static>(identity: Identity, responses: ResponseStream<T>) -> ResponseStream<T> {
     let responses = Arc::new(Mutex::new(Some(responses)));
-    // A task drops them, because a caller that has stopped reading is not polled, and would stay in its group.
+    // A separate task drops the stream. If the caller has stopped reading, the stream is not polled, and the caller would stay in its
+    // group.
     let (mut timer, expiring) = (JoinSet::new(), Arc::clone(&responses));
     timer.spawn(async move {
         identity.expired().await;

@@ -1,4 +1,5 @@
-//! Whether the broker does its work, in gRPC's own words (`grpc.health.v1`). Kubernetes and load balancers ask without logging in.
+//! The standard gRPC health service (`grpc.health.v1`), which reports the broker's readiness. It needs no authentication, so that
+//! Kubernetes and load balancers can call it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,10 +10,10 @@ use tonic_health::pb::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus, health_server,
 };
 
-use crate::{Answered, Streamed, v1::broker_service_server::SERVICE_NAME};
+use crate::{CallResult, ResponseStream, v1::broker_service_server::SERVICE_NAME};
 
-/// Those who watch hear of a change after this time at most.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often a Watch call polls the broker's status.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Health(pub(crate) Arc<Broker>);
 
@@ -30,24 +31,24 @@ fn is_known(request: &HealthCheckRequest) -> bool {
 
 #[tonic::async_trait]
 impl health_server::Health for Health {
-    type WatchStream = Streamed<HealthCheckResponse>;
+    type WatchStream = ResponseStream<HealthCheckResponse>;
 
-    async fn check(&self, request: Request<HealthCheckRequest>) -> Answered<HealthCheckResponse> {
+    async fn check(&self, request: Request<HealthCheckRequest>) -> CallResult<HealthCheckResponse> {
         match is_known(request.get_ref()) {
             true => Ok(Response::new(response(status(&self.0)))),
             false => Err(Status::not_found(format!("there is no service {}", request.get_ref().service))),
         }
     }
 
-    async fn watch(&self, request: Request<HealthCheckRequest>) -> Answered<Self::WatchStream> {
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> CallResult<Self::WatchStream> {
         let is_known = is_known(request.get_ref());
-        let changes = stream::unfold((Arc::clone(&self.0), None), move |(broker, told)| async move {
+        let changes = stream::unfold((Arc::clone(&self.0), None), move |(broker, reported)| async move {
             loop {
-                let now = if is_known { status(&broker) } else { ServingStatus::ServiceUnknown };
-                if told != Some(now) {
-                    return Some((Ok(response(now)), (broker, Some(now))));
+                let current = if is_known { status(&broker) } else { ServingStatus::ServiceUnknown };
+                if reported != Some(current) {
+                    return Some((Ok(response(current)), (broker, Some(current))));
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(WATCH_INTERVAL).await;
             }
         });
         Ok(Response::new(Box::pin(changes)))

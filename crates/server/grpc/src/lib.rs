@@ -1,8 +1,11 @@
-//! A broker by gRPC, for programs without a Kafka client. It has no semantics of its own: calls become requests of Kafka's protocol, which the broker's
-//! handlers answer, also where another broker of the cluster has to.
+//! The broker's gRPC API, for programs without a Kafka client. It has no semantics of its own: each call becomes Kafka protocol requests,
+//! which the regular handlers serve on this broker or on the responsible peer.
 //!
-//! `crates/grpc/proto/klamm/v1/broker.proto` has the calls and what they promise. Code map: `caller` knows who calls, `expiry` ends their streams, and `deadline` how long they wait; `topics`, `publish`, `subscribe` and `consume` have the
-//! calls; `unacknowledged` knows how far a member of a group has got; `metrics` counts, `health` says whether the broker does its work, and `status` what went wrong.
+//! `crates/grpc/proto/klamm/v1/broker.proto` defines the calls and their guarantees.
+//!
+//! Code map: `topics`, `publish`, `subscribe`, `consume` and `metrics` implement the calls. `caller` authenticates callers, `expiry` closes
+//! their streams when a login expires, and `deadline` parses their timeouts. `unacknowledged` tracks a group member's progress, `health`
+//! reports readiness, and `status` maps errors to gRPC statuses.
 
 mod caller;
 mod consume;
@@ -16,7 +19,7 @@ mod subscribe;
 mod topics;
 mod unacknowledged;
 
-/// What the calls carry, as generated from `proto/`.
+/// The request and response messages, generated from `proto/`.
 pub mod v1 {
     #![allow(missing_docs, clippy::all, unreachable_pub, reason = "the proto file has the documentation")]
     include!("generated/klamm.v1.rs");
@@ -50,37 +53,37 @@ use self::{
     health::Health,
 };
 
-/// Connections beyond this number wait.
+/// The maximum number of open connections. Further ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 1000;
-/// Calls under way on a connection.
-const CALLS_MAX: u32 = 200;
+/// The maximum number of concurrent calls on one connection.
+const CALLS_PER_CONNECTION_MAX: u32 = 200;
 /// The largest request, in bytes.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// A connection that says nothing for so long is asked whether it is there.
-const ALIVE_EVERY: Duration = Duration::from_secs(30);
-/// A connection whose first call takes longer is closed.
-const FIRST_CALL_MAX: Duration = Duration::from_secs(30);
+/// The interval of HTTP/2 keep-alive pings on a silent connection, and also their timeout.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// A connection that makes no admitted call within this time is closed.
+const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The server. Dropping this ends it.
+/// The gRPC server. Dropping it stops the server.
 pub struct Grpc {
     task: JoinHandle<()>,
     address: SocketAddr,
 }
 
-/// What the calls are, for programs that ask the broker.
-const DESCRIPTION: &[u8] = include_bytes!("generated/klamm.v1.binpb");
+/// The encoded file descriptor set that the reflection service serves.
+const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/klamm.v1.binpb");
 
-/// The service that gives it.
-const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
+/// The name of the reflection service.
+const REFLECTION_SERVICE_NAME: &str = "grpc.reflection.v1.ServerReflection";
 
-/// One of gRPC's services.
-type Calls = BoxCloneSyncService<
+/// A type-erased gRPC service.
+type BoxedService = BoxCloneSyncService<
     hyper::Request<hyper::body::Incoming>,
     hyper::Response<tonic::body::Body>,
     Infallible,
 >;
 
-/// The calls.
+/// The implementation of `BrokerService`.
 #[derive(Clone)]
 struct Service {
     broker: Arc<Broker>,
@@ -89,7 +92,7 @@ struct Service {
 }
 
 impl Grpc {
-    /// Serves a broker.
+    /// Starts serving the broker's gRPC API on `listener`.
     ///
     /// # Errors
     /// If the listener has no address.
@@ -100,7 +103,7 @@ impl Grpc {
     ) -> io::Result<Self> {
         let address = listener.local_address()?;
         let reflection = tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(DESCRIPTION)
+            .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             .build_v1()
             .expect("the descriptions are good");
@@ -109,7 +112,7 @@ impl Grpc {
         Ok(Self { task: tokio::spawn(serve(listener, service, reflection)), address })
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -121,48 +124,48 @@ impl Drop for Grpc {
     }
 }
 
-/// Takes connections for as long as it runs.
-async fn serve(listener: Box<dyn Listener>, service: Service, reflection: Calls) {
-    let answer = |connection, peer| answer(connection, peer, service.clone(), reflection.clone());
+/// Accepts and serves connections until the task is aborted.
+async fn serve(listener: Box<dyn Listener>, service: Service, reflection: BoxedService) {
+    let handle = |connection, peer| serve_connection(connection, peer, service.clone(), reflection.clone());
     let failed = |error| tracing::warn!(%error, "cannot accept gRPC connections; trying again");
-    serve_each(listener, CONNECTIONS_MAX, answer, failed).await;
+    serve_each(listener, CONNECTIONS_MAX, handle, failed).await;
 }
 
-/// Answers the calls of a connection.
-async fn answer(connection: Box<dyn Connection>, address: SocketAddr, service: Service, reflection: Calls) {
+/// Serves the calls on one connection.
+async fn serve_connection(connection: Box<dyn Connection>, address: SocketAddr, service: Service, reflection: BoxedService) {
     let peer = Arc::new(Peer::new(address));
     let calls = BrokerServiceServer::new(service.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let health = HealthServer::new(Health(Arc::clone(&service.broker)));
     let caller = Arc::clone(&peer);
-    // Who calls is asked before anything else of the call is read.
-    let letting_in = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+    // Authenticate the caller before reading anything else of the call.
+    let authenticating = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         let (service, calls, caller) = (service.clone(), calls.clone(), Arc::clone(&caller));
         let (health, reflection) = (health.clone(), reflection.clone());
         let is_for =
             |name: &str| request.uri().path().strip_prefix('/').is_some_and(|path| path.starts_with(name));
-        let (is_health, is_reflection) = (is_for(health_server::SERVICE_NAME), is_for(REFLECTION));
+        let (is_health, is_reflection) = (is_for(health_server::SERVICE_NAME), is_for(REFLECTION_SERVICE_NAME));
         async move {
             if is_health {
-                caller.calls();
+                caller.mark_called();
                 return health.oneshot(request).await;
             }
-            let shown = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-            match service.act_for(&caller, shown).await {
+            let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+            match service.authenticate(&caller, authorization).await {
                 Ok((identity, client)) => {
                     if is_reflection {
                         return reflection.oneshot(request).await;
                     }
                     request.extensions_mut().insert(client);
                     request.extensions_mut().insert(identity.clone());
-                    let left = request
+                    let time_left = request
                         .headers()
                         .get("grpc-timeout")
                         .and_then(|value| deadline::time_left(value.to_str().ok()?));
-                    let answered = tokio::select! { biased;
+                    let result = tokio::select! { biased;
                         expired = identity.expired() => return Ok(unauthenticated(expired).into_http()),
-                        answered = timeout(left.unwrap_or(Duration::MAX), calls.oneshot(request)) => answered,
+                        result = timeout(time_left.unwrap_or(Duration::MAX), calls.oneshot(request)) => result,
                     };
-                    answered.unwrap_or_else(|_| {
+                    result.unwrap_or_else(|_| {
                         Ok(Status::deadline_exceeded("the call's deadline has passed").into_http())
                     })
                 }
@@ -171,67 +174,67 @@ async fn answer(connection: Box<dyn Connection>, address: SocketAddr, service: S
         }
     });
     let mut server = http2::Builder::new(TokioExecutor::new());
-    server.timer(TokioTimer::new()).max_concurrent_streams(CALLS_MAX);
-    server.keep_alive_interval(ALIVE_EVERY).keep_alive_timeout(ALIVE_EVERY);
-    let mut serving = pin!(server.serve_connection(TokioIo::new(connection), letting_in));
-    let served = match timeout(FIRST_CALL_MAX, &mut serving).await {
+    server.timer(TokioTimer::new()).max_concurrent_streams(CALLS_PER_CONNECTION_MAX);
+    server.keep_alive_interval(KEEP_ALIVE_INTERVAL).keep_alive_timeout(KEEP_ALIVE_INTERVAL);
+    let mut serving = pin!(server.serve_connection(TokioIo::new(connection), authenticating));
+    let served = match timeout(FIRST_CALL_TIMEOUT, &mut serving).await {
         Ok(served) => served,
         Err(_) if !peer.has_called() => return tracing::debug!(peer = %address, "nobody called by gRPC"),
         Err(_) => serving.await,
     };
     if let Err(error) = served {
-        tracing::debug!(%error, peer = %address, "a gRPC connection broke off");
+        tracing::debug!(%error, peer = %address, "a gRPC connection failed");
     }
 }
 
-type Answered<T> = Result<Response<T>, Status>;
-type Streamed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type CallResult<T> = Result<Response<T>, Status>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl BrokerService for Service {
-    type PublishStreamStream = Streamed<v1::PublishResponse>;
-    type ConsumeStream = Streamed<v1::ConsumeResponse>;
+    type PublishStreamStream = ResponseStream<v1::PublishResponse>;
+    type ConsumeStream = ResponseStream<v1::ConsumeResponse>;
 
     async fn create_topic(
         &self,
         request: Request<v1::CreateTopicRequest>,
-    ) -> Answered<v1::CreateTopicResponse> {
+    ) -> CallResult<v1::CreateTopicResponse> {
         topics::create(&client(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn list_topics(&self, request: Request<v1::ListTopicsRequest>) -> Answered<v1::ListTopicsResponse> {
+    async fn list_topics(&self, request: Request<v1::ListTopicsRequest>) -> CallResult<v1::ListTopicsResponse> {
         topics::list(&client(&request)).await.map(Response::new)
     }
 
     async fn delete_topic(
         &self,
         request: Request<v1::DeleteTopicRequest>,
-    ) -> Answered<v1::DeleteTopicResponse> {
+    ) -> CallResult<v1::DeleteTopicResponse> {
         topics::delete(&client(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn publish(&self, request: Request<v1::PublishRequest>) -> Answered<v1::PublishResponse> {
+    async fn publish(&self, request: Request<v1::PublishRequest>) -> CallResult<v1::PublishResponse> {
         publish::publish(&client(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn publish_stream(
         &self,
         request: Request<Streaming<v1::PublishRequest>>,
-    ) -> Answered<Self::PublishStreamStream> {
-        // Its requests wait for each other, and for no other call.
+    ) -> CallResult<Self::PublishStreamStream> {
+        // A separate client, so that this stream's requests queue behind each other but not behind other calls.
         let (client, identity) = (client(&request).apart(), identity(&request));
         Ok(Response::new(until_expiry(identity, Box::pin(publish::stream(client, request.into_inner())))))
     }
 
-    async fn register(&self, request: Request<v1::RegisterRequest>) -> Answered<v1::RegisterResponse> {
+    async fn register(&self, request: Request<v1::RegisterRequest>) -> CallResult<v1::RegisterResponse> {
         subscribe::register(&client(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> Answered<v1::SubscribeResponse> {
+    async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> CallResult<v1::SubscribeResponse> {
         subscribe::subscribe(&client(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn consume(&self, request: Request<v1::ConsumeRequest>) -> Answered<Self::ConsumeStream> {
+    async fn consume(&self, request: Request<v1::ConsumeRequest>) -> CallResult<Self::ConsumeStream> {
         let (client, identity) = (client(&request).apart(), identity(&request));
         let owner = identity.principal.clone();
         let responses = consume::consume(client, owner, request.into_inner(), self.consumers.clone()).await?;
@@ -241,7 +244,7 @@ impl BrokerService for Service {
     async fn acknowledge(
         &self,
         request: Request<v1::AcknowledgeRequest>,
-    ) -> Answered<v1::AcknowledgeResponse> {
+    ) -> CallResult<v1::AcknowledgeResponse> {
         self.consumers
             .acknowledge(&identity(&request).principal, request.into_inner())
             .await
@@ -251,16 +254,16 @@ impl BrokerService for Service {
     async fn update_offset(
         &self,
         request: Request<v1::UpdateOffsetRequest>,
-    ) -> Answered<v1::UpdateOffsetResponse> {
-        let asked = request.get_ref();
-        let response = topics::update_offset(&client(&request), asked.clone()).await?;
-        if !asked.positions.is_empty() {
-            audit::offsets_reset(&identity(&request), &asked.group, asked.positions.len());
+    ) -> CallResult<v1::UpdateOffsetResponse> {
+        let update = request.get_ref();
+        let response = topics::update_offset(&client(&request), update.clone()).await?;
+        if !update.positions.is_empty() {
+            audit::offsets_reset(&identity(&request), &update.group, update.positions.len());
         }
         Ok(Response::new(response))
     }
 
-    async fn get_metrics(&self, request: Request<v1::GetMetricsRequest>) -> Answered<v1::GetMetricsResponse> {
+    async fn get_metrics(&self, request: Request<v1::GetMetricsRequest>) -> CallResult<v1::GetMetricsResponse> {
         metrics::get(&client(&request)).await.map(Response::new)
     }
 }

@@ -1,4 +1,4 @@
-//! Counts of what a caller may see.
+//! The GetMetrics call: message counts and lag for the topics and groups that the caller may describe.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use crate::{status::status, v1};
 pub(crate) async fn get(client: &Client) -> Result<v1::GetMetricsResponse, Status> {
     let mut topics = client.topics().await.map_err(status)?;
     topics.retain(|topic| !topic.internal);
-    let known = client.known();
+    let metadata = client.known();
     let partitions = |topic: &klamm_client::Topic| -> Vec<_> {
         topic.partitions.iter().map(|one| TopicPartition::new(&topic.name, one.index)).collect()
     };
     let all: Vec<_> = topics.iter().flat_map(partitions).collect();
-    let begins = client.offsets(&all, At::Earliest, false).await.map_err(status)?;
+    let starts = client.offsets(&all, At::Earliest, false).await.map_err(status)?;
     let ends = client.offsets(&all, At::Latest, false).await.map_err(status)?;
     let mut messages = BTreeMap::<&str, i64>::new();
     for (of, end) in &ends {
-        *messages.entry(&of.topic).or_default() += (end - begins.get(of).unwrap_or(end)).max(0);
+        *messages.entry(&of.topic).or_default() += (end - starts.get(of).unwrap_or(end)).max(0);
     }
     let topic = |topic: &klamm_client::Topic| v1::TopicMetrics {
         name: topic.name.clone(),
@@ -28,14 +28,14 @@ pub(crate) async fn get(client: &Client) -> Result<v1::GetMetricsResponse, Statu
     };
     let mut groups = Vec::new();
     for group in client.groups().await.map_err(status)? {
-        // The caller may not see each of them.
+        // Skip groups that the caller may not describe.
         let Ok(lag) = client.lag(&group.id, true).await else { continue };
         let lag = lag.iter().filter_map(klamm_client::Lag::records).sum();
         groups.push(v1::GroupMetrics { name: group.id, state: group.state, lag });
     }
     Ok(v1::GetMetricsResponse {
-        brokers: known.brokers.len() as i32,
-        controller: known.controller,
+        brokers: metadata.brokers.len() as i32,
+        controller: metadata.controller,
         topics: topics.iter().map(topic).collect(),
         groups,
     })

@@ -1,4 +1,4 @@
-//! Appends messages.
+//! The Publish and PublishStream calls, which append messages to a topic.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use tonic::{Status, Streaming};
 
 use crate::{status::status, v1};
 
-/// The messages of one request. An empty message has two bytes on the wire, and takes hundreds in memory.
+/// The maximum number of messages in one request. An empty message takes two bytes on the wire, but hundreds in memory.
 const MESSAGES_MAX: usize = 1_000_000;
 
-/// Appends messages; those of a partition together.
+/// Appends a request's messages, grouped by partition.
 pub(crate) async fn publish(
     client: &Client,
     request: v1::PublishRequest,
@@ -22,7 +22,7 @@ pub(crate) async fn publish(
         Some(count) if count > 0 => count,
         _ => client.topic(topic, false).await.map_err(status)?.partitions.len(),
     };
-    // Those without a key stay together.
+    // All messages without a key go to the same random partition.
     let keyless = client.env().entropy.u64() as usize % count;
     let mut batches = BTreeMap::<i32, (Vec<usize>, Vec<Record>)>::new();
     let total = request.messages.len();
@@ -52,13 +52,13 @@ pub(crate) async fn publish(
         failed = failed.or(appended.err());
     }
     match failed {
-        // Nothing was written.
+        // Nothing was written, so fail the whole call.
         Some(error) if published.iter().all(|one| !one.error.is_empty()) => Err(status(error)),
         _ => Ok(v1::PublishResponse { published }),
     }
 }
 
-/// Answers each request of a stream; ends with the first that fails.
+/// Publishes each request of a stream and yields its response. The stream stops at the first failure.
 pub(crate) fn stream(
     client: Client,
     requests: Streaming<v1::PublishRequest>,

@@ -1,4 +1,4 @@
-//! What went wrong, as gRPC says it.
+//! Maps the Kafka client's errors to gRPC statuses.
 
 use klamm_client::{Error, ErrorCode};
 use tonic::{Code, Status};

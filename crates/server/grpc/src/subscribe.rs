@@ -1,4 +1,5 @@
-//! Subscriptions. A group subscribes to the topics in which it has offsets, so every broker knows them, and they outlast restarts.
+//! The Register and Subscribe calls. A group is subscribed to the topics in which it has committed offsets, so every broker sees the
+//! subscriptions, and they survive restarts.
 
 use klamm_client::{At, Client};
 use tonic::Status;
@@ -7,33 +8,33 @@ use crate::{status::status, v1};
 
 pub(crate) async fn register(
     client: &Client,
-    asked: v1::RegisterRequest,
+    request: v1::RegisterRequest,
 ) -> Result<v1::RegisterResponse, Status> {
-    let group = if asked.group.is_empty() {
+    let group = if request.group.is_empty() {
         format!("grpc-{:016x}", client.env().entropy.u64())
     } else {
-        asked.group
+        request.group
     };
     Ok(v1::RegisterResponse { topics: topics(client, &group).await?, group })
 }
 
 pub(crate) async fn subscribe(
     client: &Client,
-    asked: v1::SubscribeRequest,
+    request: v1::SubscribeRequest,
 ) -> Result<v1::SubscribeResponse, Status> {
-    if asked.group.is_empty() {
+    if request.group.is_empty() {
         return Err(Status::invalid_argument("specify the group that subscribes"));
     }
-    let known = client.committed(&asked.group, None).await.map_err(status)?;
-    let mut new = client.partitions(&asked.topic, None).await.map_err(status)?;
-    new.retain(|of| !known.contains_key(of));
+    let committed = client.committed(&request.group, None).await.map_err(status)?;
+    let mut new = client.partitions(&request.topic, None).await.map_err(status)?;
+    new.retain(|of| !committed.contains_key(of));
     if !new.is_empty() {
         let offsets = client
-            .offsets(&new, if asked.earliest { At::Earliest } else { At::Latest }, true)
+            .offsets(&new, if request.earliest { At::Earliest } else { At::Latest }, true)
             .await
             .map_err(status)?;
-        client.check_is_empty(&asked.group).await.map_err(status)?;
-        client.set_offsets(&asked.group, &offsets).await.map_err(status)?;
+        client.check_is_empty(&request.group).await.map_err(status)?;
+        client.set_offsets(&request.group, &offsets).await.map_err(status)?;
     }
     Ok(v1::SubscribeResponse {})
 }

@@ -1,4 +1,4 @@
-//! Topics, and the offsets of groups.
+//! The calls that create, list and delete topics, and that set a group's offsets.
 
 use klamm_client::{Client, NewTopic, TopicPartition};
 use tonic::Status;
@@ -33,9 +33,9 @@ pub(crate) async fn list(client: &Client) -> Result<v1::ListTopicsResponse, Stat
 
 pub(crate) async fn delete(
     client: &Client,
-    asked: v1::DeleteTopicRequest,
+    request: v1::DeleteTopicRequest,
 ) -> Result<v1::DeleteTopicResponse, Status> {
-    for (_, deleted) in client.delete_topics(&[asked.name]).await.map_err(status)? {
+    for (_, deleted) in client.delete_topics(&[request.name]).await.map_err(status)? {
         deleted.map_err(status)?;
     }
     Ok(v1::DeleteTopicResponse {})
@@ -43,13 +43,13 @@ pub(crate) async fn delete(
 
 pub(crate) async fn update_offset(
     client: &Client,
-    asked: v1::UpdateOffsetRequest,
+    request: v1::UpdateOffsetRequest,
 ) -> Result<v1::UpdateOffsetResponse, Status> {
-    for one in &asked.positions {
+    for one in &request.positions {
         client.partitions(&one.topic, Some(one.partition)).await.map_err(status)?;
     }
     let position = |one: v1::Position| (TopicPartition::new(one.topic, one.partition), one.offset);
-    let offsets = asked.positions.into_iter().map(position).collect();
-    client.set_offsets(&asked.group, &offsets).await.map_err(status)?;
+    let offsets = request.positions.into_iter().map(position).collect();
+    client.set_offsets(&request.group, &offsets).await.map_err(status)?;
     Ok(v1::UpdateOffsetResponse {})
 }

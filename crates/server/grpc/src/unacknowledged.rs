@@ -1,4 +1,5 @@
-//! What a member of a group was sent, and has not acknowledged yet. The group goes on at the first such message.
+//! Tracks the messages that were sent to a group member and are not acknowledged yet. The group's committed offset stays at the first such
+//! message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ pub(crate) struct Unacknowledged(BTreeMap<TopicPartition, Partition>);
 #[derive(Debug, Default)]
 struct Partition {
     sent: BTreeSet<i64>,
-    /// The offset after all that was sent.
+    /// The offset after the last message that was sent.
     next: i64,
 }
 
@@ -21,20 +22,21 @@ impl Partition {
 }
 
 impl Unacknowledged {
-    /// Messages were sent, up to `next`. Gives where the group goes on.
-    pub(crate) fn sent(&mut self, of: &TopicPartition, offsets: impl Iterator<Item = i64>, next: i64) -> i64 {
-        let partition = self.0.entry(of.clone()).or_default();
+    /// Records that the messages at `offsets` were sent, and that reading continues at `next`. Returns the offset to commit.
+    pub(crate) fn record_sent(&mut self, topic_partition: &TopicPartition, offsets: impl Iterator<Item = i64>, next: i64) -> i64 {
+        let partition = self.0.entry(topic_partition.clone()).or_default();
         let mut offsets = offsets.peekable();
-        // The topic was deleted and made again if there are any of these.
+        // Tracked offsets at or above the new ones exist only if the topic was deleted and recreated. Drop them.
         let _ = partition.sent.split_off(&offsets.peek().copied().unwrap_or(next));
         partition.sent.extend(offsets);
         partition.next = next;
         partition.position()
     }
 
-    /// A message was handled, and all before it if `cumulative`. Gives where the group goes on; None for a partition of which nothing was sent.
-    pub(crate) fn acknowledge(&mut self, of: &TopicPartition, offset: i64, cumulative: bool) -> Option<i64> {
-        let partition = self.0.get_mut(of)?;
+    /// Acknowledges a message and, if `cumulative` is set, all earlier ones. Returns the offset to commit, or `None` if nothing was sent
+    /// from this partition.
+    pub(crate) fn acknowledge(&mut self, topic_partition: &TopicPartition, offset: i64, cumulative: bool) -> Option<i64> {
+        let partition = self.0.get_mut(topic_partition)?;
         match cumulative {
             true => partition.sent = partition.sent.split_off(&offset.saturating_add(1)),
             false => drop(partition.sent.remove(&offset)),
@@ -42,8 +44,8 @@ impl Unacknowledged {
         Some(partition.position())
     }
 
-    /// Other partitions are the member's now; what was not acknowledged is sent again, to whoever has it.
-    pub(crate) fn forget(&mut self) {
+    /// Drops all tracked messages when the assignment changes. Unacknowledged messages are redelivered to each partition's new owner.
+    pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 
@@ -54,15 +56,15 @@ impl Unacknowledged {
 
 #[cfg(test)]
 #[test]
-fn the_group_goes_on_at_the_first_that_is_missing() {
-    let (mut all, of) = (Unacknowledged::default(), TopicPartition::new("t", 0));
-    assert_eq!(all.acknowledge(&of, 1, false), None);
-    // Offset 6 is a marker of a transaction.
-    assert_eq!(all.sent(&of, [4, 5, 7, 8].into_iter(), 9), 4);
-    assert_eq!(all.acknowledge(&of, 5, false), Some(4));
-    assert_eq!((all.acknowledge(&of, 4, false), all.count()), (Some(7), 2));
-    assert_eq!(all.acknowledge(&of, 8, true), Some(9));
-    assert_eq!(all.sent(&of, [].into_iter(), 12), 12);
-    // The topic begins anew.
-    assert_eq!((all.sent(&of, [12, 13].into_iter(), 14), all.sent(&of, [0].into_iter(), 1)), (12, 0));
+fn commit_offset_is_the_first_unacknowledged_message() {
+    let (mut all, topic_partition) = (Unacknowledged::default(), TopicPartition::new("t", 0));
+    assert_eq!(all.acknowledge(&topic_partition, 1, false), None);
+    // Offset 6 is a transaction marker.
+    assert_eq!(all.record_sent(&topic_partition, [4, 5, 7, 8].into_iter(), 9), 4);
+    assert_eq!(all.acknowledge(&topic_partition, 5, false), Some(4));
+    assert_eq!((all.acknowledge(&topic_partition, 4, false), all.count()), (Some(7), 2));
+    assert_eq!(all.acknowledge(&topic_partition, 8, true), Some(9));
+    assert_eq!(all.record_sent(&topic_partition, [].into_iter(), 12), 12);
+    // The topic is recreated and restarts at offset 0.
+    assert_eq!((all.record_sent(&topic_partition, [12, 13].into_iter(), 14), all.record_sent(&topic_partition, [0].into_iter(), 1)), (12, 0));
 }

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use klamm_broker::snapshot::{FirstListener, Host};
+use klamm_broker::snapshot::{FirstListener, HostInfo};
 use klamm_env::Space;
 use klamm_http::Below;
 use klamm_net::Server;
@@ -50,7 +50,7 @@ pub(crate) fn host(
     server: &Arc<Server>,
     seen: &Seen,
     door: Option<&Door>,
-) -> impl Fn() -> Host + Send + Sync + use<> {
+) -> impl Fn() -> HostInfo + Send + Sync + use<> {
     let listener = door.zip(server.local_addresses().first()).map(|(door, local)| FirstListener {
         address: door.advertised.clone().unwrap_or_else(|| local.to_string()),
         has_tls: door.protocol.has_tls(),
@@ -58,7 +58,7 @@ pub(crate) fn host(
     });
     let listener = listener.unwrap_or_default();
     let (server, seen) = (Arc::downgrade(server), Arc::clone(seen));
-    move || Host {
+    move || HostInfo {
         connections: server.upgrade().map_or(0, |server| server.counts().open),
         space: *seen.lock(),
         listener: listener.clone(),

@@ -16,7 +16,7 @@ use klamm_transaction::Stage;
 use tokio::time::{sleep, timeout};
 
 use super::{Caller, share_groups};
-use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE};
+use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE_DURATION};
 
 /// How often a hold checks whether the transaction markers have been written.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -28,7 +28,7 @@ pub(super) async fn hold(caller: &Caller, request: api::HoldCommits) -> Result<a
     }
     caller.audit("commits held", &format!("lease {:016x}", request.lease));
     let epochs = epochs(broker);
-    let reason = match timeout(LEASE, drain(broker, &epochs)).await {
+    let reason = match timeout(LEASE_DURATION, drain(broker, &epochs)).await {
         Ok(Ok(())) => return Ok(api::Coordinators { epochs }),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "a committed transaction can't write its markers; see `klamm txn list`".to_owned(),
@@ -39,7 +39,7 @@ pub(super) async fn hold(caller: &Caller, request: api::HoldCommits) -> Result<a
 
 pub(super) async fn release(broker: &Broker, request: api::Release) -> Result<api::Coordinators, Failure> {
     if !broker.commit_gate.open(request.lease, broker.env.clock.monotonic()) {
-        return Err(Failure::retriable(format!("the cut took longer than {} s", LEASE.as_secs())));
+        return Err(Failure::retriable(format!("the cut took longer than {} s", LEASE_DURATION.as_secs())));
     }
     // Another broker may have taken a shard over, and decided commits there.
     let (epochs, shards) = (epochs(broker), broker.local_shards.groups());
@@ -151,7 +151,7 @@ pub(super) async fn ends(broker: &Broker) -> api::LogEnds {
     // Confirming ownership also makes writes durable that were acknowledged with acks=1.
     let mut proofs = Vec::new();
     for (_, shard) in &shards {
-        proofs.push(timeout(LEASE, shard.shard.proven()));
+        proofs.push(timeout(LEASE_DURATION, shard.shard.proven()));
     }
     let proofs = join_all(proofs).await;
     let (mut proven, mut logs) = (BTreeMap::new(), Vec::new());

@@ -196,10 +196,10 @@ impl Broker {
             }
             Kind::ReserveOffsets => serve(calls::ReserveOffsets, input, |id| self.answer_offsets(id)).await,
             Kind::JoinTransaction => {
-                serve(calls::JoinTransaction, input, |request| self.answer_join(request)).await
+                serve(calls::JoinTransaction, input, |request| self.serve_join_transaction(request)).await
             }
             Kind::EndTransaction => {
-                serve(calls::EndTransaction, input, |endings| parts.answer_end(endings)).await
+                serve(calls::EndTransaction, input, |endings| parts.serve_end_transaction(endings)).await
             }
             Kind::Relay => serve(calls::Relay, input, |request| self.answer_relay(request)).await,
             Kind::PullBatches => {

@@ -7,7 +7,7 @@ use klamm_transaction::{Producer, Reply, Request};
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::context::{Incoming, Stop},
-    transactions::known_to,
+    transactions::downgrade_error_code,
 };
 
 /// The first version that supports PRODUCER_FENCED (KIP-588).
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
                 Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
                     Ok(InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() })
                 }
-                Err(code) => refuse(known_to(code, incoming.version >= FENCED_SINCE, false)),
+                Err(code) => refuse(downgrade_error_code(code, incoming.version >= FENCED_SINCE, false)),
             };
         }
     }
@@ -65,7 +65,7 @@ async fn init_transactional_id(
     }
     let previous = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let previous = (previous.id >= 0).then_some(previous);
-    match incoming.broker.transact(id, Request::Begin { timeout_ms, was: previous, fresh: None }).await? {
+    match incoming.broker.call_transaction_coordinator(id, Request::Begin { timeout_ms, was: previous, fresh: None }).await? {
         Reply::Producer(producer) => Ok(producer),
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }

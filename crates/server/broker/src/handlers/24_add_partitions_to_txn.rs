@@ -20,7 +20,7 @@ use crate::{
         context::{Incoming, Stop},
         response_budget::Unknown,
     },
-    transactions::{JoinTransactionRequest, known_to},
+    transactions::{JoinTransactionRequest, downgrade_error_code},
 };
 
 /// The first version that can carry several transactions.
@@ -102,7 +102,7 @@ async fn add_partitions<'a>(
             incoming.broker.join_transaction(id, JoinTransactionRequest::partitions(producer, partitions, should_add)).await;
         let (supports_fenced, supports_abortable) =
             (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
-        joined.err().map_or(ErrorCode::NONE, |code| known_to(code, supports_fenced, supports_abortable))
+        joined.err().map_or(ErrorCode::NONE, |code| downgrade_error_code(code, supports_fenced, supports_abortable))
     };
     for result in results.iter_mut().flat_map(|topic| &mut topic.results_by_partition) {
         if result.partition_error_code.is_ok() {

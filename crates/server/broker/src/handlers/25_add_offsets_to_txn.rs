@@ -6,7 +6,7 @@ use klamm_transaction::Producer;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::context::{Incoming, Stop},
-    transactions::{JoinTransactionRequest, known_to},
+    transactions::{JoinTransactionRequest, downgrade_error_code},
 };
 
 /// The first version that supports PRODUCER_FENCED (KIP-588).
@@ -32,6 +32,6 @@ pub(crate) async fn handle(
     };
     let (supports_fenced, supports_abortable) =
         (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
-    let error_code = known_to(error_code, supports_fenced, supports_abortable);
+    let error_code = downgrade_error_code(error_code, supports_fenced, supports_abortable);
     Ok(AddOffsetsToTxnResponse { error_code, ..Default::default() })
 }

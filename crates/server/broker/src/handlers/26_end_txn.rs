@@ -7,7 +7,7 @@ use klamm_transaction::{Producer, Reply, Request};
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::context::{Incoming, Stop},
-    transactions::{known_to, log_refused_end},
+    transactions::{downgrade_error_code, log_refused_end},
 };
 
 /// The first version that supports PRODUCER_FENCED (KIP-588).
@@ -27,7 +27,7 @@ pub(crate) async fn handle(incoming: &Incoming, request: EndTxnRequest<'_>) -> R
         Err(code) => {
             log_refused_end(incoming, &request, incoming.version >= EPOCH_BUMP_SINCE, code);
             Ok(EndTxnResponse {
-                error_code: known_to(code, supports_fenced, supports_abortable),
+                error_code: downgrade_error_code(code, supports_fenced, supports_abortable),
                 producer_id: -1,
                 producer_epoch: -1,
                 ..Default::default()
@@ -50,7 +50,7 @@ async fn end_transaction(incoming: &Incoming, request: &EndTxnRequest<'_>) -> Re
         raises_epoch: incoming.version >= EPOCH_BUMP_SINCE,
         fresh: None,
     };
-    match incoming.broker.transact(id, end).await? {
+    match incoming.broker.call_transaction_coordinator(id, end).await? {
         Reply::Producer(producer) => Ok(producer),
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }

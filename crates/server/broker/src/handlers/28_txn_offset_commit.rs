@@ -14,7 +14,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     handlers::offset_commit::commit_offsets,
     request::context::{Incoming, Stop},
-    transactions::{JoinTransactionRequest, known_to},
+    transactions::{JoinTransactionRequest, downgrade_error_code},
 };
 
 /// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
@@ -91,7 +91,7 @@ pub(crate) async fn handle<'a>(
                 };
                 commit_offsets(incoming, commit).await
             }
-            Err(code) => vec![known_to(code, false, incoming.version >= ABORTABLE_SINCE); offsets.len()],
+            Err(code) => vec![downgrade_error_code(code, false, incoming.version >= ABORTABLE_SINCE); offsets.len()],
         };
         for (topic, partition, offset_index) in response_positions {
             topics[topic].partitions[partition].error_code = results[offset_index];

@@ -12,7 +12,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     groups::errors::InvalidHeartbeat,
     request::context::{Incoming, Stop},
-    share::requests::{Refusal, admit},
+    share::requests::{Refusal, check_share_access},
 };
 
 pub(crate) async fn handle<'a>(
@@ -30,7 +30,7 @@ async fn heartbeat<'a>(
     incoming: &Incoming,
     request: ShareGroupHeartbeatRequest<'a>,
 ) -> Result<ShareGroupHeartbeatResponse<'a>, Refusal> {
-    admit(incoming, Operation::Read, &request.group_id)?;
+    check_share_access(incoming, Operation::Read, &request.group_id)?;
     if !request
         .subscribed_topic_names
         .iter()

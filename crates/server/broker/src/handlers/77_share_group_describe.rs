@@ -13,7 +13,7 @@ use crate::{
         context::{Incoming, Stop},
         response_budget::Repeats,
     },
-    share::requests::{Refusal, admit},
+    share::requests::{Refusal, check_share_access},
 };
 
 pub(crate) async fn handle<'a>(
@@ -41,7 +41,7 @@ pub(crate) async fn handle<'a>(
 }
 
 fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Refusal> {
-    admit(incoming, Operation::Describe, id)?;
+    check_share_access(incoming, Operation::Describe, id)?;
     if id.is_empty() {
         return Err((ErrorCode::INVALID_GROUP_ID, None));
     }

@@ -23,7 +23,7 @@ use crate::{
         response_budget::Unknown,
     },
     share::{
-        exchange::{FetchLimits, Exchange, Outcome, PartitionOutcomes},
+        exchange::{FetchLimits, Exchange, PartitionOutcome, PartitionOutcomes},
         requests::{Refusal, session_key},
         sessions::{FINAL_EPOCH, OPENING_EPOCH, ShareSession},
     },
@@ -73,7 +73,7 @@ pub(crate) async fn handle<'a>(
     let mut exchange =
         Exchange::new((incoming, &session, &settings), acknowledged, request.is_renew_ack, is_final);
     if request.share_session_epoch == OPENING_EPOCH {
-        exchange.outcomes.extend(session.fetched().into_iter().map(|id| (id, Outcome::default())));
+        exchange.outcomes.extend(session.fetched().into_iter().map(|id| (id, PartitionOutcome::default())));
     }
     if !is_final && request.max_records > 0 && request.max_bytes > 0 {
         (exchange.fetched, exchange.bounds) = (session.rotated_partitions(), bounds);

@@ -20,7 +20,7 @@ use crate::{
         context::{Incoming, Stop},
         response_budget::{Repeats, Unknown},
     },
-    share::requests::{Refusal, admit},
+    share::requests::{Refusal, check_share_access},
 };
 
 const LAG_SINCE: i16 = 1;
@@ -53,7 +53,7 @@ pub(crate) async fn handle<'a>(
 
 /// An empty group if there is none of this name.
 fn share_group(incoming: &Incoming, id: &str) -> Result<Arc<ShareGroup>, Refusal> {
-    admit(incoming, Operation::Describe, id)?;
+    check_share_access(incoming, Operation::Describe, id)?;
     let image = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?.image();
     Ok(image.groups.share_group(id).cloned().unwrap_or_default())
 }

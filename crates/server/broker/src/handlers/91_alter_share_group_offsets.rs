@@ -16,7 +16,7 @@ use crate::{
     auth::authorizer::Operation,
     observability::audit,
     request::context::{Incoming, Stop},
-    share::requests::{Refusal, admit, message},
+    share::requests::{Refusal, check_share_access, message},
 };
 
 pub(crate) async fn handle<'a>(
@@ -37,7 +37,7 @@ async fn alter<'a>(
     incoming: &Incoming,
     request: AlterShareGroupOffsetsRequest<'a>,
 ) -> Result<Vec<Topic<'a>>, Refusal> {
-    admit(incoming, Operation::Read, &request.group_id)?;
+    check_share_access(incoming, Operation::Read, &request.group_id)?;
     let (mut offsets, mut responses) = (BTreeMap::new(), Vec::with_capacity(request.topics.len()));
     for asked in request.topics {
         let found = incoming.find(Operation::Read, &asked.topic_name, Uuid::ZERO);

@@ -12,7 +12,7 @@ use crate::{
     auth::authorizer::Operation,
     observability::audit,
     request::context::{Incoming, Stop},
-    share::requests::{Refusal, admit, message},
+    share::requests::{Refusal, check_share_access, message},
 };
 
 pub(crate) async fn handle<'a>(
@@ -33,7 +33,7 @@ async fn delete<'a>(
     incoming: &Incoming,
     request: DeleteShareGroupOffsetsRequest<'a>,
 ) -> Result<Vec<Topic<'a>>, Refusal> {
-    admit(incoming, Operation::Delete, &request.group_id)?;
+    check_share_access(incoming, Operation::Delete, &request.group_id)?;
     let image = incoming.broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?.image();
     let group = image.groups.share_group(&request.group_id);
     let known: BTreeSet<_> = group.iter().flat_map(|group| group.topics()).map(|(id, _)| id).collect();

@@ -45,7 +45,7 @@ pub(crate) struct FetchLimits {
 
 /// The result of the request for one partition.
 #[derive(Default)]
-pub(crate) struct Outcome {
+pub(crate) struct PartitionOutcome {
     pub(crate) fetch_error: Option<Refusal>,
     /// The result of the acknowledgements, or `None` if the request had none for this partition.
     pub(crate) acknowledged: Option<Result<(), Refusal>>,
@@ -54,7 +54,7 @@ pub(crate) struct Outcome {
     pub(crate) pieces: Vec<Bytes>,
 }
 
-pub(crate) type PartitionOutcomes = BTreeMap<PartitionId, Outcome>;
+pub(crate) type PartitionOutcomes = BTreeMap<PartitionId, PartitionOutcome>;
 
 /// The state of one ShareFetch or ShareAcknowledge request within its share session.
 pub(crate) struct Exchange<'a> {
@@ -127,7 +127,7 @@ impl Exchange<'_> {
     fn locate(&mut self) -> (Vec<RoundPartition>, bool) {
         let (incoming, mut others) =
             (self.incoming, self.acknowledgements.keys().copied().collect::<Vec<_>>());
-        others.extend(self.is_final.then(|| self.session.used()).into_iter().flatten());
+        others.extend(self.is_final.then(|| self.session.used_partitions()).into_iter().flatten());
         others.sort_unstable();
         others.dedup();
         if !others.is_empty() {
@@ -171,7 +171,7 @@ impl Exchange<'_> {
     fn has_min_bytes(&self, parts: &[RoundPartition]) -> bool {
         let bytes_min = self.bounds.bytes_min;
         let bytes = |part: &RoundPartition| {
-            let log = part.leading.log(self.settings);
+            let log = part.leading.readable_offsets(self.settings);
             let first = part.cursor.candidates(&log).ranges.first().map_or(log.end, |first| first.start);
             part.leading.view.available_bytes(first, log.end, bytes_min)
         };
@@ -219,7 +219,7 @@ impl Exchange<'_> {
         {
             Ok(replies) => {
                 for ((part, offer), reply) in offers.into_iter().zip(replies) {
-                    has_response |= self.settle(part, offer.map(|(offer, _)| offer), reply);
+                    has_response |= self.apply_reply(part, offer.map(|(offer, _)| offer), reply);
                 }
                 Some(has_response)
             }
@@ -248,7 +248,7 @@ impl Exchange<'_> {
             return Ok(None);
         }
         let _reading = cursor.reading.lock().await;
-        let log = leading.log(self.settings);
+        let log = leading.readable_offsets(self.settings);
         let mut candidates = cursor.candidates(&log);
         let freed = delivery.acknowledged.iter().map(|(offsets, _)| offsets.end - offsets.start);
         candidates.room = freed.fold(candidates.room, i64::saturating_add);
@@ -262,7 +262,7 @@ impl Exchange<'_> {
     }
 
     /// Stores the coordinator's reply for one partition in `outcomes`. Returns whether the member acquired records.
-    fn settle(&mut self, part: &RoundPartition, offer: Option<Offer>, reply: Delivered) -> bool {
+    fn apply_reply(&mut self, part: &RoundPartition, offer: Option<Offer>, reply: Delivered) -> bool {
         let Delivered { acknowledged, acquired, availability } = reply;
         let outcome = self.outcomes.entry(part.id).or_default();
         if let Some(acknowledgements) = self.acknowledgements.remove(&part.id) {

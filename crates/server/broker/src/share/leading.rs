@@ -33,7 +33,7 @@ impl Broker {
 
 impl LeaderPartition {
     /// Returns the offsets that the group may read at its isolation level.
-    pub(super) fn log(&self, settings: &ShareSettings) -> Range<Offset> {
+    pub(super) fn readable_offsets(&self, settings: &ShareSettings) -> Range<Offset> {
         let marks = self.view.watermarks();
         marks.log_start..if settings.reads_committed {
             marks.last_stable_offset
@@ -52,7 +52,7 @@ impl LeaderPartition {
         settings: &ShareSettings,
         wall_ms: i64,
     ) -> Result<Offset, ErrorCode> {
-        let log = self.log(settings);
+        let log = self.readable_offsets(settings);
         let query = match settings.reset {
             OffsetReset::Earliest => return Ok(log.start),
             OffsetReset::Latest => return Ok(log.end),

@@ -26,7 +26,7 @@ const MEMBER_ID_BYTES_MAX: usize = 36;
 pub(crate) type Refusal = (ErrorCode, Option<String>);
 
 /// Checks that share groups are enabled in the cluster, and that the principal may perform `operation` on the group.
-pub(crate) fn admit(incoming: &Incoming, operation: Operation, group: &str) -> Result<(), Refusal> {
+pub(crate) fn check_share_access(incoming: &Incoming, operation: Operation, group: &str) -> Result<(), Refusal> {
     let level = incoming.broker.local_shards.image.load().format_level();
     let unsupported = |message: String| (ErrorCode::UNSUPPORTED_VERSION, Some(message));
     level
@@ -53,7 +53,7 @@ pub(crate) fn session_key(
     member: Option<&Str<'_>>,
 ) -> Result<(GroupId, MemberId), Refusal> {
     let group: &str = group.ok_or((ErrorCode::INVALID_REQUEST, None))?;
-    admit(incoming, Operation::Read, group)?;
+    check_share_access(incoming, Operation::Read, group)?;
     let member = member.filter(|member| (1..=MEMBER_ID_BYTES_MAX).contains(&member.len()));
     let member: &str = member.ok_or((ErrorCode::INVALID_REQUEST, None))?;
     Ok((group.into(), member.into()))

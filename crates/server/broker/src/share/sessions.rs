@@ -30,11 +30,11 @@ const UNSENT_OFFERS_MAX: usize = 128;
 /// The table of cursors is swept for unused entries once it has doubled in size and has at least this many entries.
 const SWEEP_CURSORS_MIN: usize = 1024;
 
-type Key = (GroupId, MemberId);
+type SessionKey = (GroupId, MemberId);
 
 /// The share sessions of a broker.
 pub(crate) struct ShareSessions {
-    sessions: Mutex<BTreeMap<Key, Arc<ShareSession>>>,
+    sessions: Mutex<BTreeMap<SessionKey, Arc<ShareSession>>>,
     cursors: Mutex<Cursors>,
     /// The rate limit for log messages about share groups.
     pub(super) log_limit: LogLimit,
@@ -48,7 +48,7 @@ struct Cursors {
 }
 
 pub(crate) struct ShareSession {
-    key: Key,
+    key: SessionKey,
     /// A session that replaces another inherits this id, and so becomes responsible for releasing the earlier session's records.
     id: u64,
     has_connection: bool,
@@ -81,7 +81,7 @@ impl ShareSessions {
     /// Looks up the session for a request, then checks and advances its epoch. A final request removes the session instead.
     pub(crate) fn resume(
         &self,
-        key: &Key,
+        key: &SessionKey,
         epoch: i32,
         now: Duration,
     ) -> Result<Arc<ShareSession>, ErrorCode> {
@@ -115,7 +115,7 @@ impl Broker {
     /// Opens a share session, replacing the member's earlier session if there is one.
     pub(crate) fn open_share_session(
         self: &Arc<Self>,
-        key: Key,
+        key: SessionKey,
         connection: Option<&ConnectionSessions>,
     ) -> Result<Arc<ShareSession>, ErrorCode> {
         let (now, sessions_max) = (self.env.clock.monotonic(), self.share_sessions_max());
@@ -184,7 +184,7 @@ impl ShareSession {
     }
 
     /// Returns the partitions in which the session's member may hold acquired records.
-    pub(super) fn used(&self) -> Vec<PartitionId> {
+    pub(super) fn used_partitions(&self) -> Vec<PartitionId> {
         self.state.lock().cursors.keys().copied().collect()
     }
 
@@ -248,7 +248,7 @@ impl ShareSession {
     /// Releases the member's acquired records. If this fails, their acquisition locks expire instead.
     async fn release(self: Arc<Self>, broker: Arc<Broker>) {
         let partitions: Vec<_> =
-            self.used().into_iter().map(|id| PartitionDelivery::new(id, -1, 0)).collect();
+            self.used_partitions().into_iter().map(|id| PartitionDelivery::new(id, -1, 0)).collect();
         if !partitions.is_empty() {
             let delivery = self.delivery(broker.share_settings(self.group().as_str()).rules, partitions);
             let _ = self.deliver(&broker, Delivery { is_final: true, ..delivery }).await;

@@ -14,7 +14,7 @@ const LOSSY_PARTITIONS_MAX: usize = 10;
 
 /// Data for a snapshot that only the process hosting the broker can provide.
 #[derive(Debug, Default)]
-pub struct Host {
+pub struct HostInfo {
     /// The number of open connections from Kafka clients.
     pub connections: u64,
     /// The total and free space of the disk that holds the data directory.
@@ -38,8 +38,8 @@ pub struct FirstListener {
 type CanDescribe<'a> = &'a (dyn Fn(Resource<'_>) -> bool + Sync);
 
 impl Broker {
-    /// Sets the callback that provides the [`Host`] for snapshots. Only the first call has an effect.
-    pub fn set_host(&self, host: impl Fn() -> Host + Send + Sync + 'static) {
+    /// Sets the callback that provides the [`HostInfo`] for snapshots. Only the first call has an effect.
+    pub fn set_host(&self, host: impl Fn() -> HostInfo + Send + Sync + 'static) {
         let _ = self.host.set(Box::new(host));
     }
 

@@ -9,7 +9,7 @@ use klamm_protocol::{self as kafka, ErrorCode, Request, Str, Uuid};
 use klamm_records::{BatchBuilder, Codec, Compression};
 use parking_lot::Mutex;
 
-use super::{Stores, TOPIC as ID, ask, broker, call, frame, new_topic, read};
+use super::{Stores, TOPIC as ID, send_request, broker, call, frame, new_topic, read};
 use crate::{Answer, Authorizer, Operation, Principal, Resource, config::entries, request::apis::served};
 
 /// An operation on a resource, as the authorizer checks it.
@@ -270,9 +270,9 @@ fn delete_share_offsets() -> kafka::DeleteShareGroupOffsetsRequest<'static> {
 }
 
 async fn create_share_groups(broker: &Arc<crate::Broker>) {
-    assert!(ask(broker, 1, &join_workers("a")).await.unwrap().error_code.is_ok());
+    assert!(send_request(broker, 1, &join_workers("a")).await.unwrap().error_code.is_ok());
     let no_offsets = kafka::AlterShareGroupOffsetsRequest { topics: vec![], ..alter_share_offsets() };
-    assert!(ask(broker, 0, &no_offsets).await.unwrap().error_code.is_ok());
+    assert!(send_request(broker, 0, &no_offsets).await.unwrap().error_code.is_ok());
     // A share session that was opened by a forwarded request outlives its connection.
     let address = ([127, 0, 0, 1], 9092).into();
     let mut forwarded =
@@ -483,9 +483,9 @@ async fn every_api_authorizes_before_acting() {
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
     broker.change(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
-    assert!(ask(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
-    assert!(ask(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
-    assert!(ask(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
+    assert!(send_request(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
+    assert!(send_request(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
+    assert!(send_request(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
     create_share_groups(&broker).await;
     let state = || (parts.image.load(), parts.groups().values().next().unwrap().image());
     let before = state();
@@ -513,9 +513,9 @@ async fn any_one_required_permission_is_enough() {
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
     broker.change(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
-    assert!(ask(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
-    assert!(ask(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
-    assert!(ask(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
+    assert!(send_request(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
+    assert!(send_request(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
+    assert!(send_request(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
     create_share_groups(&broker).await;
     for (number, row) in rows().into_iter().enumerate() {
         for allowed in 0..row.needs.len() {

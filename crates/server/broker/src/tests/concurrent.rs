@@ -11,7 +11,7 @@ use klamm_protocol::{
     offset_fetch::OffsetFetchRequestGroup,
 };
 
-use super::{Stores, TOPIC, append, ask, broker, new_topic, outbox::GatedJournal};
+use super::{Stores, TOPIC, append, send_request, broker, new_topic, outbox::GatedJournal};
 use crate::{AllowClients, Broker, groups::coordinators::ask_groups};
 
 /// Starts a broker that has the topic `secret` with two partitions.
@@ -34,7 +34,7 @@ async fn a_record_can_be_deleted_as_soon_as_it_is_acknowledged() {
         let topics = vec![DeleteRecordsTopic { name: "secret".into(), partitions }];
         let delete = DeleteRecordsRequest { topics, timeout_ms: 1000 };
         // The delete request starts first, and the sync completes afterwards.
-        let (response, ()) = tokio::join!(ask(&broker, 2, &delete), async { drop(unsynced) });
+        let (response, ()) = tokio::join!(send_request(&broker, 2, &delete), async { drop(unsynced) });
         let response = response.unwrap().topics.remove(0).partitions.remove(0);
         assert_eq!((response.error_code, response.low_watermark), (ErrorCode::NONE, start));
     }
@@ -50,7 +50,7 @@ async fn second_concurrent_delete_gets_unknown_topic_id() {
         let delete =
             |topic| DeleteTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
         let (first, second) = (delete(by_id.clone()), delete(second));
-        let (first, second) = tokio::join!(ask(&broker, 6, &first), ask(&broker, 6, &second));
+        let (first, second) = tokio::join!(send_request(&broker, 6, &first), send_request(&broker, 6, &second));
         let codes = [first, second].map(|response| response.unwrap().responses[0].error_code);
         assert_eq!(codes, [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_ID]);
     }
@@ -80,7 +80,7 @@ async fn recreated_topic_does_not_inherit_committed_offsets() {
     let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
     let all = OffsetFetchRequest { groups: vec![group], ..Default::default() };
     for version in [8, 10] {
-        let response = ask(&broker, version, &all).await.unwrap();
+        let response = send_request(&broker, version, &all).await.unwrap();
         let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
         let offsets: Vec<_> = partitions.map(|response| (response.partition_index, response.committed_offset)).collect();
         assert_eq!(offsets, [(1, 7)], "v{version}");

@@ -74,5 +74,5 @@ async fn requests_are_held_in_order_while_their_shard_loads() {
     let second = connection.send(2);
     assert_eq!(tokio::join!(second, first), (Ok(2), Ok(0)));
     connection.serve(false);
-    assert_eq!(connection.send(4).await, Err(NOT_LEADER), "a load that does not end");
+    assert_eq!(connection.send(4).await, Err(NOT_LEADER), "the shard never finishes loading");
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use klamm_model::FormatLevel;
 use klamm_protocol::{ApiVersionsRequest, UpdateFeaturesRequest, update_features::FeatureUpdateKey};
 
-use super::{Stores, ask, broker};
+use super::{Stores, send_request, broker};
 use crate::{AllowClients, Broker};
 
 const UPGRADE: i8 = 1;
@@ -26,7 +26,7 @@ async fn update(broker: &Arc<Broker>, updates: &[(&'static str, i16, i8)]) -> Re
         ..Default::default()
     });
     let request = UpdateFeaturesRequest { feature_updates: updates.collect(), ..Default::default() };
-    let response = ask(broker, 2, &request).await.unwrap();
+    let response = send_request(broker, 2, &request).await.unwrap();
     if response.error_code.is_ok() { Ok(()) } else { Err(response.error_message.unwrap().into_owned()) }
 }
 
@@ -37,7 +37,7 @@ async fn finalized(broker: &Arc<Broker>) -> Option<i16> {
         client_software_version: "1".into(),
         ..Default::default()
     };
-    let response = ask(broker, 4, &request).await.unwrap();
+    let response = send_request(broker, 4, &request).await.unwrap();
     let supported = response.supported_features.iter().find(|one| one.name == "group.version").unwrap();
     assert_eq!((supported.min_version, supported.max_version), (0, 1));
     let found = response.finalized_features.iter().find(|one| one.name == "group.version");

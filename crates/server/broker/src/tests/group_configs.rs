@@ -6,7 +6,7 @@ use klamm_cluster::Command;
 use klamm_model::FormatLevel;
 use klamm_protocol::{self as kafka, ErrorCode, Str};
 
-use super::{Stores, ask, broker};
+use super::{Stores, send_request, broker};
 use crate::{AllowClients, Broker, ConfigType, SetBy, Setting, Tunables, config::entries::GROUP};
 
 const SESSION: &str = "consumer.session.timeout.ms";
@@ -42,7 +42,7 @@ async fn send(
         configs: configs.collect(),
     };
     let request = kafka::IncrementalAlterConfigsRequest { resources: vec![resource], validate_only };
-    let response = ask(broker, 1, &request).await.unwrap().responses.remove(0);
+    let response = send_request(broker, 1, &request).await.unwrap().responses.remove(0);
     (response.error_code, response.error_message.map(Str::into_owned).unwrap_or_default())
 }
 
@@ -66,7 +66,7 @@ async fn describe_timing(broker: &Arc<Broker>) -> Vec<String> {
         ..Default::default()
     };
     let mut values = Vec::new();
-    for row in ask(broker, 4, &request).await.unwrap().results.remove(0).configs {
+    for row in send_request(broker, 4, &request).await.unwrap().results.remove(0).configs {
         values.push(format!("{} from {}", row.value.as_deref().unwrap(), row.config_source));
     }
     values
@@ -74,7 +74,7 @@ async fn describe_timing(broker: &Arc<Broker>) -> Vec<String> {
 
 async fn list_configured_groups(broker: &Arc<Broker>) -> Vec<String> {
     let request = kafka::ListConfigResourcesRequest { resource_types: vec![GROUP] };
-    let resources = ask(broker, 1, &request).await.unwrap().config_resources;
+    let resources = send_request(broker, 1, &request).await.unwrap().config_resources;
     resources.into_iter().map(|resource| resource.resource_name.into_owned()).collect()
 }
 
@@ -100,7 +100,7 @@ async fn values_are_set_replaced_and_deleted() {
         configs: vec![config],
     };
     let replace = kafka::AlterConfigsRequest { resources: vec![resource], validate_only: false };
-    assert_eq!(ask(&broker, 2, &replace).await.unwrap().responses[0].error_code, ErrorCode::NONE);
+    assert_eq!(send_request(&broker, 2, &replace).await.unwrap().responses[0].error_code, ErrorCode::NONE);
     assert_eq!(broker.group_timing("g"), (None, Some(15_000)));
 
     change(&broker, &[(HEARTBEAT, DELETE, ""), ("no.such", DELETE, "")]).await.unwrap();

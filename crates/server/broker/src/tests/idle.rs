@@ -24,7 +24,7 @@ use klamm_store::{
 use klamm_store_blobs::BlockCache;
 use tokio::time::sleep;
 
-use super::{Stores, TOPIC, append, ask, broker, new_topic};
+use super::{Stores, TOPIC, append, send_request, broker, new_topic};
 use crate::{AllowClients, Retention};
 
 /// A wrapper around a remote store that counts its requests.
@@ -97,7 +97,7 @@ async fn idle_broker_sends_no_store_requests() {
         topics: vec![topic],
         ..Default::default()
     };
-    let committed = ask(&broker, 8, &commit).await.unwrap();
+    let committed = send_request(&broker, 8, &commit).await.unwrap();
     assert!(committed.topics[0].partitions[0].error_code.is_ok());
 
     // The records are old: retention deletes them, and the shards seal what was written.

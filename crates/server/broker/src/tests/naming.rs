@@ -9,7 +9,7 @@ use klamm_protocol::{
     fetch, list_offsets, offset_commit, offset_fetch,
 };
 
-use super::{Stores, TOPIC, ask, broker, new_topic};
+use super::{Stores, TOPIC, send_request, broker, new_topic};
 use crate::{AllowClients, Broker, config::entries};
 
 /// Starts a broker that has the topic `secret` with two partitions.
@@ -43,12 +43,12 @@ fn fetch(indexes: impl Iterator<Item = i32>) -> FetchRequest<'static> {
 async fn too_many_unknown_partitions_close_the_connection() {
     let broker = start_broker().await;
     // The two existing partitions do not count toward the limit.
-    assert!(ask(&broker, 12, &fetch(0..10_002)).await.is_some());
-    assert!(ask(&broker, 12, &fetch(0..10_003)).await.is_none());
-    assert!(ask(&broker, 7, &fetch_offsets(0..10_002)).await.is_some());
-    assert!(ask(&broker, 7, &fetch_offsets(0..10_003)).await.is_none());
-    assert!(ask(&broker, 0, &describe_producers(0..10_002)).await.is_some());
-    assert!(ask(&broker, 0, &describe_producers(0..10_003)).await.is_none());
+    assert!(send_request(&broker, 12, &fetch(0..10_002)).await.is_some());
+    assert!(send_request(&broker, 12, &fetch(0..10_003)).await.is_none());
+    assert!(send_request(&broker, 7, &fetch_offsets(0..10_002)).await.is_some());
+    assert!(send_request(&broker, 7, &fetch_offsets(0..10_003)).await.is_none());
+    assert!(send_request(&broker, 0, &describe_producers(0..10_002)).await.is_some());
+    assert!(send_request(&broker, 0, &describe_producers(0..10_003)).await.is_none());
 }
 
 /// Each repetition of a partition gets its own result in the response, even if that result has no error message.
@@ -58,9 +58,9 @@ async fn errors_without_messages_are_bounded_too() {
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     // The outbox is not woken, so the topic is in the metadata but not yet in its shard.
     parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
-    let response = ask(&broker, 0, &describe_producers([0; 100].into_iter())).await.unwrap();
+    let response = send_request(&broker, 0, &describe_producers([0; 100].into_iter())).await.unwrap();
     assert!(response.topics[0].partitions.iter().all(|p| p.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER));
-    assert!(ask(&broker, 0, &describe_producers([0; 30_000].into_iter())).await.is_none());
+    assert!(send_request(&broker, 0, &describe_producers([0; 30_000].into_iter())).await.is_none());
 }
 
 #[tokio::test]
@@ -75,9 +75,9 @@ async fn different_spellings_of_a_broker_id_count_as_duplicates() {
         DescribeConfigsRequest { resources: names.map(of).collect(), ..Default::default() }
     };
     let spelled = |zeros: usize| format!("{}1", "0".repeat(zeros));
-    let few = ask(&broker, 4, &request(&mut (0..3).map(spelled))).await.unwrap();
+    let few = send_request(&broker, 4, &request(&mut (0..3).map(spelled))).await.unwrap();
     assert!(few.results.iter().all(|response| response.error_code.is_ok() && !response.configs.is_empty()));
-    assert!(ask(&broker, 4, &request(&mut (0..500).map(spelled))).await.is_none());
+    assert!(send_request(&broker, 4, &request(&mut (0..500).map(spelled))).await.is_none());
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn duplicate_topic_entries_are_merged() {
     };
     let topics = vec![topic(&[0]), topic(&[1, 0])];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let response = ask(&broker, 6, &request).await.unwrap();
+    let response = send_request(&broker, 6, &request).await.unwrap();
     let [topic] = &response.topics[..] else { panic!("{response:?}") };
     let codes: Vec<_> = topic.partitions.iter().map(|p| (p.partition_index, p.error_code)).collect();
     assert_eq!(codes, [(0, ErrorCode::INVALID_REQUEST), (1, ErrorCode::NONE)]);
@@ -119,12 +119,12 @@ async fn last_offset_wins_for_a_duplicate_partition() {
         topics: vec![topic(vec![of(0, 5, 0), of(1, 6, 10_000)]), topic(vec![of(1, 7, 0), of(0, 8, 10_000)])],
         ..Default::default()
     };
-    let response = ask(&broker, 8, &commit).await.unwrap();
+    let response = send_request(&broker, 8, &commit).await.unwrap();
     let codes: Vec<_> =
         response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code).collect();
     let too_large = ErrorCode::OFFSET_METADATA_TOO_LARGE;
     assert_eq!(codes, [too_large, ErrorCode::NONE, ErrorCode::NONE, too_large]);
-    let committed = ask(&broker, 7, &fetch_offsets(0..2)).await.unwrap();
+    let committed = send_request(&broker, 7, &fetch_offsets(0..2)).await.unwrap();
     let committed: Vec<_> = committed.topics[0].partitions.iter().map(|p| p.committed_offset).collect();
     assert_eq!(committed, [-1, 7]);
 }

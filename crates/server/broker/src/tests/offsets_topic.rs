@@ -18,7 +18,7 @@ use klamm_records::{RecordIter, single};
 use klamm_shard::Ack;
 use tokio::time::{sleep, timeout};
 
-use super::{Stores, TOPIC, append, ask, broker, new_topic, two_records};
+use super::{Stores, TOPIC, append, send_request, broker, new_topic, two_records};
 use crate::{
     AllowClients, Broker, Either,
     offsets_topic::{ID, NAME},
@@ -74,7 +74,7 @@ fn format_records(data: &PartitionData<'_>) -> String {
 
 /// Fetches `__consumer_offsets` from `offset`. Returns the formatted records and the high watermark.
 async fn read(broker: &Arc<Broker>, offset: i64) -> (String, i64) {
-    let response = ask(broker, 12, &fetch_request(&[(NAME, offset)], 0)).await.unwrap();
+    let response = send_request(broker, 12, &fetch_request(&[(NAME, offset)], 0)).await.unwrap();
     let data = &response.responses[0].partitions[0];
     assert_eq!(data.error_code, ErrorCode::NONE);
     (format_records(data), data.high_watermark)
@@ -83,13 +83,13 @@ async fn read(broker: &Arc<Broker>, offset: i64) -> (String, i64) {
 /// Requests a topic's metadata, with automatic topic creation allowed.
 async fn describe(broker: &Arc<Broker>, name: &'static str) -> MetadataResponseTopic<'static> {
     let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
-    ask(broker, 12, &MetadataRequest { topics, ..Default::default() }).await.unwrap().topics.remove(0)
+    send_request(broker, 12, &MetadataRequest { topics, ..Default::default() }).await.unwrap().topics.remove(0)
 }
 
 async fn delete(broker: &Arc<Broker>) -> ErrorCode {
     let request =
         DeleteTopicsRequest { topic_names: vec![NAME.into()], timeout_ms: 1000, ..Default::default() };
-    ask(broker, 5, &request).await.unwrap().responses[0].error_code
+    send_request(broker, 5, &request).await.unwrap().responses[0].error_code
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn a_reader_gets_the_latest_commits_and_then_each_change() {
     let deletion = Request::DeleteGroup { group: "g".into() };
     write(&broker, vec![commit(0, 4, None), commit(0, 5, None), deletion]).await;
     assert_eq!(read(&broker, end).await, ("0=4 0=5 -0 -1 -g".to_owned(), end + 5));
-    let beyond = ask(&broker, 12, &fetch_request(&[(NAME, end + 6)], 0)).await.unwrap();
+    let beyond = send_request(&broker, 12, &fetch_request(&[(NAME, end + 6)], 0)).await.unwrap();
     assert_eq!(beyond.responses[0].partitions[0].error_code, ErrorCode::OFFSET_OUT_OF_RANGE);
 }
 
@@ -141,7 +141,7 @@ async fn offsets_grow_across_idle_times_and_restarts() {
         vec![OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch: epoch }];
     let topics = vec![OffsetForLeaderTopic { topic: NAME.into(), partitions }];
     let response =
-        ask(&broker, 4, &OffsetForLeaderEpochRequest { topics, ..Default::default() }).await.unwrap();
+        send_request(&broker, 4, &OffsetForLeaderEpochRequest { topics, ..Default::default() }).await.unwrap();
     let epoch_end = response.topics[0].partitions[0].end_offset;
     assert!(end < epoch_end && epoch_end < later_end, "nothing was truncated");
 }
@@ -158,7 +158,7 @@ async fn a_waiting_fetch_wakes_for_commits_and_for_stored_records() {
         sleep(soon).await;
         write(&broker, vec![commit(0, 1, None)]).await;
     };
-    let (response, ()) = tokio::join!(timeout(limit, ask(&broker, 12, &request)), commits);
+    let (response, ()) = tokio::join!(timeout(limit, send_request(&broker, 12, &request)), commits);
     assert_eq!(format_records(&response.unwrap().unwrap().responses[1].partitions[0]), "0=1");
 
     let request = fetch_request(&[(NAME, end + 1), ("secret", 0)], 60_000);
@@ -166,7 +166,7 @@ async fn a_waiting_fetch_wakes_for_commits_and_for_stored_records() {
         sleep(soon).await;
         append(&broker, -1, None).await
     };
-    let (response, _) = tokio::join!(timeout(limit, ask(&broker, 12, &request)), produces);
+    let (response, _) = tokio::join!(timeout(limit, send_request(&broker, 12, &request)), produces);
     assert_eq!(response.unwrap().unwrap().responses[1].partitions[0].high_watermark, 2);
 }
 
@@ -175,11 +175,11 @@ async fn a_session_fetches_by_id() {
     let broker = start(&mut Stores::default()).await;
     let mut request = FetchRequest { session_epoch: 0, ..fetch_request(&[("", read(&broker, 0).await.1)], 0) };
     request.topics[0].topic_id = Uuid(ID.0);
-    let session_id = ask(&broker, 16, &request).await.unwrap().session_id;
+    let session_id = send_request(&broker, 16, &request).await.unwrap().session_id;
     let next = |session_epoch| FetchRequest { session_id, session_epoch, ..fetch_request(&[], 0) };
-    assert!(ask(&broker, 16, &next(1)).await.unwrap().responses.is_empty());
+    assert!(send_request(&broker, 16, &next(1)).await.unwrap().responses.is_empty());
     write(&broker, vec![commit(0, 1, None)]).await;
-    assert_eq!(format_records(&ask(&broker, 16, &next(2)).await.unwrap().responses[0].partitions[0]), "0=1");
+    assert_eq!(format_records(&send_request(&broker, 16, &next(2)).await.unwrap().responses[0].partitions[0]), "0=1");
 }
 
 #[tokio::test]
@@ -193,7 +193,7 @@ async fn internal_names_are_neither_created_nor_changed() {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, validate_only: false };
-        let created = ask(&broker, 7, &request).await.unwrap().topics[0].error_code;
+        let created = send_request(&broker, 7, &request).await.unwrap().topics[0].error_code;
         let expected = match name {
             NAME => (ErrorCode::TOPIC_ALREADY_EXISTS, ErrorCode::NONE),
             _ => (ErrorCode::INVALID_REQUEST, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -203,7 +203,7 @@ async fn internal_names_are_neither_created_nor_changed() {
     assert_eq!(broker.topic_count(), 0);
     let mut produce = two_records(-1, None);
     produce.topic_data[0].name = NAME.into();
-    let produced = ask(&broker, 9, &produce).await.unwrap().responses[0].partition_responses[0].error_code;
+    let produced = send_request(&broker, 9, &produce).await.unwrap().responses[0].partition_responses[0].error_code;
     assert_eq!(produced, ErrorCode::INVALID_TOPIC_EXCEPTION);
     assert_eq!(delete(&broker).await, ErrorCode::INVALID_REQUEST);
 }

@@ -22,7 +22,7 @@ use klamm_store::{
 };
 use tokio::sync::Semaphore;
 
-use super::{Stores, TOPIC, append, ask, broker, new_topic};
+use super::{Stores, TOPIC, append, send_request, broker, new_topic};
 use crate::AllowClients;
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
@@ -91,7 +91,7 @@ async fn eventually(mut done: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("it did not come about");
+    panic!("the condition never became true");
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn failed_effect_is_retried() {
         ..Default::default()
     };
     let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
-    let response = ask(&broker, 7, &create).await.unwrap();
+    let response = send_request(&broker, 7, &create).await.unwrap();
     assert_eq!(response.topics[0].error_code, ErrorCode::REQUEST_TIMED_OUT, "made, and not seen in time");
     let id = parts.image.load().topic_named("late").expect("it is made").id;
     let partition = PartitionId { topic: id, index: 0 };
@@ -198,10 +198,10 @@ async fn a_partition_has_no_leader_until_its_shard_has_it() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let leader = async || {
-        let response = ask(&broker, 12, &MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
+        let response = send_request(&broker, 12, &MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
         let partition = &response.topics[0].partitions[0];
         let seen = (partition.error_code, partition.leader_id);
-        let response = ask(&broker, 0, &DescribeTopicPartitionsRequest::default()).await.unwrap();
+        let response = send_request(&broker, 0, &DescribeTopicPartitionsRequest::default()).await.unwrap();
         let partition = &response.topics.iter().find(|topic| !topic.is_internal).unwrap().partitions[0];
         assert_eq!((partition.error_code, partition.leader_id), seen, "both APIs say the same");
         seen

@@ -1,4 +1,4 @@
-//! Retention beside changes of a topic's configuration.
+//! Tests retention while a topic's configuration changes.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use super::{Stores, TOPIC, append, broker, new_topic};
 use crate::AllowClients;
 
 #[tokio::test]
-async fn records_stay_that_a_new_configuration_keeps() {
+async fn raising_retention_during_a_pass_prevents_deletion() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
-    let keep_for = async |ms: &str| {
+    let set_retention_ms = async |ms: &str| {
         let set = ConfigChange::Set(ms.to_owned());
         let change = ConfigsChange::Incremental(vec![("retention.ms".to_owned(), set)]);
         parts.cluster().unwrap().ask(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
@@ -25,14 +25,14 @@ async fn records_stay_that_a_new_configuration_keeps() {
         parts.shards().values().find_map(|shard| shard.view.get(id)).unwrap().watermarks().log_start
     };
 
-    keep_for("1000").await;
-    let mut walk = Box::pin(broker.apply_retention());
-    assert!((&mut walk).now_or_never().is_none(), "it has judged the partition, and goes on to the next");
-    keep_for("-1").await;
-    walk.await;
+    set_retention_ms("1000").await;
+    let mut pass = Box::pin(broker.apply_retention());
+    assert!((&mut pass).now_or_never().is_none(), "it has judged the partition, and goes on to the next");
+    set_retention_ms("-1").await;
+    pass.await;
     assert_eq!(log_start(), 0);
 
-    keep_for("1000").await;
+    set_retention_ms("1000").await;
     broker.apply_retention().await;
     assert_eq!(log_start(), 2);
 }

@@ -1,4 +1,4 @@
-//! Share sessions: what a leader adds to the machine's rules.
+//! Tests of share sessions: the behavior that a partition's leader adds to the state machine's rules.
 
 use std::{
     net::SocketAddr,
@@ -14,15 +14,15 @@ use klamm_protocol::{
     share_fetch::{FetchPartition, FetchTopic},
 };
 
-use super::{Stores, TOPIC, append, ask, broker, call, frame, new_topic, outbox::GatedJournal, read, two_records};
+use super::{Stores, TOPIC, append, send_request, broker, call, frame, new_topic, outbox::GatedJournal, read, two_records};
 use crate::{AllowClients, Answer, Broker, Session};
 
-/// The group `g` at the start of two partitions, which have four batches each.
-async fn backlog() -> Arc<Broker> {
-    backlog_in(Stores::default()).await
+/// Starts a broker on which the share group `g` is at the start of two partitions with four batches each.
+async fn broker_with_backlog() -> Arc<Broker> {
+    broker_with_backlog_in(Stores::default()).await
 }
 
-async fn backlog_in(mut stores: Stores) -> Arc<Broker> {
+async fn broker_with_backlog_in(mut stores: Stores) -> Arc<Broker> {
     let parts = stores.start().await;
     parts
         .cluster()
@@ -35,7 +35,7 @@ async fn backlog_in(mut stores: Stores) -> Arc<Broker> {
     for number in 0..8 {
         let mut request = two_records(-1, None);
         request.topic_data[0].partition_data[0].index = number % 2;
-        ask(&broker, 9, &request).await.unwrap();
+        send_request(&broker, 9, &request).await.unwrap();
     }
     let partitions = [0, 1]
         .map(|partition_index| AlterShareGroupOffsetsRequestPartition { partition_index, start_offset: 0 });
@@ -44,13 +44,13 @@ async fn backlog_in(mut stores: Stores) -> Arc<Broker> {
         partitions: partitions.into(),
     }];
     let reset = AlterShareGroupOffsetsRequest { group_id: "g".into(), topics };
-    assert_eq!(ask(&broker, 0, &reset).await.unwrap().error_code, ErrorCode::NONE);
+    assert_eq!(send_request(&broker, 0, &reset).await.unwrap().error_code, ErrorCode::NONE);
     broker
 }
 
 fn connect(broker: &Arc<Broker>) -> Session {
-    let end = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    Session::open(Arc::clone(broker), Arc::default(), end(9092), end(50_000))
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    Session::open(Arc::clone(broker), Arc::default(), address(9092), address(50_000))
 }
 
 fn fetch(share_session_epoch: i32, indexes: std::ops::Range<i32>) -> ShareFetchRequest<'static> {
@@ -68,8 +68,8 @@ fn fetch(share_session_epoch: i32, indexes: std::ops::Range<i32>) -> ShareFetchR
     }
 }
 
-/// The partitions that gave records.
-async fn served(connection: &mut Session, request: &ShareFetchRequest<'_>) -> Vec<i32> {
+/// Sends a ShareFetch request, and returns the partitions in which it acquired records.
+async fn acquired_partitions(connection: &mut Session, request: &ShareFetchRequest<'_>) -> Vec<i32> {
     let Answer::Frame(segments) = connection.call(frame(2, request)).1.await else { panic!("no response") };
     let bytes = segments.concat();
     let partitions =
@@ -78,11 +78,11 @@ async fn served(connection: &mut Session, request: &ShareFetchRequest<'_>) -> Ve
 }
 
 #[tokio::test]
-async fn partitions_take_turns_also_between_acknowledgements() {
-    let broker = backlog().await;
+async fn fetches_rotate_partitions_despite_interleaved_acknowledgements() {
+    let broker = broker_with_backlog().await;
     let (mut connection, mut all) = (connect(&broker), Vec::new());
     for epoch in [0, 2] {
-        all.extend(served(&mut connection, &fetch(epoch, 0..2)).await);
+        all.extend(acquired_partitions(&mut connection, &fetch(epoch, 0..2)).await);
         let (group_id, member_id) = (Some("g".into()), Some("a".into()));
         let nothing = ShareAcknowledgeRequest {
             group_id,
@@ -90,7 +90,7 @@ async fn partitions_take_turns_also_between_acknowledgements() {
             share_session_epoch: epoch + 1,
             ..Default::default()
         };
-        assert_eq!(ask(&broker, 2, &nothing).await.unwrap().error_code, ErrorCode::NONE);
+        assert_eq!(send_request(&broker, 2, &nothing).await.unwrap().error_code, ErrorCode::NONE);
     }
     all.sort_unstable();
     assert_eq!(all, [0, 1]);
@@ -98,14 +98,14 @@ async fn partitions_take_turns_also_between_acknowledgements() {
 
 #[tokio::test]
 async fn a_refused_request_leaves_no_partitions_in_the_session() {
-    let broker = backlog().await;
+    let broker = broker_with_backlog().await;
     let mut connection = connect(&broker);
-    assert_eq!(served(&mut connection, &fetch(0, 0..1)).await, [0]);
+    assert_eq!(acquired_partitions(&mut connection, &fetch(0, 0..1)).await, [0]);
     assert!(matches!(call(&broker, frame(2, &fetch(1, 2..20_000))).await, Answer::Close(_)));
-    assert_eq!(served(&mut connection, &fetch(2, 0..0)).await, [0]);
+    assert_eq!(acquired_partitions(&mut connection, &fetch(2, 0..0)).await, [0]);
 }
 
-/// The member `m{number}` accepts the two records that it holds.
+/// Returns a request with which the member `m{number}` accepts the two records that it holds.
 fn accept(number: i64) -> ShareAcknowledgeRequest<'static> {
     const ACCEPT: i8 = 1;
     let batch = AcknowledgementBatch {
@@ -131,13 +131,13 @@ async fn acknowledgements_share_journal_entries() {
     let mut stores = Stores::default();
     let gate = GatedJournal::of(&mut stores, GROUPS);
     stores.0.get_mut(&GROUPS).unwrap().pace.in_flight_max = 1;
-    let broker = backlog_in(stores).await;
+    let broker = broker_with_backlog_in(stores).await;
     let mut connections = Vec::new();
     for number in 0..MEMBERS {
         assert_eq!(append(&broker, -1, None).await, ErrorCode::NONE);
         let request = ShareFetchRequest { member_id: Some(format!("m{number}").into()), ..fetch(0, 0..1) };
         let mut connection = connect(&broker);
-        assert_eq!(served(&mut connection, &request).await, [0]);
+        assert_eq!(acquired_partitions(&mut connection, &request).await, [0]);
         connections.push(connection);
     }
 
@@ -145,14 +145,14 @@ async fn acknowledgements_share_journal_entries() {
     let unsynced = gate.permits.acquire().await.unwrap();
     let before = gate.entries.load(Ordering::Relaxed);
     let sync = async {
-        // The runtime has one thread, so each yield lets the requests and the shard go on.
+        // The runtime has one thread, so each yield lets the requests and the shard make progress.
         for _ in 0..1000 {
             tokio::task::yield_now().await;
         }
         drop(unsynced);
     };
     let (responses, ()) =
-        tokio::join!(join_all(requests.iter().map(|request| ask(&broker, 2, request))), sync);
+        tokio::join!(join_all(requests.iter().map(|request| send_request(&broker, 2, request))), sync);
     for response in responses {
         assert_eq!(response.unwrap().responses[0].partitions[0].error_code, ErrorCode::NONE);
     }

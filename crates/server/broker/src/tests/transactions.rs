@@ -1,4 +1,4 @@
-//! A transaction from its beginning to its end, request by request, as clients of both generations ask.
+//! Tests whole transactions request by request, with the protocols from before and after KIP-890.
 
 use std::sync::Arc;
 
@@ -9,28 +9,28 @@ use klamm_protocol::{
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
 
-use super::{Stores, TOPIC, ask, broker, new_topic};
+use super::{Stores, TOPIC, send_request, broker, new_topic};
 use crate::{AllowClients, Broker};
 
 /// A producer with a transactional id.
 struct Client {
     broker: Arc<Broker>,
     producer: (i64, i16),
-    /// Whether it takes a new epoch after each transaction, and adds no partitions by itself (KIP-890).
-    is_new: bool,
+    /// Whether the producer uses the KIP-890 protocol: it gets a new epoch after each transaction, and does not add partitions explicitly.
+    uses_kip_890: bool,
 }
 
 impl Client {
-    async fn begin(broker: &Arc<Broker>, is_new: bool) -> Self {
+    async fn begin(broker: &Arc<Broker>, uses_kip_890: bool) -> Self {
         let request = kafka::InitProducerIdRequest {
             transactional_id: Some("t".into()),
             transaction_timeout_ms: 60_000,
             producer_id: -1,
             producer_epoch: -1,
         };
-        let told = ask(broker, 4, &request).await.unwrap();
-        assert_eq!(told.error_code, ErrorCode::NONE);
-        Self { broker: Arc::clone(broker), producer: (told.producer_id, told.producer_epoch), is_new }
+        let response = send_request(broker, 4, &request).await.unwrap();
+        assert_eq!(response.error_code, ErrorCode::NONE);
+        Self { broker: Arc::clone(broker), producer: (response.producer_id, response.producer_epoch), uses_kip_890 }
     }
 
     async fn add(&self, partition: i32) -> ErrorCode {
@@ -44,8 +44,8 @@ impl Client {
             }],
             ..Default::default()
         };
-        let told = ask(&self.broker, 3, &request).await.unwrap();
-        told.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        let response = send_request(&self.broker, 3, &request).await.unwrap();
+        response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     }
 
     async fn send(&self, partition: i32, sequence: i32) -> ErrorCode {
@@ -65,8 +65,8 @@ impl Client {
             timeout_ms: 1000,
             topic_data: vec![topic],
         };
-        let version = if self.is_new { 12 } else { 10 };
-        ask(&self.broker, version, &request).await.unwrap().responses[0].partition_responses[0].error_code
+        let version = if self.uses_kip_890 { 12 } else { 10 };
+        send_request(&self.broker, version, &request).await.unwrap().responses[0].partition_responses[0].error_code
     }
 
     async fn commit_offset(&self, offset: i64) -> ErrorCode {
@@ -88,8 +88,8 @@ impl Client {
             topics: vec![topic],
             ..Default::default()
         };
-        let version = if self.is_new { 5 } else { 3 };
-        ask(&self.broker, version, &request).await.unwrap().topics[0].partitions[0].error_code
+        let version = if self.uses_kip_890 { 5 } else { 3 };
+        send_request(&self.broker, version, &request).await.unwrap().topics[0].partitions[0].error_code
     }
 
     async fn end(&mut self, committed: bool) -> ErrorCode {
@@ -99,15 +99,15 @@ impl Client {
             producer_epoch: self.producer.1,
             committed,
         };
-        let told = ask(&self.broker, if self.is_new { 5 } else { 3 }, &request).await.unwrap();
-        if self.is_new && told.error_code.is_ok() {
-            self.producer = (told.producer_id, told.producer_epoch);
+        let response = send_request(&self.broker, if self.uses_kip_890 { 5 } else { 3 }, &request).await.unwrap();
+        if self.uses_kip_890 && response.error_code.is_ok() {
+            self.producer = (response.producer_id, response.producer_epoch);
         }
-        told.error_code
+        response.error_code
     }
 }
 
-/// The values that a reader of committed records gets, aborted ones left out; and the last stable offset.
+/// Fetches with `read_committed`. Returns the last stable offset, the high watermark, and the first offsets of the aborted transactions.
 async fn read(broker: &Arc<Broker>, partition: i32) -> (i64, i64, Vec<i64>) {
     let partition = fetch::FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
     let topic =
@@ -120,8 +120,8 @@ async fn read(broker: &Arc<Broker>, partition: i32) -> (i64, i64, Vec<i64>) {
         topics: vec![topic],
         ..Default::default()
     };
-    let told = ask(broker, 11, &request).await.unwrap();
-    let partition = &told.responses[0].partitions[0];
+    let response = send_request(broker, 11, &request).await.unwrap();
+    let partition = &response.responses[0].partitions[0];
     let aborted =
         partition.aborted_transactions.iter().flatten().map(|aborted| aborted.first_offset).collect();
     (partition.last_stable_offset, partition.high_watermark, aborted)
@@ -140,13 +140,13 @@ async fn committed_offset(broker: &Arc<Broker>) -> (ErrorCode, i64) {
     };
     let request =
         kafka::OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
-    let told = ask(broker, 8, &request).await.unwrap();
-    let partition = &told.groups[0].topics[0].partitions[0];
+    let response = send_request(broker, 8, &request).await.unwrap();
+    let partition = &response.groups[0].topics[0].partitions[0];
     (partition.error_code, partition.committed_offset)
 }
 
-/// Waits until the end of the last transaction has reached its partitions.
-async fn settled(broker: &Arc<Broker>) {
+/// Waits until the last transaction's markers have reached its partitions.
+async fn wait_for_markers(broker: &Arc<Broker>) {
     let is_ending =
         || broker.local_shards.groups().values().any(|shard| shard.image().transactions.ending().count() > 0);
     while is_ending() {
@@ -154,7 +154,7 @@ async fn settled(broker: &Arc<Broker>) {
     }
 }
 
-async fn begun() -> Arc<Broker> {
+async fn start_broker() -> Arc<Broker> {
     let broker = broker(Stores::default().start().await, Arc::new(AllowClients)).await;
     broker.change(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
@@ -163,7 +163,7 @@ async fn begun() -> Arc<Broker> {
 #[tokio::test]
 async fn records_and_offsets_take_effect_together() {
     for is_new in [false, true] {
-        let broker = begun().await;
+        let broker = start_broker().await;
         let mut client = Client::begin(&broker, is_new).await;
         for (round, commit) in [true, false, true].into_iter().enumerate() {
             let first = round as i64 * 2;
@@ -180,7 +180,7 @@ async fn records_and_offsets_take_effect_together() {
                     producer_epoch: client.producer.1,
                     group_id: "g".into(),
                 };
-                assert_eq!(ask(&broker, 3, &group).await.unwrap().error_code, ErrorCode::NONE);
+                assert_eq!(send_request(&broker, 3, &group).await.unwrap().error_code, ErrorCode::NONE);
             }
             let sequence = if is_new { 0 } else { round as i32 };
             assert_eq!(client.send(0, sequence).await, ErrorCode::NONE);
@@ -188,7 +188,7 @@ async fn records_and_offsets_take_effect_together() {
             assert_eq!(read(&broker, 0).await.0, first, "nothing is decided");
             assert_eq!(committed_offset(&broker).await, (ErrorCode::UNSTABLE_OFFSET_COMMIT, -1));
             assert_eq!(client.end(commit).await, ErrorCode::NONE);
-            settled(&broker).await;
+            wait_for_markers(&broker).await;
             assert_eq!(read(&broker, 0).await.0, first + 2);
         }
         assert_eq!(read(&broker, 0).await, (6, 6, vec![2]));
@@ -197,13 +197,13 @@ async fn records_and_offsets_take_effect_together() {
 }
 
 #[tokio::test]
-async fn a_new_producer_takes_the_id_over() {
+async fn new_producer_fences_the_old_one() {
     for is_new in [false, true] {
-        let broker = begun().await;
+        let broker = start_broker().await;
         let mut old = Client::begin(&broker, is_new).await;
         assert_eq!(old.add(1).await, ErrorCode::NONE);
         assert_eq!(old.send(1, 0).await, ErrorCode::NONE);
-        // It waits until what is open was aborted.
+        // InitProducerId waits until the open transaction has been aborted.
         let mut new = Client::begin(&broker, is_new).await;
         assert_eq!(read(&broker, 1).await, (2, 2, vec![0]));
         assert_eq!(old.send(1, 1).await, ErrorCode::INVALID_PRODUCER_EPOCH);
@@ -211,7 +211,7 @@ async fn a_new_producer_takes_the_id_over() {
         assert_eq!(new.add(1).await, ErrorCode::NONE);
         assert_eq!(new.send(1, 0).await, ErrorCode::NONE);
         assert_eq!(new.end(true).await, ErrorCode::NONE);
-        settled(&broker).await;
+        wait_for_markers(&broker).await;
         assert_eq!(read(&broker, 1).await, (4, 4, vec![0]));
     }
 }

@@ -1,6 +1,6 @@
-//! Holds back decisions to commit while a backup takes its cut (`docs/adr/0026`).
+//! Delays transaction commits while a backup takes its consistent cut (`docs/adr/0026`).
 //!
-//! Invariant: no permit is given out while a lease runs. A lease ends by itself, so a backup that is killed stalls nobody for long.
+//! Invariant: no permit is granted while a lease is active. Leases expire on their own, so a killed backup cannot block commits for long.
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
@@ -8,12 +8,12 @@ use klamm_env::Clock;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
-/// How long a lease runs at most.
-pub(crate) const LEASE: Duration = Duration::from_secs(5);
-/// How many leases may run at a time.
+/// The maximum duration of a lease.
+pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(5);
+/// The maximum number of concurrent leases.
 const LEASES_MAX: usize = 16;
 
-/// The gate of one broker.
+/// One broker's gate for commits. A commit needs a permit, and a backup takes a lease to stop new permits.
 #[derive(Default)]
 pub(crate) struct CommitGate {
     state: Mutex<State>,
@@ -22,12 +22,12 @@ pub(crate) struct CommitGate {
 
 #[derive(Default)]
 struct State {
-    /// When each lease ends, by the monotonic clock.
+    /// The expiry time of each lease on the monotonic clock, by lease id.
     leases: BTreeMap<u64, Duration>,
     permits: usize,
 }
 
-/// Allows one decision to commit.
+/// Allows one commit decision. Dropping it returns the permit.
 pub(crate) struct Permit<'a>(&'a CommitGate);
 
 impl Drop for Permit<'_> {
@@ -44,7 +44,7 @@ impl Drop for Permit<'_> {
 }
 
 impl CommitGate {
-    /// Waits until no lease runs.
+    /// Waits until no lease is active, then returns a permit.
     pub(crate) async fn enter(&self, clock: &dyn Clock) -> Permit<'_> {
         loop {
             let mut changed = pin!(self.changed.notified());
@@ -54,7 +54,7 @@ impl CommitGate {
         }
     }
 
-    /// Counts a permit, or says how long the first lease still runs.
+    /// Takes a permit and returns `None`, or returns the time until the earliest active lease expires.
     fn try_enter(&self, now: Duration) -> Option<Duration> {
         let mut state = self.state.lock();
         state.leases.retain(|_, end| *end > now);
@@ -63,18 +63,18 @@ impl CommitGate {
         wait
     }
 
-    /// Begins a lease. False if there are too many, or if this one runs already.
+    /// Closes the gate by starting a lease. Returns false if there are too many leases, or if this one is already active.
     pub(crate) fn close(&self, lease: u64, now: Duration) -> bool {
         let mut state = self.state.lock();
         state.leases.retain(|_, end| *end > now);
         let is_free = state.leases.len() < LEASES_MAX && !state.leases.contains_key(&lease);
         if is_free {
-            state.leases.insert(lease, now + LEASE);
+            state.leases.insert(lease, now + LEASE_DURATION);
         }
         is_free
     }
 
-    /// Waits until all permits are returned. Call it while a lease runs.
+    /// Waits until all permits have been returned. Call it only while a lease is active.
     pub(crate) async fn drained(&self) {
         loop {
             let mut changed = pin!(self.changed.notified());
@@ -87,7 +87,7 @@ impl CommitGate {
         }
     }
 
-    /// Ends a lease. Whether it ran until now.
+    /// Releases a lease. Returns true if it had not expired yet.
     pub(crate) fn open(&self, lease: u64, now: Duration) -> bool {
         let end = self.state.lock().leases.remove(&lease);
         self.changed.notify_waiters();
@@ -105,7 +105,7 @@ mod tests {
     #[tokio::test]
     async fn a_lease_waits_for_permits_and_blocks_new_ones() {
         let (gate, clock) = (CommitGate::default(), OsClock::new());
-        // Far ahead, so that the lease outlasts the test.
+        // A time far in the future, so that the lease outlasts the test.
         let now = Duration::from_secs(3600);
         let permit = gate.enter(&clock).await;
         assert!(gate.close(7, now) && !gate.close(7, now));
@@ -122,8 +122,8 @@ mod tests {
     fn a_lease_expires() {
         let gate = CommitGate::default();
         assert!(gate.close(7, Duration::ZERO));
-        assert_eq!(gate.try_enter(Duration::ZERO), Some(LEASE));
-        assert_eq!(gate.try_enter(LEASE), None);
-        assert!(!gate.open(7, LEASE));
+        assert_eq!(gate.try_enter(Duration::ZERO), Some(LEASE_DURATION));
+        assert_eq!(gate.try_enter(LEASE_DURATION), None);
+        assert!(!gate.open(7, LEASE_DURATION));
     }
 }

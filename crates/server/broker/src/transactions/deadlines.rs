@@ -1,23 +1,24 @@
-//! When open transactions time out. Pure.
+//! Tracks when open transactions time out. It does no I/O.
 //!
-//! Invariant: the wall clock is read once for each transaction, when it is first seen. From then on the monotonic clock counts.
+//! Invariant: the wall clock is used once per transaction, when the transaction is first seen. After that, only the monotonic clock is
+//! used.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_transaction::{Transaction, TransactionalId};
 
-/// The number and the monotonic deadline of each id's open transaction.
+/// For each transactional id, the number of its open transaction and that transaction's deadline on the monotonic clock.
 #[derive(Default)]
 pub(super) struct Deadlines(BTreeMap<TransactionalId, (u64, Duration)>);
 
-/// The time until a transaction times out. One that started in the future has its whole timeout, and no more.
+/// Returns the time until a transaction times out. A start time in the future gives the full timeout, but no more.
 fn time_left(started_ms: i64, timeout_ms: i32, wall_ms: i64) -> Duration {
     let age_ms = wall_ms.saturating_sub(started_ms).max(0);
     Duration::from_millis(i64::from(timeout_ms).saturating_sub(age_ms).max(0).unsigned_abs())
 }
 
 impl Deadlines {
-    /// Takes in all open transactions, and returns the ids of those that have timed out.
+    /// Updates the deadlines from the set of all open transactions, and returns the ids of those that have timed out.
     pub(super) fn overdue<'a>(
         &mut self,
         open: impl Iterator<Item = (&'a TransactionalId, &'a Transaction)>,

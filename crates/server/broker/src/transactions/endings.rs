@@ -1,4 +1,4 @@
-//! Tells participants in one shard that a transaction ended, here or at the broker that serves the shard.
+//! Notifies the participants in one shard that a transaction has ended, either locally or through the broker that owns the shard.
 
 use std::time::Duration;
 
@@ -18,21 +18,21 @@ use crate::{
     groups::coordinators::ask_groups,
 };
 
-/// How long another broker may take.
-const CALL_MAX: Duration = Duration::from_secs(4);
+/// The timeout of a call to another broker.
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl LocalShards {
-    /// Tells the participants, who may have heard it before.
-    pub(super) async fn end(&self, image: &Cluster, endings: &EndTransactionRequest) -> Result<(), EffectError> {
+    /// Delivers a transaction's outcome to its participants in one shard. Repeating the call is harmless.
+    pub(super) async fn end_transaction(&self, image: &Cluster, endings: &EndTransactionRequest) -> Result<(), EffectError> {
         if self.serves(endings.shard) {
-            return self.end_here(endings).await;
+            return self.end_transaction_locally(endings).await;
         }
         let (owner, _) = image.owner(endings.shard).ok_or(EffectError::NoOwner)?;
-        let others = self.peers().ok_or(EffectError::NoOwner)?;
-        Ok(others.call_or_relay(EndTransaction, image, owner, endings, CALL_MAX).await?)
+        let peers = self.peers().ok_or(EffectError::NoOwner)?;
+        Ok(peers.call_or_relay(EndTransaction, image, owner, endings, CALL_TIMEOUT).await?)
     }
 
-    async fn end_here(&self, endings: &EndTransactionRequest) -> Result<(), EffectError> {
+    async fn end_transaction_locally(&self, endings: &EndTransactionRequest) -> Result<(), EffectError> {
         let EndTransactionRequest { shard, ending, partitions, groups } = endings;
         let transaction = Transaction { producer: ending.producer_id, number: ending.number.unwrap_or(0) };
         if !groups.is_empty() {
@@ -61,7 +61,7 @@ impl LocalShards {
                     return Err(EffectError::TimedOut);
                 }
                 Reply::Full => return Err(EffectError::Full),
-                // Deleted, or on its way to another shard: the metadata says which, soon.
+                // The partition was deleted or is moving to another shard. The metadata will soon show which.
                 _ => return Err(EffectError::Shard(ShardError::NotServing)),
             }
         }
@@ -69,7 +69,7 @@ impl LocalShards {
     }
 
     /// Serves [`EndTransaction`].
-    pub(crate) async fn answer_end(&self, endings: EndTransactionRequest) -> Result<(), Refusal> {
-        Ok(self.end_here(&endings).await?)
+    pub(crate) async fn serve_end_transaction(&self, endings: EndTransactionRequest) -> Result<(), Refusal> {
+        Ok(self.end_transaction_locally(&endings).await?)
     }
 }

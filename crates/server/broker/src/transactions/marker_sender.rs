@@ -1,6 +1,6 @@
-//! Brings transactions to their end. One task for each shard that coordinates transactional ids looks at the durable state: it tells all
-//! participants of a transaction that was committed or aborted, as often as it takes, and then closes it. It also aborts what takes too
-//! long, and forgets ids that nobody uses.
+//! Completes transactions. Each shard that coordinates transactional ids has one task that watches its durable state. When a transaction
+//! commits or aborts, the task notifies all participants, retrying until it succeeds, and then marks the transaction complete. It also
+//! aborts transactions that time out, and expires unused transactional ids.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,28 +26,28 @@ use crate::{
     groups::coordinators::{Coordinators, ask_transactions},
 };
 
-/// How often transactions are looked at that may have taken too long.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often unused ids are looked for, unless they expire sooner.
-const EXPIRE_EVERY: Duration = Duration::from_secs(600);
-/// So many are aborted or forgotten with one look.
-const AT_ONCE_MAX: usize = 1000;
+/// How often open transactions are checked for timeouts.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often unused transactional ids are checked for expiry, unless their expiration time is shorter.
+const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(600);
+/// The maximum number of transactions that one check aborts, and of ids that it expires.
+const IDS_PER_CHECK_MAX: usize = 1000;
 /// The delay before a participant that could not be notified is retried.
 const BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(10), Duration::from_millis(500));
 
-/// After this time the log says that somebody can't be told.
-const SLOW: Duration = Duration::from_secs(5);
+/// A warning is logged if a participant still could not be notified after this long.
+const SLOW_WARNING_AFTER: Duration = Duration::from_secs(5);
 
 struct MarkerSender {
     env: Env,
     shard: Shard<Coordinators>,
     local_shards: LocalShards,
     epoch: Epoch,
-    /// Tells those who wait for the end of a transaction.
+    /// Wakes the requests that wait for a transaction to complete.
     ended: Arc<Notify>,
 }
 
-/// Serves a shard's transactions until the shard has stopped.
+/// Completes, times out and expires a shard's transactions until the shard stops.
 pub(crate) async fn run(
     env: Env,
     shard: Shard<Coordinators>,
@@ -59,7 +59,7 @@ pub(crate) async fn run(
         let (env, shard, local_shards) = (env.clone(), shard.clone(), local_shards.clone());
         let marker_sender = MarkerSender { env, shard, local_shards, epoch, ended: Arc::clone(&ended) };
         marker_sender.serve(&image).await;
-        // The shard says that it is loading before it drops requests; do not spin meanwhile.
+        // The shard reports that it is loading before it drops requests. Sleep, to avoid a busy loop meanwhile.
         tokio::time::sleep(BACKOFF.initial()).await;
     }
 }
@@ -67,44 +67,44 @@ pub(crate) async fn run(
 impl MarkerSender {
     async fn serve(&self, image: &Image<Coordinators>) {
         let mut changes = image.changes();
-        let (mut told, mut on_their_way) = (FuturesUnordered::new(), BTreeSet::new());
+        let (mut finishing, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut expired_at, mut has_backlog) = (self.env.clock.monotonic(), false);
-        let (mut look_at, mut looks) = (self.env.clock.monotonic() + LOOK_EVERY, FuturesUnordered::new());
-        let (mut seen, mut closed, mut deadlines) =
+        let (mut next_check, mut checks) = (self.env.clock.monotonic() + CHECK_INTERVAL, FuturesUnordered::new());
+        let (mut previous, mut completed, mut deadlines) =
             (Arc::<Coordinators>::default(), None, Deadlines::default());
         while self.shard.state() == ShardState::Serving(self.epoch) {
             drop(changes.borrow_and_see());
             let state = image.load();
-            // The next transaction of an id that was just closed may be ending already, which the difference does not show.
-            for id in state.transactions.newly_ending(&seen.transactions).chain(closed.take().as_ref()) {
+            // An id that was just completed may already have its next transaction ending, which the diff between the states does not show.
+            for id in state.transactions.newly_ending(&previous.transactions).chain(completed.take().as_ref()) {
                 if let Some(transaction) = state.transactions.get(id.as_str())
                     && transaction.stage.is_ending()
-                    && on_their_way.insert((id.clone(), transaction.number))
+                    && in_flight.insert((id.clone(), transaction.number))
                 {
-                    told.push(self.finish(id.clone(), Arc::clone(transaction)));
+                    finishing.push(self.finish(id.clone(), Arc::clone(transaction)));
                 }
             }
-            seen = Arc::clone(&state);
+            previous = Arc::clone(&state);
             let has_open = state.transactions.open().next().is_some();
             let now = self.env.clock.monotonic();
-            let expires_at = expired_at + if has_backlog { LOOK_EVERY } else { self.expire_every() };
-            // By the clock, and not after a rest: a busy shard changes all the time.
-            let (expires, is_late) = (now >= expires_at, has_open && now >= look_at);
-            if looks.is_empty() && (expires || is_late) {
-                look_at = now + LOOK_EVERY;
+            let expires_at = expired_at + if has_backlog { CHECK_INTERVAL } else { self.expiry_interval() };
+            // Compare with the clock, and do not rely on the sleep below: a busy shard changes so often that the sleep never completes.
+            let (expires, is_check_due) = (now >= expires_at, has_open && now >= next_check);
+            if checks.is_empty() && (expires || is_check_due) {
+                next_check = now + CHECK_INTERVAL;
                 if expires {
                     (expired_at, has_backlog) = (now, false);
                 }
                 let open = state.transactions.open().map(|(id, open)| (id, &**open));
-                let late = deadlines.overdue(open, now, self.env.clock.steady_ms());
-                looks.push(self.look(Arc::clone(&state), late, expires));
+                let overdue = deadlines.overdue(open, now, self.env.clock.steady_ms());
+                checks.push(self.check_timeouts(Arc::clone(&state), overdue, expires));
             }
-            let next = if has_open { look_at } else { expires_at };
-            let wait = if looks.is_empty() { next.saturating_sub(now) } else { LOOK_EVERY };
+            let next = if has_open { next_check } else { expires_at };
+            let wait = if checks.is_empty() { next.saturating_sub(now) } else { CHECK_INTERVAL };
             tokio::select! { biased;
-                Some((finished, result)) = told.next(), if !told.is_empty() => {
-                    on_their_way.remove(&finished);
-                    closed = Some(finished.0);
+                Some((finished, result)) = finishing.next(), if !finishing.is_empty() => {
+                    in_flight.remove(&finished);
+                    completed = Some(finished.0);
                     if result.is_err() {
                         return;
                     }
@@ -112,7 +112,7 @@ impl MarkerSender {
                 changed = changes.changed() => if changed.is_err() {
                     return;
                 },
-                Some(has_more) = looks.next(), if !looks.is_empty() => if has_more {
+                Some(has_more) = checks.next(), if !checks.is_empty() => if has_more {
                     (expired_at, has_backlog) = (self.env.clock.monotonic(), true);
                 },
                 () = tokio::time::sleep(wait) => {}
@@ -120,53 +120,53 @@ impl MarkerSender {
         }
     }
 
-    /// `transactional.id.expiration.ms`; None while the broker starts.
-    fn kept_ms(&self) -> Option<i64> {
+    /// Returns `transactional.id.expiration.ms`, or `None` while the broker is starting.
+    fn id_expiration_ms(&self) -> Option<i64> {
         self.local_shards.tunables().map(|tunables| tunables.transactional_id_expiration_ms)
     }
 
-    fn expire_every(&self) -> Duration {
-        let kept = self.kept_ms().map(|ms| Duration::from_millis(ms.unsigned_abs()));
-        kept.unwrap_or(EXPIRE_EVERY).clamp(LOOK_EVERY, EXPIRE_EVERY)
+    fn expiry_interval(&self) -> Duration {
+        let expiration = self.id_expiration_ms().map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        expiration.unwrap_or(EXPIRY_INTERVAL_MAX).clamp(CHECK_INTERVAL, EXPIRY_INTERVAL_MAX)
     }
 
-    async fn ask(&self, id: &TransactionalId, request: Request) -> Result<(), ShardError> {
+    async fn submit(&self, id: &TransactionalId, request: Request) -> Result<(), ShardError> {
         ask_transactions(&self.shard, Command { id: id.clone(), request }).await.map(drop)
     }
 
-    /// Aborts what takes too long, and forgets unused ids. Whether there may be more of these.
-    async fn look(&self, state: Arc<Coordinators>, late: Vec<TransactionalId>, expires: bool) -> bool {
-        self.time_out(&state, &late).await;
+    /// Aborts the overdue transactions and, if `expires` is set, expires unused ids. Returns whether more ids may be due to expire.
+    async fn check_timeouts(&self, state: Arc<Coordinators>, overdue: Vec<TransactionalId>, expires: bool) -> bool {
+        self.time_out(&state, &overdue).await;
         expires && self.expire(&state).await
     }
 
-    /// Aborts transactions that take too long. What fails is tried again with the next look.
-    async fn time_out(&self, state: &Coordinators, late: &[TransactionalId]) {
-        let late = late.iter().filter_map(|id| Some((id, state.transactions.get(id.as_str())?)));
+    /// Aborts transactions that have timed out. The next check retries any abort that fails.
+    async fn time_out(&self, state: &Coordinators, overdue: &[TransactionalId]) {
+        let overdue = overdue.iter().filter_map(|id| Some((id, state.transactions.get(id.as_str())?)));
         let abort = |(id, open): (&TransactionalId, &Arc<Transaction>)| {
             tracing::warn!(transactional_id = %id, timeout_ms = open.timeout_ms, "a transaction took too long and is aborted");
             let (id, request) = (id.clone(), Request::TimeOut { number: open.number });
-            async move { self.ask(&id, request).await }
+            async move { self.submit(&id, request).await }
         };
-        // All at once: each waits for the store.
-        join_all(late.take(AT_ONCE_MAX).map(abort)).await;
+        // Abort concurrently, because each abort waits for the store.
+        join_all(overdue.take(IDS_PER_CHECK_MAX).map(abort)).await;
     }
 
     async fn expire(&self, state: &Coordinators) -> bool {
-        let Some(kept_ms) = self.kept_ms().filter(|_| self.env.clock.may_expire()) else { return false };
-        let unchanged_since_ms = self.env.clock.steady_ms().saturating_sub(kept_ms);
+        let Some(expiration_ms) = self.id_expiration_ms().filter(|_| self.env.clock.may_expire()) else { return false };
+        let unchanged_since_ms = self.env.clock.steady_ms().saturating_sub(expiration_ms);
         let old = state
             .transactions
             .iter()
             .filter(|(_, known)| known.changed_ms < unchanged_since_ms && known.stage != Stage::Ongoing);
-        let forget = |(id, _): (&TransactionalId, &Arc<Transaction>)| {
+        let expire_id = |(id, _): (&TransactionalId, &Arc<Transaction>)| {
             let id = id.clone();
-            async move { self.ask(&id, Request::Expire { unchanged_since_ms }).await }
+            async move { self.submit(&id, Request::Expire { unchanged_since_ms }).await }
         };
-        join_all(old.take(AT_ONCE_MAX).map(forget)).await.len() == AT_ONCE_MAX
+        join_all(old.take(IDS_PER_CHECK_MAX).map(expire_id)).await.len() == IDS_PER_CHECK_MAX
     }
 
-    /// Tells all participants of a transaction, and closes it.
+    /// Notifies all participants of a transaction, retrying until that succeeds, and then marks the transaction complete.
     async fn finish(
         &self,
         id: TransactionalId,
@@ -179,15 +179,15 @@ impl MarkerSender {
             commit: transaction.stage == Stage::PrepareCommit,
             coordinator_epoch: self.epoch.leader_epoch(),
         };
-        let mut left = transaction.participants.clone();
-        if planted(Bug::LoseMarker) && left.partitions.len() > 1 {
-            left.partitions.pop_last();
+        let mut remaining = transaction.participants.clone();
+        if planted(Bug::LoseMarker) && remaining.partitions.len() > 1 {
+            remaining.partitions.pop_last();
         }
-        let (mut failures, began, mut is_logged) = (0u32, self.env.clock.monotonic(), false);
-        while let Err(error) = self.tell(ending, &mut left).await {
-            if !is_logged && self.env.clock.monotonic() - began > SLOW {
+        let (mut failures, started, mut is_logged) = (0u32, self.env.clock.monotonic(), false);
+        while let Err(error) = self.notify_participants(ending, &mut remaining).await {
+            if !is_logged && self.env.clock.monotonic() - started > SLOW_WARNING_AFTER {
                 is_logged = true;
-                let (partitions, groups) = (left.partitions.len(), left.groups.len());
+                let (partitions, groups) = (remaining.partitions.len(), remaining.groups.len());
                 tracing::warn!(transactional_id = %id, partitions, groups, %error,
                     "a transaction has ended, and not all that take part could be told yet; trying again");
             }
@@ -195,8 +195,8 @@ impl MarkerSender {
             tokio::time::sleep(BACKOFF.delay(failures)).await;
         }
         let result = {
-            let mut close = pin!(self.ask(&id, Request::Complete { number: transaction.number }));
-            // The first poll queues the command: whoever asks from now on is behind it.
+            let mut close = pin!(self.submit(&id, Request::Complete { number: transaction.number }));
+            // The first poll queues the command, so any request that is woken below is ordered after it.
             let done = poll_fn(|context| Poll::Ready(close.as_mut().poll(context))).await;
             self.ended.notify_waiters();
             match done {
@@ -207,30 +207,31 @@ impl MarkerSender {
         ((id, transaction.number), result)
     }
 
-    /// Tells those who are left. Those who know are left no more, and those that were deleted. The error is one of those of the others.
-    async fn tell(&self, ending: TransactionEnd, left: &mut Participants) -> Result<(), EffectError> {
+    /// Notifies the remaining participants, and removes from `remaining` those that were notified or have been deleted. If any notification
+    /// fails, returns one of the errors.
+    async fn notify_participants(&self, ending: TransactionEnd, remaining: &mut Participants) -> Result<(), EffectError> {
         let image = self.local_shards.image.load();
-        left.partitions.retain(|partition| image.partition(*partition).is_some());
+        remaining.partitions.retain(|partition| image.partition(*partition).is_some());
         let mut by_shard = BTreeMap::new();
-        for partition in &left.partitions {
+        for partition in &remaining.partitions {
             let shard = image.partition(*partition).expect("others were left out").shard;
             let endings = by_shard.entry(shard).or_insert_with(|| EndTransactionRequest::new(shard, ending));
             endings.partitions.push(*partition);
         }
-        for group in &left.groups {
+        for group in &remaining.groups {
             if let Some(shard) = self.local_shards.shard_of_group(group) {
                 let endings = by_shard.entry(shard).or_insert_with(|| EndTransactionRequest::new(shard, ending));
                 endings.groups.push(Arc::clone(group));
             }
         }
         let all =
-            by_shard.values().map(|endings| self.local_shards.end(&image, endings).map(move |told| (endings, told)));
+            by_shard.values().map(|endings| self.local_shards.end_transaction(&image, endings).map(move |outcome| (endings, outcome)));
         let mut result = Ok(());
-        for (endings, told) in join_all(all).await {
-            match told {
+        for (endings, outcome) in join_all(all).await {
+            match outcome {
                 Ok(()) => {
-                    left.partitions.retain(|partition| !endings.partitions.contains(partition));
-                    left.groups.retain(|group| !endings.groups.contains(group));
+                    remaining.partitions.retain(|partition| !endings.partitions.contains(partition));
+                    remaining.groups.retain(|group| !endings.groups.contains(group));
                 }
                 Err(error) => result = Err(error),
             }

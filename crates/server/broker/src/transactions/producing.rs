@@ -1,5 +1,6 @@
-//! Produce within transactions. A batch is appended only as part of an open transaction (KIP-890): the partition knows it, or the
-//! coordinator is asked. Clients from version 12 on need not add a partition before; the first batch does.
+//! Transaction checks for Produce. A transactional batch is appended only as part of an open transaction (KIP-890). If the partition does
+//! not know the transaction yet, the coordinator is consulted. From Produce version 12, clients need not add a partition first, because the
+//! first batch adds it.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
@@ -7,19 +8,19 @@ use klamm_partition::{Command, Produce};
 use klamm_protocol::ErrorCode;
 use klamm_transaction::Producer;
 
-use super::{JoinTransactionRequest, known_to};
+use super::{JoinTransactionRequest, downgrade_error_code};
 use crate::{PartitionShard, request::context::Incoming};
 
-/// The first version whose batches add their partition.
-const ADDS_SINCE: i16 = 12;
-/// The first version that knows TRANSACTION_ABORTABLE.
+/// The first Produce version in which a batch implicitly adds its partition to the transaction.
+const IMPLICIT_ADD_SINCE: i16 = 12;
+/// The first Produce version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 11;
 
-/// What a client is told of a batch whose transaction could not be asked for, or is none.
-fn told(version: i16, code: ErrorCode) -> ErrorCode {
-    match known_to(code, false, version >= ABORTABLE_SINCE) {
-        ErrorCode::CONCURRENT_TRANSACTIONS if version >= ADDS_SINCE => code,
-        // As Kafka does: on this code older clients send the batch again, and do not look for another leader.
+/// Maps the error of a failed transaction check to the code that the Produce response carries in this version.
+fn produce_error_code(version: i16, code: ErrorCode) -> ErrorCode {
+    match downgrade_error_code(code, false, version >= ABORTABLE_SINCE) {
+        ErrorCode::CONCURRENT_TRANSACTIONS if version >= IMPLICIT_ADD_SINCE => code,
+        // Kafka does the same. On NOT_ENOUGH_REPLICAS, older clients retry the batch without looking for another leader.
         ErrorCode::CONCURRENT_TRANSACTIONS
         | ErrorCode::NOT_COORDINATOR
         | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -34,15 +35,15 @@ fn producer_of(produce: &Produce) -> Option<Producer> {
     is_transactional.then_some(Producer { id: header.producer_id, epoch: header.producer_epoch })
 }
 
-/// Notes in each transactional batch which transaction it is part of. Of those that are part of none the codes are given, by the place
-/// among the commands.
+/// Sets the transaction number in each transactional batch. Returns the error codes of the batches that belong to no open transaction, by
+/// their index in `commands`.
 pub(crate) async fn join(
     incoming: &Incoming,
     id: &str,
     commands: Vec<(&PartitionShard, &mut Command)>,
 ) -> BTreeMap<usize, ErrorCode> {
     let (mut unknown, mut joining) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
-    for (place, (shard, command)) in commands.into_iter().enumerate() {
+    for (index, (shard, command)) in commands.into_iter().enumerate() {
         let Command::Produce(produce) = command else { continue };
         let Some(producer) = producer_of(produce) else { continue };
         let open = shard.view.get(produce.partition).and_then(|view| view.open_transaction(producer.id));
@@ -50,24 +51,24 @@ pub(crate) async fn join(
             Some(open) => produce.transaction = Some(open.number),
             None => {
                 joining.entry((producer.id, producer.epoch)).or_default().insert(produce.partition);
-                unknown.push((place, produce));
+                unknown.push((index, produce));
             }
         }
     }
     let (mut numbers, mut refused) = (BTreeMap::new(), BTreeMap::new());
-    for (place, produce) in unknown {
+    for (index, produce) in unknown {
         let producer = producer_of(produce).expect("others are not asked for");
         let number = match numbers.entry((producer.id, producer.epoch)) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
                 let partitions = joining.remove(new.key()).expect("each producer is asked for once");
-                let joining = JoinTransactionRequest::partitions(producer, partitions, incoming.version >= ADDS_SINCE);
+                let joining = JoinTransactionRequest::partitions(producer, partitions, incoming.version >= IMPLICIT_ADD_SINCE);
                 *new.insert(incoming.broker.join_transaction(id, joining).await)
             }
         };
         match number {
             Ok(number) => produce.transaction = Some(number),
-            Err(code) => drop(refused.insert(place, told(incoming.version, code))),
+            Err(code) => drop(refused.insert(index, produce_error_code(incoming.version, code))),
         }
     }
     refused

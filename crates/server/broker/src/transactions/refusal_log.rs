@@ -53,8 +53,8 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Logs a refused EndTxn with the coordinator's current state of its transactional id. `error` is the code that the
-/// latest version of the API has for it.
+/// Logs a refused EndTxn request with the coordinator's current state for its transactional id. `error` is the code that the latest version
+/// of the API would return.
 pub(crate) fn log_refused_end(
     incoming: &Incoming,
     request: &EndTxnRequest<'_>,
