@@ -1,8 +1,8 @@
-//! Kafka's APIs: one file for each handler, one table for dispatch and ApiVersions.
+//! Kafka's APIs: one file for each handler, and one table that drives both dispatch and ApiVersions.
 //!
-//! Code map: [`Session::call`] takes a frame, `request` finds its handler, and `handlers/NN_name.rs` responds. Handlers
-//! authorize, validate and translate between the protocol and the machines; the rules live in the machines. The other
-//! modules group what handlers share by subject.
+//! Code map: [`Session::call`] takes a frame, `request` finds its handler, and `handlers/NN_name.rs` responds. Handlers authorize, validate
+//! and translate between the protocol and the state machines; the rules are in the state machines. The other modules hold the code that
+//! handlers share, grouped by subject.
 //!
 //! This crate has no sockets, no files and no storage semantics.
 

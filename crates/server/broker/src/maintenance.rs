@@ -1,4 +1,4 @@
-//! Background work on logs: retention, compaction, tiering and the scrub.
+//! Background jobs on partition logs: retention, compaction, tiering and scrubbing.
 
 pub(crate) mod compaction;
 pub(crate) mod retention;

@@ -1,7 +1,7 @@
-//! DescribeQuorum v0-2. Shard 0 holds the cluster's metadata. The controller is its leader. The voters are the brokers that have
-//! copies; the controller alone if the metadata is in a store that all share. Offsets are the shard's slots, and the epoch is the
-//! shard's. v1: fetch times; those of replicas in sync are the current time. v2: nodes; there is no controller listener, so the client
-//! listener is reported.
+//! DescribeQuorum v0-2. The quorum is shard 0, which holds the cluster's metadata, and its leader is the controller. The voters are the
+//! brokers that have replicas of the shard, or only the controller if the metadata is in a shared store. Offsets are the shard's slots, and
+//! the epoch is the shard's epoch. v1: fetch times, which are the current time for in-sync replicas. v2: nodes; there is no controller
+//! listener, so the client listener is reported.
 
 use klamm_model::ShardId;
 use klamm_protocol::{
@@ -20,10 +20,10 @@ use crate::{
     },
 };
 
-/// The first version that tells nodes.
+/// The first version whose response lists nodes.
 const NODES_SINCE: i16 = 2;
-/// What Kafka calls the metadata's log.
-const METADATA: &str = "__cluster_metadata";
+/// The name of Kafka's metadata log topic.
+const METADATA_TOPIC: &str = "__cluster_metadata";
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -34,21 +34,21 @@ pub(crate) async fn handle<'a>(
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeQuorumResponse { error_code, ..Default::default() });
     }
-    let known = matches!(&request.topics[..], [topic] if topic.topic_name == METADATA
+    let is_metadata_log = matches!(&request.topics[..], [topic] if topic.topic_name == METADATA_TOPIC
         && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
     let cluster = broker.local_shards.cluster().ok();
     let serving = cluster.and_then(|cluster| match cluster.state() {
-        ShardState::Serving(epoch) if known => Some((cluster, epoch)),
+        ShardState::Serving(epoch) if is_metadata_log => Some((cluster, epoch)),
         _ => None,
     });
     let (cluster, epoch) = match serving {
         Some(serving) => serving,
         None => {
-            let code = match known {
+            let code = match is_metadata_log {
                 true => ErrorCode::NOT_LEADER_OR_FOLLOWER,
                 false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             };
-            return Ok(refused(request.topics, code));
+            return Ok(error_response(request.topics, code));
         }
     };
     let (id, now_ms, end) = (broker.config.id, broker.env.clock.wall_ms(), cluster.durable());
@@ -78,23 +78,23 @@ pub(crate) async fn handle<'a>(
     let listener = Listener { name: "PLAINTEXT".into(), host: host.into(), port };
     let nodes = vec![Node { node_id: id, listeners: vec![listener] }];
     Ok(DescribeQuorumResponse {
-        topics: vec![ResponseTopicData { topic_name: METADATA.into(), partitions: vec![partition] }],
+        topics: vec![ResponseTopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] }],
         nodes: if incoming.version >= NODES_SINCE { nodes } else { Vec::new() },
         ..Default::default()
     })
 }
 
-/// The same error for all that was asked for.
-fn refused(asked: Vec<RequestTopicData<'_>>, error_code: ErrorCode) -> DescribeQuorumResponse<'_> {
-    let said = match error_code {
+/// Returns a response with the same error for every requested partition.
+fn error_response(requested: Vec<RequestTopicData<'_>>, error_code: ErrorCode) -> DescribeQuorumResponse<'_> {
+    let message = match error_code {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => errors::NO_PARTITION,
         other => other.text(),
     };
     let topic = |topic: RequestTopicData<'_>| {
-        let partitions = topic.partitions.iter().map(|asked| ResponsePartitionData {
-            partition_index: asked.partition_index,
+        let partitions = topic.partitions.iter().map(|requested| ResponsePartitionData {
+            partition_index: requested.partition_index,
             error_code,
-            error_message: Some(said.into()),
+            error_message: Some(message.into()),
             ..Default::default()
         });
         ResponseTopicData {
@@ -102,5 +102,5 @@ fn refused(asked: Vec<RequestTopicData<'_>>, error_code: ErrorCode) -> DescribeQ
             partitions: partitions.collect(),
         }
     };
-    DescribeQuorumResponse { topics: asked.into_iter().map(topic).collect(), ..Default::default() }
+    DescribeQuorumResponse { topics: requested.into_iter().map(topic).collect(), ..Default::default() }
 }

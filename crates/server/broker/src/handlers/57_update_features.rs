@@ -1,5 +1,5 @@
-//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features Klamm has `group.version`, `share.version` and
-//! `transaction.version`. Its own, `klamm.format.level`, only rises.
+//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features, Klamm supports `group.version`, `share.version` and
+//! `transaction.version`. Its own feature, `klamm.format.level`, can only be raised.
 
 use klamm_cluster::{Command, ConfigChange, ConfigOwner, ConfigsChange, Reply};
 use klamm_model::FormatLevel;
@@ -23,84 +23,84 @@ use crate::{
 
 const UPGRADE: i8 = 1;
 const DOWNGRADES: [i8; 2] = [2, 3];
-/// The first version with one result for all.
-const ONE_RESULT_SINCE: i16 = 2;
+/// The first version whose response has only a top-level result, and none for each feature.
+const SINGLE_RESULT_SINCE: i16 = 2;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: UpdateFeaturesRequest<'a>,
 ) -> Result<UpdateFeaturesResponse<'a>, Stop> {
-    let told = |(error_code, why): Refusal| UpdateFeaturesResponse {
+    let error_response = |(error_code, reason): Refusal| UpdateFeaturesResponse {
         error_code,
-        error_message: Some(why.into()),
+        error_message: Some(reason.into()),
         ..Default::default()
     };
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
-        return Ok(told(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
+        return Ok(error_response(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
     }
     let updates = request.feature_updates;
-    let mut refused = updates.iter().find_map(|update| check(incoming, update, &updates).err());
+    let mut refused = updates.iter().find_map(|update| check_update(incoming, update, &updates).err());
     if refused.is_none() && !request.validate_only {
         refused = apply(incoming, &updates).await.err();
     }
-    if let Some((code, why)) = refused {
-        let why =
-            format!("The update failed for all features since the following feature had an error: {why}");
-        return Ok(told((code, why)));
+    if let Some((code, reason)) = refused {
+        let reason =
+            format!("The update failed for all features since the following feature had an error: {reason}");
+        return Ok(error_response((code, reason)));
     }
     let result = |update: FeatureUpdateKey<'a>| UpdatableFeatureResult {
         feature: update.feature,
         error_message: Some("NONE".into()),
         ..Default::default()
     };
-    let are_told = incoming.version < ONE_RESULT_SINCE;
+    let has_feature_results = incoming.version < SINGLE_RESULT_SINCE;
     Ok(UpdateFeaturesResponse {
         error_message: None,
-        results: updates.into_iter().filter(|_| are_told).map(result).collect(),
+        results: updates.into_iter().filter(|_| has_feature_results).map(result).collect(),
         ..Default::default()
     })
 }
 
-/// Checks one of `all` the updates of a request.
-fn check(
+/// Validates one feature update. `all` holds all updates of the request, including this one.
+fn check_update(
     incoming: &Incoming,
     update: &FeatureUpdateKey<'_>,
     all: &[FeatureUpdateKey<'_>],
 ) -> Result<(), Refusal> {
-    let (feature, wanted) = (&update.feature, update.max_version_level);
-    let refuse = |why: &str| Err(invalid(feature, wanted, why));
-    let kind = match incoming.version {
+    let (feature, requested_level) = (&update.feature, update.max_version_level);
+    let refuse = |reason: &str| Err(invalid_update(feature, requested_level, reason));
+    let upgrade_type = match incoming.version {
         0 if update.allow_downgrade => DOWNGRADES[0],
         0 => UPGRADE,
         _ => update.upgrade_type,
     };
-    if kind != UPGRADE && !DOWNGRADES.contains(&kind) {
+    if upgrade_type != UPGRADE && !DOWNGRADES.contains(&upgrade_type) {
         return refuse("The controller does not support the given upgrade type.");
     }
-    if wanted < 0 {
+    if requested_level < 0 {
         return refuse("A feature version cannot be less than 0.");
     }
     let image = incoming.broker.local_shards.image.load();
     if *feature == FormatLevel::FEATURE {
-        let level = FormatLevel(wanted);
-        if level > image.format_level() && kind != UPGRADE {
+        let level = FormatLevel(requested_level);
+        if level > image.format_level() && upgrade_type != UPGRADE {
             return refuse("Can't downgrade to a newer version.");
         }
-        return image.check_raise(level).map_err(|error| invalid(feature, wanted, &error.to_string()));
+        return image.check_raise(level).map_err(|error| invalid_update(feature, requested_level, &error.to_string()));
     }
     let Some(known) = kafka_feature(feature) else {
         return refuse("Local controller 1 does not support this feature.");
     };
-    let now = incoming.broker.feature_level(known);
+    let current_level = incoming.broker.feature_level(known);
     match () {
-        () if wanted > known.level_max => {
+        () if requested_level > known.level_max => {
             refuse(&format!("Local controller 1 only supports versions 0-{}", known.level_max))
         }
-        () if wanted < now && kind == UPGRADE => refuse(
+        () if requested_level < current_level && upgrade_type == UPGRADE => refuse(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
         ),
-        () if wanted > now && kind != UPGRADE => refuse("Can't downgrade to a newer version."),
-        () if wanted == 0 => Ok(()),
+        () if requested_level > current_level && upgrade_type != UPGRADE => refuse("Can't downgrade to a newer version."),
+        () if requested_level == 0 => Ok(()),
         () => {
             // The same request may raise the format level, which is applied first.
             let raises = all.iter().filter(|other| other.feature == FormatLevel::FEATURE);
@@ -108,7 +108,7 @@ fn check(
                 raises.map(|other| FormatLevel(other.max_version_level)).fold(image.format_level(), Ord::max);
             level
                 .require(known.format_level_min, known.name)
-                .map_err(|error| invalid(feature, wanted, &error.to_string()))
+                .map_err(|error| invalid_update(feature, requested_level, &error.to_string()))
         }
     }
 }
@@ -117,29 +117,29 @@ fn kafka_feature(name: &str) -> Option<Feature> {
     FEATURES.into_iter().find(|feature| feature.name == name)
 }
 
-fn invalid(feature: &str, wanted: i16, why: &str) -> Refusal {
+fn invalid_update(feature: &str, requested_level: i16, reason: &str) -> Refusal {
     (
         ErrorCode::INVALID_UPDATE_VERSION,
-        format!("Invalid update version {wanted} for feature {feature}. {why}"),
+        format!("Invalid update version {requested_level} for feature {feature}. {reason}"),
     )
 }
 
-/// The format level goes first: a broker that has registered since the check may still block it.
+/// Applies the updates. The format level is raised first, because a broker that has registered since the check may still block it.
 async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<(), Refusal> {
     for update in updates {
         if update.feature == FormatLevel::FEATURE {
-            raise(incoming, FormatLevel(update.max_version_level)).await?;
+            raise_format_level(incoming, FormatLevel(update.max_version_level)).await?;
         }
     }
     for update in updates {
         if let Some(feature) = kafka_feature(&update.feature) {
-            set(incoming, feature, update.max_version_level).await?;
+            set_feature_level(incoming, feature, update.max_version_level).await?;
         }
     }
     Ok(())
 }
 
-async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
+async fn raise_format_level(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
     let broker = &incoming.broker;
     let cluster = broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
     let reply = cluster.ask(Command::RaiseFormatLevel(level)).await;
@@ -150,13 +150,13 @@ async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
             Ok(())
         }
         Reply::FormatLevelRaised(Err(error)) => {
-            Err(invalid(FormatLevel::FEATURE, level.0, &error.to_string()))
+            Err(invalid_update(FormatLevel::FEATURE, level.0, &error.to_string()))
         }
         _ => Err(with_default_message(ErrorCode::KAFKA_STORAGE_ERROR)),
     }
 }
 
-async fn set(incoming: &Incoming, feature: Feature, level: i16) -> Result<(), Refusal> {
+async fn set_feature_level(incoming: &Incoming, feature: Feature, level: i16) -> Result<(), Refusal> {
     let broker = &incoming.broker;
     let change = match level == feature.level_max {
         true => ConfigChange::Delete,

@@ -11,43 +11,43 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// Asks for the brokers.
-const BROKERS: i8 = 1;
-/// Asks for the controllers.
-const CONTROLLERS: i8 = 2;
+/// The endpoint type that requests the brokers.
+const ENDPOINT_TYPE_BROKER: i8 = 1;
+/// The endpoint type that requests the controllers.
+const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeClusterRequest,
 ) -> Result<DescribeClusterResponse<'a>, Stop> {
     let broker = &incoming.broker;
-    let refuse = |error_code, why: String| {
-        let error_message = Some(why.into());
+    let refuse = |error_code, message: String| {
+        let error_message = Some(message.into());
         Ok(DescribeClusterResponse { error_code, error_message, ..Default::default() })
     };
     match request.endpoint_type {
-        BROKERS => {}
-        CONTROLLERS => {
-            let why = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER";
-            return refuse(ErrorCode::MISMATCHED_ENDPOINT_TYPE, why.to_owned());
+        ENDPOINT_TYPE_BROKER => {}
+        ENDPOINT_TYPE_CONTROLLER => {
+            let message = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER";
+            return refuse(ErrorCode::MISMATCHED_ENDPOINT_TYPE, message.to_owned());
         }
         other => {
-            let why = format!("Unsupported endpoint type {other}");
-            return refuse(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, why);
+            let message = format!("Unsupported endpoint type {other}");
+            return refuse(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, message);
         }
     }
-    let told = |node: Node, is_fenced| DescribeClusterBroker {
+    let describe = |node: Node, is_fenced| DescribeClusterBroker {
         broker_id: node.id,
         host: node.host.into(),
         port: node.port,
         rack: node.rack.map(Into::into),
         is_fenced,
     };
-    let live = broker.nodes(&incoming.endpoint).into_iter().map(|node| told(node, false));
+    let live = broker.nodes(&incoming.endpoint).into_iter().map(|node| describe(node, false));
     let fenced = if request.include_fenced_brokers { broker.fenced(&incoming.endpoint) } else { Vec::new() };
-    let fenced = fenced.into_iter().map(|node| told(node, true));
+    let fenced = fenced.into_iter().map(|node| describe(node, true));
     Ok(DescribeClusterResponse {
-        endpoint_type: BROKERS,
+        endpoint_type: ENDPOINT_TYPE_BROKER,
         cluster_id: broker.local_shards.image.load().id().map(|id| Uuid(id).to_string()).unwrap_or_default().into(),
         controller_id: broker.controller_id(),
         brokers: live.chain(fenced).collect(),

@@ -1,4 +1,4 @@
-//! DescribeProducers v0 (KIP-664): the producers that a partition remembers, and their open transactions.
+//! DescribeProducers v0 (KIP-664): lists the producers for which a partition has state, and their open transactions.
 
 use std::sync::Arc;
 
@@ -28,13 +28,13 @@ pub(crate) async fn handle<'a>(
     let (mut repeats, mut unknown) = (Repeats::of(incoming), Unknown::default());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
-        let found = find(incoming, &topic.name);
+        let found = find_topic(incoming, &topic.name);
         for partition_index in topic.partition_indexes {
             if !found.as_ref().is_ok_and(|topic| topic.has_partition(partition_index)) {
                 unknown.one()?;
             }
             let found = match &found {
-                Ok(found) => producers(incoming, found, partition_index).await.map_err(|code| (code, None)),
+                Ok(found) => describe_producers(incoming, found, partition_index).await.map_err(|code| (code, None)),
                 Err(refusal) => Err(refusal.clone()),
             };
             let mut response = PartitionResponse { partition_index, ..Default::default() };
@@ -44,9 +44,9 @@ pub(crate) async fn handle<'a>(
                     response.active_producers = producers;
                 }
                 Err((error_code, error_message)) => {
-                    // The same words for each partition of the topic.
-                    let words = error_message.as_ref().map_or(0, |why| why.len());
-                    repeats.tell(None, size_of::<PartitionResponse<'_>>() + words)?;
+                    // The error message is repeated for each partition of the topic, so it counts against the response's budget.
+                    let message_bytes = error_message.as_ref().map_or(0, |message| message.len());
+                    repeats.tell(None, size_of::<PartitionResponse<'_>>() + message_bytes)?;
                     (response.error_code, response.error_message) = (error_code, error_message);
                 }
             }
@@ -57,8 +57,8 @@ pub(crate) async fn handle<'a>(
     Ok(DescribeProducersResponse { topics, ..Default::default() })
 }
 
-/// A topic, or Kafka's code and text.
-fn find<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorCode, Option<Str<'a>>)> {
+/// Authorizes and looks up a topic. The error has Kafka's code and message.
+fn find_topic<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorCode, Option<Str<'a>>)> {
     if !incoming.authorize(Operation::Read, Resource::Topic(name)) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }
@@ -68,8 +68,8 @@ fn find<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorCode, O
     incoming.broker.topic(name, Uuid::ZERO).map_err(|code| (code, Some(errors::NO_PARTITION.into())))
 }
 
-/// The producers of a partition.
-async fn producers(
+/// Returns the partition's id and the state of its producers.
+async fn describe_producers(
     incoming: &Incoming,
     topic: &Arc<Topic>,
     index: i32,
@@ -78,9 +78,10 @@ async fn producers(
         return Ok((PartitionId { topic: topic.id, index }, Vec::new()));
     }
     let located = incoming.broker.locate(Arc::clone(topic), index)?;
-    let asked = located.shard.shard.ask(Command::DescribeProducers { partition: located.id }).await;
-    let Reply::Producers(Some(producers)) = asked.map_err(|error| errors::of_shard(&error))? else {
-        // The metadata has it, its shard does not yet or no more. As produce and fetch say then: look the topic up again.
+    let reply = located.shard.shard.ask(Command::DescribeProducers { partition: located.id }).await;
+    let Reply::Producers(Some(producers)) = reply.map_err(|error| errors::of_shard(&error))? else {
+        // The partition is in the metadata, but its shard does not have it yet, or no longer. As for produce and fetch, this error makes
+        // the client refresh its metadata.
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     };
     let state = |producer: klamm_partition::ProducerSummary| ProducerState {

@@ -1,4 +1,4 @@
-//! UnregisterBroker v0 (KIP-500): forgets a broker that has ended and does not come back. A live one stays.
+//! UnregisterBroker v0 (KIP-500): removes the registration of a broker that has stopped permanently. A live broker can't be unregistered.
 
 use klamm_cluster::{Command, Reply, UnregisterError};
 use klamm_protocol::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -16,31 +16,31 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: UnregisterBrokerRequest,
 ) -> Result<UnregisterBrokerResponse<'a>, Stop> {
-    let (error_code, why) = match unregister(incoming, request.broker_id).await {
+    let (error_code, message) = match unregister(incoming, request.broker_id).await {
         Ok(()) => return Ok(UnregisterBrokerResponse::default()),
         Err(refusal) => refusal,
     };
-    Ok(UnregisterBrokerResponse { error_code, error_message: Some(why.into()), ..Default::default() })
+    Ok(UnregisterBrokerResponse { error_code, error_message: Some(message.into()), ..Default::default() })
 }
 
 async fn unregister(incoming: &Incoming, id: i32) -> Result<(), (ErrorCode, String)> {
-    let coded = |code: ErrorCode| (code, code.text().to_owned());
+    let with_message = |code: ErrorCode| (code, code.text().to_owned());
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
-        return Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        return Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
-    let asked = async { incoming.broker.local_shards.cluster()?.ask(Command::Unregister(id)).await };
-    match asked.await.map_err(|error| coded(errors::of_shard(&error)))? {
+    let reply = async { incoming.broker.local_shards.cluster()?.ask(Command::Unregister(id)).await };
+    match reply.await.map_err(|error| with_message(errors::of_shard(&error)))? {
         Reply::Unregistered(Ok(())) => {
             audit::broker_unregistered(incoming, id);
             Ok(())
         }
         Reply::Unregistered(Err(UnregisterError::Unknown)) => {
-            let why = format!("Broker ID {id} is not currently registered");
-            Err((ErrorCode::BROKER_ID_NOT_REGISTERED, why))
+            let message = format!("Broker ID {id} is not currently registered");
+            Err((ErrorCode::BROKER_ID_NOT_REGISTERED, message))
         }
         Reply::Unregistered(Err(UnregisterError::Live)) => {
             Err((ErrorCode::INVALID_REQUEST, format!("broker {id} is live; stop it first")))
         }
-        _ => Err(coded(ErrorCode::KAFKA_STORAGE_ERROR)),
+        _ => Err(with_message(ErrorCode::KAFKA_STORAGE_ERROR)),
     }
 }

@@ -1,4 +1,4 @@
-//! DescribeTransactions v0 (KIP-664). Groups that take part are not told: Klamm keeps their offsets in no topic.
+//! DescribeTransactions v0 (KIP-664). Participating groups are not reported, because Klamm does not store their offsets in a topic.
 
 use klamm_protocol::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ErrorCode, Str,
@@ -38,10 +38,10 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<TransactionState<'a>, E
         return Err(ErrorCode::INVALID_REQUEST);
     }
     let state = incoming.broker.coordinator_shard(id)?.image();
-    let known = state.transactions.get(id).ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
+    let transaction = state.transactions.get(id).ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
     let image = incoming.broker.local_shards.image.load();
     let mut topics: Vec<TopicData<'a>> = Vec::new();
-    for partition in &known.participants.partitions {
+    for partition in &transaction.participants.partitions {
         let Some(topic) = image.topic(partition.topic) else { continue };
         let name = topic.name.as_str();
         if !incoming.may(Operation::Describe, Resource::Topic(name)) {
@@ -54,12 +54,12 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<TransactionState<'a>, E
     }
     Ok(TransactionState {
         error_code: ErrorCode::NONE,
-        transaction_state: known.stage.name().into(),
-        transaction_timeout_ms: known.timeout_ms,
-        // As Kafka: of an open transaction and of one that is being ended.
-        transaction_start_time_ms: if known.stage == Stage::Empty { -1 } else { known.started_ms },
-        producer_id: known.producer.id,
-        producer_epoch: known.producer.epoch,
+        transaction_state: transaction.stage.name().into(),
+        transaction_timeout_ms: transaction.timeout_ms,
+        // As in Kafka, a transaction has a start time both while it is open and while it is being completed.
+        transaction_start_time_ms: if transaction.stage == Stage::Empty { -1 } else { transaction.started_ms },
+        producer_id: transaction.producer.id,
+        producer_epoch: transaction.producer.epoch,
         topics,
         ..Default::default()
     })

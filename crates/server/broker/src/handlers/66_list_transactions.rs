@@ -1,5 +1,5 @@
-//! ListTransactions v0-2 (KIP-664): the transactional ids that this broker coordinates. v1: those that run for some time. v2: by a pattern
-//! (KIP-1152).
+//! ListTransactions v0-2 (KIP-664): lists the transactional ids that this broker coordinates. v1: a filter for transactions that have been
+//! running longer than a duration. v2: a filter by pattern (KIP-1152).
 
 use std::collections::BTreeSet;
 
@@ -17,9 +17,9 @@ use crate::{
     },
 };
 
-/// The size of the largest compiled pattern.
+/// The memory limit of a compiled transactional id pattern.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// The length of the longest pattern.
+/// The maximum length of a transactional id pattern.
 const PATTERN_BYTES_MAX: usize = 4096;
 
 pub(crate) async fn handle<'a>(
@@ -48,10 +48,10 @@ pub(crate) async fn handle<'a>(
     let stages: Vec<_> =
         Stage::ALL.into_iter().filter(|stage| known.iter().any(|name| **name == *stage.name())).collect();
     let producer_ids: BTreeSet<_> = request.producer_id_filters.iter().copied().collect();
-    // As Kafka: who names only states that are none gets nothing.
+    // As in Kafka, a filter that lists only unknown states matches nothing.
     let any_stage = stages.is_empty() && unknown.is_empty();
     let now_ms = incoming.broker.env.clock.steady_ms();
-    let is_wanted = |transaction: &Transaction| {
+    let matches_filters = |transaction: &Transaction| {
         let age_ms = now_ms.saturating_sub(transaction.started_ms);
         let is_old = transaction.stage == Stage::Ongoing && age_ms > request.duration_filter;
         (any_stage || stages.contains(&transaction.stage))
@@ -61,7 +61,7 @@ pub(crate) async fn handle<'a>(
     let mut transaction_states = Vec::new();
     for shard in incoming.broker.local_shards.groups().values() {
         for (id, transaction) in shard.image().transactions.iter() {
-            if is_wanted(transaction)
+            if matches_filters(transaction)
                 && incoming.may(Operation::Describe, Resource::TransactionalId(id.as_str()))
             {
                 transaction_states.push(TransactionState {

@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat v0-1 (KIP-848). v1: regular expressions, and the client makes its member id (KIP-1082).
-//! It needs format level 2, and the feature `group.version`.
+//! ConsumerGroupHeartbeat v0-1 (KIP-848). v1: regular expressions, and the client generates its member id (KIP-1082). The API requires
+//! format level 2 and the feature `group.version`.
 
 use std::sync::Arc;
 
@@ -22,20 +22,20 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The most partitions that a member may own.
-const OWNED_MAX: usize = 1_000_000;
+/// The maximum number of partitions that a member may report as owned.
+const OWNED_PARTITIONS_MAX: usize = 1_000_000;
 
-/// An error, and what a person needs to know beside it.
+/// An error code, with an optional message for the user.
 type Refusal = (ErrorCode, Option<String>);
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ConsumerGroupHeartbeatRequest<'a>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'a>, Stop> {
-    Ok(heartbeat(incoming, &request).await.unwrap_or_else(|(error_code, why)| {
+    Ok(heartbeat(incoming, &request).await.unwrap_or_else(|(error_code, message)| {
         ConsumerGroupHeartbeatResponse {
             error_code,
-            error_message: why.map(Into::into),
+            error_message: message.map(Into::into),
             ..Default::default()
         }
     }))
@@ -52,8 +52,8 @@ async fn heartbeat<'a>(
         .map_err(|error| (ErrorCode::INVALID_REQUEST, Some(error.to_string())))?;
     let groups = broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?;
     let config = &groups.consumer_config;
-    let assignor = request.server_assignor.as_deref().map(|name| assignor(config, name)).transpose()?;
-    let (session_timeout_ms, interval_ms) = timing(config, broker.group_timing(&request.group_id));
+    let assignor = request.server_assignor.as_deref().map(|name| find_assignor(config, name)).transpose()?;
+    let (session_timeout_ms, interval_ms) = session_timing(config, broker.group_timing(&request.group_id));
     let member = match &*request.member_id {
         "" => URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
         id => id.to_owned(),
@@ -72,13 +72,13 @@ async fn heartbeat<'a>(
         pattern: None,
         matches: None,
         assignor,
-        owned: request.topic_partitions.as_deref().map(owned),
+        owned: request.topic_partitions.as_deref().map(owned_partitions),
         session_timeout_ms,
         assignment_interval_ms: broker.group_values(&request.group_id).number(&CONSUMER_ASSIGNMENT),
     };
     let is_leaving = request.member_epoch < 0;
     if !is_leaving {
-        resolve(incoming, &groups, request.subscribed_topic_regex.as_deref(), &mut heartbeat).await?;
+        resolve_pattern(incoming, &groups, request.subscribed_topic_regex.as_deref(), &mut heartbeat).await?;
     }
     match groups
         .ask(move |token| Event::ConsumerHeartbeat(token, heartbeat))
@@ -97,17 +97,17 @@ async fn heartbeat<'a>(
     }
 }
 
-/// Refuses the APIs of consumer groups in a cluster that does not have them.
+/// Fails with UNSUPPORTED_VERSION if the cluster has not enabled the consumer group protocol.
 pub(crate) fn check_enabled(incoming: &Incoming) -> Result<(), Refusal> {
     let level = incoming.broker.local_shards.image.load().format_level();
-    let why = match level.require(FormatLevel::CONSUMER_GROUPS, "group.protocol=consumer") {
+    let message = match level.require(FormatLevel::CONSUMER_GROUPS, "group.protocol=consumer") {
         Err(error) => error.to_string(),
         Ok(()) if incoming.broker.group_version() == 0 => {
             "group.protocol=consumer needs group.version 1".to_owned()
         }
         Ok(()) => return Ok(()),
     };
-    Err((ErrorCode::UNSUPPORTED_VERSION, Some(why)))
+    Err((ErrorCode::UNSUPPORTED_VERSION, Some(message)))
 }
 
 fn authorize(incoming: &Incoming, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
@@ -137,8 +137,8 @@ fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result
     if names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
         return Err(InvalidHeartbeat::TooManyTopics(TOPICS_MAX));
     }
-    if owned.iter().flatten().map(|topic| topic.partitions.len()).sum::<usize>() > OWNED_MAX {
-        return Err(InvalidHeartbeat::TooManyPartitions(OWNED_MAX));
+    if owned.iter().flatten().map(|topic| topic.partitions.len()).sum::<usize>() > OWNED_PARTITIONS_MAX {
+        return Err(InvalidHeartbeat::TooManyPartitions(OWNED_PARTITIONS_MAX));
     }
     match epoch {
         0 if request.rebalance_timeout_ms == -1 => Err(InvalidHeartbeat::NoRebalanceTimeout),
@@ -152,24 +152,26 @@ fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result
     }
 }
 
-fn assignor(config: &ConsumerConfig, name: &str) -> Result<Assignor, Refusal> {
+fn find_assignor(config: &ConsumerConfig, name: &str) -> Result<Assignor, Refusal> {
     config.assignors.iter().copied().find(|assignor| assignor.name() == name).ok_or_else(|| {
         let names: Vec<_> = config.assignors.iter().map(|assignor| assignor.name()).collect();
-        let why =
+        let message =
             format!("ServerAssignor {name} is not supported. Supported assignors: {}.", names.join(", "));
-        (ErrorCode::UNSUPPORTED_ASSIGNOR, Some(why))
+        (ErrorCode::UNSUPPORTED_ASSIGNOR, Some(message))
     })
 }
 
-/// A group's session timeout and heartbeat interval. Its own values may be from before the broker's limits changed.
-fn timing(config: &ConsumerConfig, own: (Option<i32>, Option<i32>)) -> (i32, i32) {
-    let session_ms = own.0.unwrap_or(config.session_timeout_ms).min(config.session_timeout_max_ms);
-    let interval_ms = own.1.unwrap_or(config.heartbeat_interval_ms);
+/// Returns a group's session timeout and heartbeat interval. The group's `overrides` are capped, because they may predate a change of the
+/// broker's limits.
+fn session_timing(config: &ConsumerConfig, overrides: (Option<i32>, Option<i32>)) -> (i32, i32) {
+    let session_ms = overrides.0.unwrap_or(config.session_timeout_ms).min(config.session_timeout_max_ms);
+    let interval_ms = overrides.1.unwrap_or(config.heartbeat_interval_ms);
     (session_ms, if interval_ms < session_ms { interval_ms } else { session_ms / 3 })
 }
 
-/// Adds the member's pattern, and what it matches now. A heartbeat has the expression only if that changed; empty removes it.
-async fn resolve(
+/// Adds the member's pattern to the heartbeat, with the topics that it matches now. A client sends the expression only when it has changed,
+/// and an empty one removes the pattern.
+async fn resolve_pattern(
     incoming: &Incoming,
     groups: &GroupShard,
     sent: Option<&str>,
@@ -188,9 +190,9 @@ async fn resolve(
             let error = error.to_string();
             let reason =
                 error.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.');
-            let why =
+            let message =
                 format!("SubscribedTopicRegex `{regex:.200}` is not a valid regular expression: {reason}.");
-            (ErrorCode::INVALID_REGULAR_EXPRESSION, Some(why))
+            (ErrorCode::INVALID_REGULAR_EXPRESSION, Some(message))
         })?;
         heartbeat.matches = Some(resolved);
     }
@@ -199,7 +201,7 @@ async fn resolve(
     Ok(())
 }
 
-fn owned(topics: &[RequestTopicPartitions]) -> Partitions {
+fn owned_partitions(topics: &[RequestTopicPartitions]) -> Partitions {
     let partitions = topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
     });

@@ -27,12 +27,12 @@ pub(crate) async fn handle<'a>(
     let mut repeats = Repeats::of(incoming);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
-        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, why)| DescribedGroup {
+        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| DescribedGroup {
             error_code,
-            error_message: why.map(Into::into),
+            error_message: message.map(Into::into),
             ..Default::default()
         });
-        repeats.tell(group_id.clone(), bytes(&group))?;
+        repeats.tell(group_id.clone(), response_bytes(&group))?;
         group.authorized_operations = match request.include_authorized_operations && group.error_code.is_ok()
         {
             true => incoming.operations(Resource::Group(&group_id)),
@@ -53,20 +53,20 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     }
     let shard = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?;
     let image = shard.image();
-    let not_found = |what: &str| (ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}.")));
+    let not_found = |problem: &str| (ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {problem}.")));
     if image.groups.get(id).is_none() && image.groups.share_group(id).is_none() {
         return Err(not_found("not found"));
     }
     let group = image.groups.get(id).and_then(|group| group.consumer());
     let group: &ConsumerGroup = group.ok_or_else(|| not_found("is not a consumer group"))?;
-    let members: Vec<_> = group.members().map(|(id, known)| member(incoming, id, known)).collect();
+    let members: Vec<_> = group.members().map(|(id, member)| describe_member(incoming, id, member)).collect();
     if !members
         .iter()
-        .flat_map(topics)
+        .flat_map(assigned_topics)
         .all(|topic| incoming.authorize(Operation::Describe, Resource::Topic(&topic.topic_name)))
     {
-        let why = "The group has described topic(s) that the client is not authorized to describe.";
-        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(why.to_owned())));
+        let message = "The group has described topic(s) that the client is not authorized to describe.";
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message.to_owned())));
     }
     let default = shard.consumer_config.assignors.first().copied().filter(|_| members.is_empty());
     Ok(DescribedGroup {
@@ -79,7 +79,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     })
 }
 
-fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMember) -> Member<'a> {
+fn describe_member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMember) -> Member<'a> {
     let text = |text: &str| -> Str<'a> { text.to_owned().into() };
     let (profile, progress) = (&member.profile, &member.progress);
     let mut held: Vec<_> = progress.assigned.keys().chain(progress.revoking.keys()).collect();
@@ -99,7 +99,7 @@ fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMember) -> Me
     }
 }
 
-/// Deleted topics are left out.
+/// Groups a member's sorted partitions by topic for the response. Deleted topics are omitted.
 fn assignment<'a>(incoming: &Incoming, partitions: Vec<&PartitionId>) -> Assignment<'a> {
     let cluster = incoming.broker.local_shards.image.load();
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|topic| {
@@ -112,12 +112,12 @@ fn assignment<'a>(incoming: &Incoming, partitions: Vec<&PartitionId>) -> Assignm
     Assignment { topic_partitions: topics.collect() }
 }
 
-fn topics<'m, 'a>(member: &'m Member<'a>) -> impl Iterator<Item = &'m TopicPartitions<'a>> {
+fn assigned_topics<'m, 'a>(member: &'m Member<'a>) -> impl Iterator<Item = &'m TopicPartitions<'a>> {
     member.assignment.topic_partitions.iter().chain(&member.target_assignment.topic_partitions)
 }
 
-/// About what a group takes in a response.
-fn bytes(group: &DescribedGroup<'_>) -> usize {
+/// Estimates the number of bytes that a group takes in the response.
+fn response_bytes(group: &DescribedGroup<'_>) -> usize {
     let topic = |topic: &TopicPartitions<'_>| {
         size_of_val(topic) + topic.topic_name.len() + 4 * topic.partitions.len()
     };
@@ -127,7 +127,7 @@ fn bytes(group: &DescribedGroup<'_>) -> usize {
         let texts = texts.chain(&member.instance_id).chain(&member.rack_id);
         size_of_val(member)
             + texts.map(|text| size_of_val(text) + text.len()).sum::<usize>()
-            + topics(member).map(topic).sum::<usize>()
+            + assigned_topics(member).map(topic).sum::<usize>()
     };
     size_of_val(group) + group.members.iter().map(member).sum::<usize>()
 }

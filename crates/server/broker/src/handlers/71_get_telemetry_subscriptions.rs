@@ -1,7 +1,7 @@
-//! GetTelemetrySubscriptions v0 (KIP-714): which figures a client should push, and how often.
+//! GetTelemetrySubscriptions v0 (KIP-714): returns the metrics that a client should push, and the push interval.
 //!
-//! librdkafka logs a line when it gets its instance id, so it gets none until there is something to push. Kafka without a plugin for
-//! client metrics does not advertise this API instead, but then a client that runs never learns of the first subscription.
+//! librdkafka logs a line when it receives its instance id, so it gets none until there is something to push. Kafka avoids that line by not
+//! advertising this API without a client metrics plugin, but then a running client never learns of the first subscription.
 
 use klamm_protocol::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, Uuid};
 
@@ -10,7 +10,7 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// Kafka's numbers of the codecs, the best first.
+/// Kafka's ids of the accepted compression codecs, in order of preference.
 const CODECS: [i8; 4] = [4, 3, 1, 2];
 
 pub(crate) async fn handle<'a>(
@@ -22,7 +22,7 @@ pub(crate) async fn handle<'a>(
         Uuid::ZERO => Uuid(broker.env.entropy.bytes16()),
         known => known,
     };
-    let client = client(incoming, instance);
+    let client = telemetry_client(incoming, instance);
     let subscription = Subscription::of(&broker.local_shards.image.load(), &client);
     let needs_id = !subscription.metrics.is_empty() || !is_librdkafka(&client.software.0, &client.software.1);
     Ok(GetTelemetrySubscriptionsResponse {
@@ -37,13 +37,13 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-/// Wrappers of librdkafka report a name of their own, and most of them its version too.
+/// Returns whether a client is built on librdkafka. Its wrappers report their own name, and most of them also librdkafka's version.
 fn is_librdkafka(name: &str, version: &str) -> bool {
     name.contains("rdkafka") || version.contains("rdkafka") || name.starts_with("confluent-kafka-")
 }
 
-/// The client that asks.
-pub(super) fn client(incoming: &Incoming, instance: Uuid) -> Client<'_> {
+/// Returns the identity of the requesting client, which subscriptions are matched against.
+pub(super) fn telemetry_client(incoming: &Incoming, instance: Uuid) -> Client<'_> {
     Client {
         instance,
         id: &incoming.client.name,

@@ -1,9 +1,9 @@
-//! PushTelemetry v0 (KIP-714): takes in what a client tells of itself.
+//! PushTelemetry v0 (KIP-714): receives the metrics that a client reports about itself.
 
 use klamm_protocol::{ErrorCode, PushTelemetryRequest, PushTelemetryResponse, Uuid};
 use klamm_records::Codec;
 
-use super::get_telemetry_subscriptions::client;
+use super::get_telemetry_subscriptions::telemetry_client;
 use crate::{
     observability::telemetry::{PUSH_BYTES_MAX, Subscription},
     request::context::{Incoming, Stop},
@@ -22,7 +22,7 @@ fn push(incoming: &Incoming, request: &PushTelemetryRequest<'_>) -> Result<(), E
     if instance == Uuid::ZERO {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let client = client(incoming, instance);
+    let client = telemetry_client(incoming, instance);
     let subscription = Subscription::of(&broker.local_shards.image.load(), &client);
     if request.subscription_id != subscription.id {
         return Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
@@ -34,7 +34,7 @@ fn push(incoming: &Incoming, request: &PushTelemetryRequest<'_>) -> Result<(), E
     if request.metrics.len() > PUSH_BYTES_MAX as usize {
         return Err(ErrorCode::TELEMETRY_TOO_LARGE);
     }
-    // What a client tells as it ends stays as long as the rest: many live shorter than the time between two looks.
+    // The final push of a terminating client is retained as long as any other, because many clients live for less than one scrape interval.
     let payload = incoming.frame.slice_ref(&request.metrics);
     broker.telemetry.push(&client, codec, &payload, subscription.interval_ms, broker.env.clock.monotonic())
 }

@@ -1,5 +1,5 @@
-//! ListConfigResources v0-1 (KIP-1142): the resources that have, or may have, a configuration. v0 asks for client
-//! metrics only. A group is listed if it has a configuration of its own.
+//! ListConfigResources v0-1 (KIP-1142): lists the resources that have, or may have, a configuration. v0 requests only client metrics
+//! subscriptions. A group is listed only if it has configuration overrides.
 
 use klamm_cluster::ConfigOwner;
 use klamm_protocol::{
@@ -21,20 +21,20 @@ pub(crate) async fn handle<'a>(
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(ListConfigResourcesResponse { error_code, ..Default::default() });
     }
-    let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
-    let wanted = match &request.resource_types[..] {
+    let supported = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
+    let requested = match &request.resource_types[..] {
         [] if incoming.version == 0 => vec![CLIENT_METRICS],
-        [] => known.to_vec(),
-        some => some.to_vec(),
+        [] => supported.to_vec(),
+        types => types.to_vec(),
     };
-    if wanted.iter().any(|kind| !known.contains(kind)) {
+    if requested.iter().any(|kind| !supported.contains(kind)) {
         return Ok(ListConfigResourcesResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
             ..Default::default()
         });
     }
     let mut config_resources = Vec::new();
-    if wanted.contains(&TOPIC) {
+    if requested.contains(&TOPIC) {
         for topic in broker.local_shards.image.load().topics() {
             let resource_name = topic.name.as_str().to_owned().into();
             config_resources.push(ConfigResource { resource_name, resource_type: TOPIC });
@@ -46,11 +46,11 @@ pub(crate) async fn handle<'a>(
             ConfigOwner::Group(id) => (GROUP, id),
             ConfigOwner::Brokers | ConfigOwner::Broker(_) | ConfigOwner::Features => continue,
         };
-        if wanted.contains(&resource_type) {
+        if requested.contains(&resource_type) {
             config_resources.push(ConfigResource { resource_name: name.clone().into(), resource_type });
         }
     }
-    for kind in [BROKER, BROKER_LOGGER].into_iter().filter(|kind| wanted.contains(kind)) {
+    for kind in [BROKER, BROKER_LOGGER].into_iter().filter(|kind| requested.contains(kind)) {
         let resource_name = broker.config.id.to_string().into();
         config_resources.push(ConfigResource { resource_name, resource_type: kind });
     }

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions v0 (KIP-966): topics in the order of their names, in pages.
+//! DescribeTopicPartitions v0 (KIP-966): describes topics in the order of their names, with pagination.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The most partitions of an answer (Kafka's `max.request.partition.size.limit`).
+/// The maximum number of partitions in a response (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_MAX: i32 = 2000;
 
 pub(crate) async fn handle<'a>(
@@ -29,43 +29,43 @@ pub(crate) async fn handle<'a>(
     let broker = &incoming.broker;
     let image = broker.local_shards.image.load();
     let mut names: BTreeSet<String> = request.topics.iter().map(|topic| topic.name.to_string()).collect();
-    let all = names.is_empty();
+    let all_topics = names.is_empty();
     let (mut first_topic, mut first_partition) = (String::new(), 0);
     if let Some(cursor) = request.cursor {
-        let Ok(index) = usize::try_from(cursor.partition_index) else { return Ok(refused(names)) };
-        if !all && !names.contains(&*cursor.topic_name) {
-            return Ok(refused(names));
+        let Ok(index) = usize::try_from(cursor.partition_index) else { return Ok(invalid_cursor_response(names)) };
+        if !all_topics && !names.contains(&*cursor.topic_name) {
+            return Ok(invalid_cursor_response(names));
         }
         (first_topic, first_partition) = (cursor.topic_name.into_owned(), index);
     }
-    if all {
-        // The cursor names the next one, too.
-        let may = |name: &String| incoming.may(Operation::Describe, Resource::Topic(name));
+    if all_topics {
+        // Filter out unauthorized topics up front, because the response's cursor also reveals the name of the next topic.
+        let may_describe = |name: &String| incoming.may(Operation::Describe, Resource::Topic(name));
         let derived = offsets_topic::derived(&image);
-        names = image.topics().chain(&derived).map(|topic| topic.name.to_string()).filter(may).collect();
+        names = image.topics().chain(&derived).map(|topic| topic.name.to_string()).filter(may_describe).collect();
     }
-    let mut left = request.response_partition_limit.clamp(1, PARTITIONS_MAX) as usize;
+    let mut remaining = request.response_partition_limit.clamp(1, PARTITIONS_MAX) as usize;
     let (mut topics, mut next_cursor) = (Vec::new(), None);
     for name in names.range(first_topic.clone()..) {
-        if left == 0 {
+        if remaining == 0 {
             next_cursor = Some(ResponseCursor { topic_name: name.clone().into(), partition_index: 0 });
             break;
         }
-        let may = incoming.authorize(Operation::Describe, Resource::Topic(name));
+        let may_describe = incoming.authorize(Operation::Describe, Resource::Topic(name));
         let topic = match offsets_topic::topic_named(&image, name) {
-            Some(topic) if may => topic,
-            _ if all => continue,
+            Some(topic) if may_describe => topic,
+            _ if all_topics => continue,
             _ => {
-                topics.push(missing(incoming, name.clone(), may));
+                topics.push(missing_topic(incoming, name.clone(), may_describe));
                 continue;
             }
         };
         let from = if *name == first_topic { first_partition } else { 0 };
-        let some = topic.partitions.iter().enumerate().skip(from).take(left);
+        let page = topic.partitions.iter().enumerate().skip(from).take(remaining);
         let partitions: Vec<_> =
-            some.map(|(index, found)| partition(broker, topic.id, index as i32, found)).collect();
+            page.map(|(index, metadata)| describe_partition(broker, topic.id, index as i32, metadata)).collect();
         let end = from + partitions.len();
-        left -= partitions.len();
+        remaining -= partitions.len();
         topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(name.clone().into()),
             topic_id: Uuid(topic.id.0),
@@ -83,24 +83,24 @@ pub(crate) async fn handle<'a>(
     Ok(DescribeTopicPartitionsResponse { topics, next_cursor, ..Default::default() })
 }
 
-/// A topic that was asked for and is not there, or may not be described.
-fn missing<'a>(incoming: &Incoming, name: String, may: bool) -> DescribeTopicPartitionsResponseTopic<'a> {
+/// Returns the error entry for a requested topic that does not exist, or that the client may not describe.
+fn missing_topic<'a>(incoming: &Incoming, name: String, may_describe: bool) -> DescribeTopicPartitionsResponseTopic<'a> {
     let code = match TopicName::parse(&name) {
-        _ if !may => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        _ if !may_describe => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
         Ok(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     };
-    let operations = if may { incoming.operations(Resource::Topic(&name)) } else { OPERATIONS_OMITTED };
-    DescribeTopicPartitionsResponseTopic { topic_authorized_operations: operations, ..error(name, code) }
+    let operations = if may_describe { incoming.operations(Resource::Topic(&name)) } else { OPERATIONS_OMITTED };
+    DescribeTopicPartitionsResponseTopic { topic_authorized_operations: operations, ..topic_error(name, code) }
 }
 
-fn partition(
+fn describe_partition(
     broker: &Broker,
     topic: TopicId,
     index: i32,
-    found: &TopicPartition,
+    metadata: &TopicPartition,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let led = broker.led(PartitionId { topic, index }, found);
+    let led = broker.led(PartitionId { topic, index }, metadata);
     DescribeTopicPartitionsResponsePartition {
         error_code: led.error(),
         partition_index: index,
@@ -114,13 +114,13 @@ fn partition(
     }
 }
 
-/// A cursor that no answer gave: each topic carries the code, for there is no place for it but there.
-fn refused<'a>(names: BTreeSet<String>) -> DescribeTopicPartitionsResponse<'a> {
-    let topics = names.into_iter().map(|name| error(name, ErrorCode::INVALID_REQUEST)).collect();
+/// Returns the response to an invalid cursor. Each topic carries the error code, because the response has no top-level error.
+fn invalid_cursor_response<'a>(names: BTreeSet<String>) -> DescribeTopicPartitionsResponse<'a> {
+    let topics = names.into_iter().map(|name| topic_error(name, ErrorCode::INVALID_REQUEST)).collect();
     DescribeTopicPartitionsResponse { topics, ..Default::default() }
 }
 
-fn error<'a>(name: String, error_code: ErrorCode) -> DescribeTopicPartitionsResponseTopic<'a> {
+fn topic_error<'a>(name: String, error_code: ErrorCode) -> DescribeTopicPartitionsResponseTopic<'a> {
     DescribeTopicPartitionsResponseTopic {
         error_code,
         name: Some(name.into()),

@@ -19,9 +19,9 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ShareGroupHeartbeatRequest<'a>,
 ) -> Result<ShareGroupHeartbeatResponse<'a>, Stop> {
-    Ok(heartbeat(incoming, request).await.unwrap_or_else(|(error_code, why)| ShareGroupHeartbeatResponse {
+    Ok(heartbeat(incoming, request).await.unwrap_or_else(|(error_code, message)| ShareGroupHeartbeatResponse {
         error_code,
-        error_message: why.map(Into::into),
+        error_message: message.map(Into::into),
         ..Default::default()
     }))
 }

@@ -23,13 +23,13 @@ pub(crate) async fn handle<'a>(
     let mut repeats = Repeats::of(incoming);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
-        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, why)| DescribedGroup {
+        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| DescribedGroup {
             error_code,
-            error_message: why.map(Into::into),
+            error_message: message.map(Into::into),
             ..Default::default()
         });
         repeats
-            .tell(group_id.clone(), size_of_val(&group) + group.members.iter().map(bytes).sum::<usize>())?;
+            .tell(group_id.clone(), size_of_val(&group) + group.members.iter().map(response_bytes).sum::<usize>())?;
         group.authorized_operations = match request.include_authorized_operations && group.error_code.is_ok()
         {
             true => incoming.operations(Resource::Group(&group_id)),
@@ -47,16 +47,16 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Ref
     }
     let image = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?.image();
     let Some(group) = image.groups.share_group(id) else {
-        let what = if image.groups.get(id).is_some() { "is not a share group" } else { "not found" };
-        return Err((ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}."))));
+        let problem = if image.groups.get(id).is_some() { "is not a share group" } else { "not found" };
+        return Err((ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {problem}."))));
     };
-    let members: Vec<_> = group.members().map(|(id, known)| member(incoming, id, known)).collect();
+    let members: Vec<_> = group.members().map(|(id, known)| describe_member(incoming, id, known)).collect();
     let may_describe = |topic: &TopicPartitions<'_>| {
         incoming.authorize(Operation::Describe, Resource::Topic(&topic.topic_name))
     };
     if !members.iter().flat_map(|member| &member.assignment.topic_partitions).all(may_describe) {
-        let why = "The group has described topic(s) that the client is not authorized to describe.";
-        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(why.to_owned())));
+        let message = "The group has described topic(s) that the client is not authorized to describe.";
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message.to_owned())));
     }
     Ok(DescribedGroup {
         group_state: group.state().name().into(),
@@ -68,8 +68,8 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Ref
     })
 }
 
-/// Deleted topics are left out of its assignment.
-fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ShareMember) -> Member<'a> {
+/// Describes a member of a share group. Deleted topics are omitted from its assignment.
+fn describe_member<'a>(incoming: &Incoming, id: &MemberId, member: &ShareMember) -> Member<'a> {
     let text = |text: &str| -> Str<'a> { text.to_owned().into() };
     let (cluster, partitions) =
         (incoming.broker.local_shards.image.load(), member.assigned.iter().collect::<Vec<_>>());
@@ -91,8 +91,8 @@ fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ShareMember) -> Membe
     }
 }
 
-/// About what a member takes in a response.
-fn bytes(member: &Member<'_>) -> usize {
+/// Estimates the number of bytes that a member takes in the response.
+fn response_bytes(member: &Member<'_>) -> usize {
     let topic = |topic: &TopicPartitions<'_>| {
         size_of_val(topic) + topic.topic_name.len() + 4 * topic.partitions.len()
     };

@@ -1,6 +1,7 @@
-//! ShareFetch v1-2 (KIP-932): acknowledges records, and acquires others. v2: a strict limit on records (KIP-1206), and renewals (KIP-1222).
+//! ShareFetch v1-2 (KIP-932): acknowledges records, and acquires further ones. v2: a strict limit on records (KIP-1206), and lock renewals
+//! (KIP-1222).
 //!
-//! Left out: `batch_size`, by which Kafka cuts the acquired ranges. Here neighbours with the same delivery count are one range.
+//! Left out: `batch_size`, by which Kafka splits the acquired ranges. Here, adjacent records with the same delivery count form one range.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,17 +37,17 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ShareFetchRequest<'a>,
 ) -> Result<ShareFetchResponse<'a>, Stop> {
-    let bounds = bounds(incoming, &request);
-    let session = match session(incoming, &request) {
+    let bounds = fetch_limits(incoming, &request);
+    let session = match open_or_resume_session(incoming, &request) {
         Ok(session) => session,
-        Err((error_code, why)) => {
+        Err((error_code, message)) => {
             if error_code == ErrorCode::SHARE_SESSION_LIMIT_REACHED {
-                // The client tries again at once.
+                // The client retries immediately after this error, so delay the response by the fetch's wait time.
                 incoming.wait_for(tokio::time::sleep(bounds.wait)).await;
             }
             return Ok(ShareFetchResponse {
                 error_code,
-                error_message: why.map(Into::into),
+                error_message: message.map(Into::into),
                 ..Default::default()
             });
         }
@@ -55,12 +56,12 @@ pub(crate) async fn handle<'a>(
         topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
     });
     let (image, mut unknown) = (incoming.broker.local_shards.image.load(), Unknown::default());
-    let all = named(&request).map(|(id, _)| id).chain(session.fetched());
+    let all = requested_partitions(&request).map(|(id, _)| id).chain(session.fetched());
     all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.one())?;
-    session.update_partitions(named(&request).map(|(id, _)| id), forgotten);
+    session.update_partitions(requested_partitions(&request).map(|(id, _)| id), forgotten);
 
     let settings = incoming.broker.share_settings(session.group().as_str());
-    let acknowledged = named(&request).map(|(id, partition)| {
+    let acknowledged = requested_partitions(&request).map(|(id, partition)| {
         let batches = partition.acknowledgement_batches.iter();
         (
             id,
@@ -80,18 +81,18 @@ pub(crate) async fn handle<'a>(
     }
     let mut outcomes = exchange.run().await;
     if request.share_session_epoch != OPENING_EPOCH {
-        outcomes.retain(|_, one| {
-            one.fetch_error.is_some() || one.acknowledged.is_some() || !one.acquired.is_empty()
+        outcomes.retain(|_, outcome| {
+            outcome.fetch_error.is_some() || outcome.acknowledged.is_some() || !outcome.acquired.is_empty()
         });
     }
-    charge(incoming, &outcomes);
+    charge_quota(incoming, &outcomes);
     Ok(ShareFetchResponse {
         acquisition_lock_timeout_ms: settings.rules.lock_ms,
-        ..respond(incoming, outcomes)
+        ..build_response(incoming, outcomes)
     })
 }
 
-fn named<'r>(request: &'r ShareFetchRequest<'_>) -> impl Iterator<Item = (PartitionId, &'r FetchPartition)> {
+fn requested_partitions<'r>(request: &'r ShareFetchRequest<'_>) -> impl Iterator<Item = (PartitionId, &'r FetchPartition)> {
     request.topics.iter().flat_map(|topic| {
         let id = |partition: &FetchPartition| PartitionId {
             topic: TopicId(topic.topic_id.0),
@@ -101,11 +102,11 @@ fn named<'r>(request: &'r ShareFetchRequest<'_>) -> impl Iterator<Item = (Partit
     })
 }
 
-fn session(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Result<Arc<ShareSession>, Refusal> {
+fn open_or_resume_session(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Result<Arc<ShareSession>, Refusal> {
     let key = session_key(incoming, request.group_id.as_ref(), request.member_id.as_ref())?;
     let (broker, epoch) = (&incoming.broker, request.share_session_epoch);
     let fetches = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records] != [0; 4];
-    let acknowledges = named(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty());
+    let acknowledges = requested_partitions(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty());
     if request.is_renew_ack && fetches
         || epoch == OPENING_EPOCH && acknowledges
         || ![BATCH_OPTIMIZED, RECORD_LIMIT].contains(&request.share_acquire_mode)
@@ -121,22 +122,23 @@ fn session(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Result<Arc<S
     session.map_err(|code| (code, None))
 }
 
-fn bounds(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> FetchLimits {
-    let number = |value: i32| value.max(0).unsigned_abs();
-    let bytes_max = (number(request.max_bytes) as usize)
+fn fetch_limits(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> FetchLimits {
+    let non_negative = |value: i32| value.max(0).unsigned_abs();
+    let bytes_max = (non_negative(request.max_bytes) as usize)
         .min(incoming.broker.tunables().fetch_bytes_max)
         .min(incoming.fetch_bytes_max());
     FetchLimits {
-        wait: Duration::from_millis(number(request.max_wait_ms).into()),
-        bytes_min: u64::from(number(request.min_bytes)).min(bytes_max as u64),
+        wait: Duration::from_millis(non_negative(request.max_wait_ms).into()),
+        bytes_min: u64::from(non_negative(request.min_bytes)).min(bytes_max as u64),
         bytes_max,
         records_max: request.max_records.into(),
         splits_batches: request.share_acquire_mode == RECORD_LIMIT,
     }
 }
 
-/// The member holds the records already, so a client over its quota gets them, and waits afterwards.
-fn charge(incoming: &Incoming, outcomes: &PartitionOutcomes) {
+/// Charges the acquired records to the client's quota and adds them to the metrics. The member has already acquired them, so a client over
+/// its quota still receives them, and is throttled afterwards.
+fn charge_quota(incoming: &Incoming, outcomes: &PartitionOutcomes) {
     let mut total = 0;
     for (id, outcome) in outcomes.iter().filter(|(_, outcome)| !outcome.acquired.is_empty()) {
         let bytes = outcome.pieces.iter().map(Bytes::len).sum();
@@ -147,17 +149,17 @@ fn charge(incoming: &Incoming, outcomes: &PartitionOutcomes) {
     incoming.charge(Quota::Fetch, total as f64);
 }
 
-fn respond<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareFetchResponse<'a> {
+fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareFetchResponse<'a> {
     let (mut responses, mut hints) = (Vec::<ShareFetchableTopicResponse<'a>>::new(), Hints::new(incoming));
     for (id, outcome) in outcomes {
         let topic_id = Uuid(id.topic.0);
         let (error_code, error_message) = outcome.fetch_error.unwrap_or_default();
-        let (acknowledge_error_code, why) = outcome.acknowledged.and_then(Result::err).unwrap_or_default();
+        let (acknowledge_error_code, acknowledge_message) = outcome.acknowledged.and_then(Result::err).unwrap_or_default();
         let leader = [error_code, acknowledge_error_code]
             .into_iter()
             .find_map(|code| hints.leader(code, "", topic_id, id.index));
-        let is_lost = [error_code, acknowledge_error_code].contains(&ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        let (leader_id, leader_epoch) = leader.unwrap_or(if is_lost { (-1, -1) } else { (0, 0) });
+        let is_not_leader = [error_code, acknowledge_error_code].contains(&ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        let (leader_id, leader_epoch) = leader.unwrap_or(if is_not_leader { (-1, -1) } else { (0, 0) });
         let acquired = outcome.acquired.into_iter().map(|(offsets, delivery_count)| AcquiredRecords {
             first_offset: offsets.start,
             last_offset: offsets.end - 1,
@@ -168,7 +170,7 @@ fn respond<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareFetchRe
             error_code,
             error_message: error_message.map(Into::into),
             acknowledge_error_code,
-            acknowledge_error_message: why.map(Into::into),
+            acknowledge_error_message: acknowledge_message.map(Into::into),
             current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
             records: Records::Segments(outcome.pieces),
             acquired_records: acquired.collect(),

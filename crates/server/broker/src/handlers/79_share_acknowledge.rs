@@ -1,4 +1,4 @@
-//! ShareAcknowledge v1-2 (KIP-932). v2: renewals (KIP-1222).
+//! ShareAcknowledge v1-2 (KIP-932). v2: renewals of acquisition locks (KIP-1222).
 
 use klamm_model::{PartitionId, TopicId};
 use klamm_protocol::{
@@ -36,15 +36,15 @@ pub(crate) async fn handle<'a>(
         });
     let session = match session {
         Ok(session) => session,
-        Err((error_code, why)) => {
+        Err((error_code, message)) => {
             return Ok(ShareAcknowledgeResponse {
                 error_code,
-                error_message: why.map(Into::into),
+                error_message: message.map(Into::into),
                 ..Default::default()
             });
         }
     };
-    let (image, mut unknown, mut named) = (broker.local_shards.image.load(), Unknown::default(), Vec::new());
+    let (image, mut unknown, mut acknowledgements) = (broker.local_shards.image.load(), Unknown::default(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: TopicId(topic.topic_id.0), index: partition.partition_index };
@@ -52,7 +52,7 @@ pub(crate) async fn handle<'a>(
                 unknown.one()?;
             }
             let batches = partition.acknowledgement_batches.iter();
-            named.push((
+            acknowledgements.push((
                 id,
                 batches
                     .map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]))
@@ -63,28 +63,28 @@ pub(crate) async fn handle<'a>(
     let settings = broker.share_settings(session.group().as_str());
     let exchange = Exchange::new(
         (incoming, &session, &settings),
-        named.into_iter(),
+        acknowledgements.into_iter(),
         request.is_renew_ack,
         epoch == FINAL_EPOCH,
     );
     let outcomes = exchange.run().await;
     Ok(ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms: settings.rules.lock_ms,
-        ..respond(incoming, outcomes)
+        ..build_response(incoming, outcomes)
     })
 }
 
-fn respond<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareAcknowledgeResponse<'a> {
+fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareAcknowledgeResponse<'a> {
     let (mut responses, mut hints) = (Vec::<ShareAcknowledgeTopicResponse<'a>>::new(), Hints::new(incoming));
     for (id, outcome) in outcomes {
         let Some(acknowledged) = outcome.acknowledged else { continue };
-        let (topic_id, (error_code, why)) = (Uuid(id.topic.0), acknowledged.err().unwrap_or_default());
-        let unknown = if error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER { (-1, -1) } else { (0, 0) };
-        let (leader_id, leader_epoch) = hints.leader(error_code, "", topic_id, id.index).unwrap_or(unknown);
+        let (topic_id, (error_code, message)) = (Uuid(id.topic.0), acknowledged.err().unwrap_or_default());
+        let default_leader = if error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER { (-1, -1) } else { (0, 0) };
+        let (leader_id, leader_epoch) = hints.leader(error_code, "", topic_id, id.index).unwrap_or(default_leader);
         let partition = PartitionData {
             partition_index: id.index,
             error_code,
-            error_message: why.map(Into::into),
+            error_message: message.map(Into::into),
             current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
         };
         match responses.last_mut() {

@@ -1,5 +1,5 @@
-//! DescribeShareGroupOffsets v0-1 (KIP-932), from the durable image. v1: lag (KIP-1226), for which the partitions' leaders are asked.
-//! As in Kafka, what is not there has the start offset -1, and no error.
+//! DescribeShareGroupOffsets v0-1 (KIP-932), from the durable image. v1: lag (KIP-1226), for which the partitions' leaders are queried. As
+//! in Kafka, an unknown group, topic or partition has the start offset -1, and no error.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use klamm_model::{PartitionId, TopicId};
 use klamm_protocol::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ErrorCode, Str, Uuid,
     describe_share_group_offsets::{
-        DescribeShareGroupOffsetsRequestGroup as Asked, DescribeShareGroupOffsetsResponseGroup as Group,
+        DescribeShareGroupOffsetsRequestGroup as RequestGroup, DescribeShareGroupOffsetsResponseGroup as Group,
         DescribeShareGroupOffsetsResponsePartition as Partition,
         DescribeShareGroupOffsetsResponseTopic as Topic,
     },
@@ -31,14 +31,14 @@ pub(crate) async fn handle<'a>(
 ) -> Result<DescribeShareGroupOffsetsResponse<'a>, Stop> {
     let (mut repeats, mut unknown) = (Repeats::of(incoming), Unknown::default());
     let mut groups = Vec::with_capacity(request.groups.len());
-    for asked in request.groups {
-        let group_id = asked.group_id.clone();
+    for requested in request.groups {
+        let group_id = requested.group_id.clone();
         let group = match share_group(incoming, &group_id) {
             Ok(found) => {
-                Group { topics: describe(incoming, &found, asked, &mut unknown).await?, ..Default::default() }
+                Group { topics: describe(incoming, &found, requested, &mut unknown).await?, ..Default::default() }
             }
-            Err((error_code, why)) => {
-                Group { error_code, error_message: why.map(Into::into), ..Default::default() }
+            Err((error_code, message)) => {
+                Group { error_code, error_message: message.map(Into::into), ..Default::default() }
             }
         };
         let bytes = |topic: &Topic<'_>| {
@@ -51,7 +51,7 @@ pub(crate) async fn handle<'a>(
     Ok(DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
 }
 
-/// An empty group if there is none of this name.
+/// Authorizes the request and returns the share group, or an empty group if none has this id.
 fn share_group(incoming: &Incoming, id: &str) -> Result<Arc<ShareGroup>, Refusal> {
     check_share_access(incoming, Operation::Describe, id)?;
     let image = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?.image();
@@ -61,16 +61,16 @@ fn share_group(incoming: &Incoming, id: &str) -> Result<Arc<ShareGroup>, Refusal
 async fn describe<'a>(
     incoming: &Incoming,
     group: &ShareGroup,
-    asked: Asked<'a>,
+    requested: RequestGroup<'a>,
     unknown: &mut Unknown,
 ) -> Result<Vec<Topic<'a>>, Stop> {
-    let wanted: Vec<(Str<'a>, Vec<i32>)> = match asked.topics {
+    let requested_topics: Vec<(Str<'a>, Vec<i32>)> = match requested.topics {
         Some(topics) => topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)).collect(),
-        None => all(incoming, group),
+        None => all_topics(incoming, group),
     };
     let (mut topics, mut repeats) = (Vec::new(), Repeats::of(incoming));
-    for (name, indexes) in wanted {
-        topics.push(topic(incoming, group, name, &indexes, &mut repeats, unknown)?);
+    for (name, indexes) in requested_topics {
+        topics.push(describe_topic(incoming, group, name, &indexes, &mut repeats, unknown)?);
     }
     if incoming.version >= LAG_SINCE {
         add_lag(incoming, group, &mut topics).await;
@@ -78,8 +78,8 @@ async fn describe<'a>(
     Ok(topics)
 }
 
-/// The group's topics that the principal may see, with all their partitions.
-fn all<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'a>, Vec<i32>)> {
+/// Returns the group's topics that the principal may describe, with all their partition indexes.
+fn all_topics<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'a>, Vec<i32>)> {
     let cluster = incoming.broker.local_shards.image.load();
     let topics = group.topics().filter_map(|(id, _)| cluster.topic(id));
     let visible =
@@ -89,7 +89,7 @@ fn all<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'a>, Vec<i32>)> 
         .collect()
 }
 
-fn topic<'a>(
+fn describe_topic<'a>(
     incoming: &Incoming,
     group: &ShareGroup,
     topic_name: Str<'a>,
@@ -117,7 +117,7 @@ fn topic<'a>(
     Ok(Topic { topic_name, topic_id: Uuid(topic.0), partitions: indexes.iter().map(partition).collect() })
 }
 
-/// The lag stays -1 where a leader does not respond.
+/// Sets the lag of each partition that has a start offset. The lag stays -1 if the partition's leader does not respond.
 async fn add_lag(incoming: &Incoming, group: &ShareGroup, topics: &mut [Topic<'_>]) {
     let id = |topic: Uuid, partition: &Partition<'_>| PartitionId {
         topic: TopicId(topic.0),

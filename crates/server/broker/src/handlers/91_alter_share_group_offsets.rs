@@ -1,5 +1,5 @@
-//! AlterShareGroupOffsets v0 (KIP-932): sets start offsets of a group without members, and forgets its records in flight there. It makes
-//! the group if there is none.
+//! AlterShareGroupOffsets v0 (KIP-932): sets the start offsets of a share group that has no members, and drops the state of its in-flight
+//! records in those partitions. It creates the group if it does not exist.
 
 use std::collections::BTreeMap;
 
@@ -25,9 +25,9 @@ pub(crate) async fn handle<'a>(
 ) -> Result<AlterShareGroupOffsetsResponse<'a>, Stop> {
     Ok(match alter(incoming, request).await {
         Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
-        Err((error_code, why)) => AlterShareGroupOffsetsResponse {
+        Err((error_code, reason)) => AlterShareGroupOffsetsResponse {
             error_code,
-            error_message: why.map(Into::into),
+            error_message: reason.map(Into::into),
             ..Default::default()
         },
     })
@@ -39,10 +39,10 @@ async fn alter<'a>(
 ) -> Result<Vec<Topic<'a>>, Refusal> {
     check_share_access(incoming, Operation::Read, &request.group_id)?;
     let (mut offsets, mut responses) = (BTreeMap::new(), Vec::with_capacity(request.topics.len()));
-    for asked in request.topics {
-        let found = incoming.find(Operation::Read, &asked.topic_name, Uuid::ZERO);
+    for requested in request.topics {
+        let found = incoming.find(Operation::Read, &requested.topic_name, Uuid::ZERO);
         let topic = found.as_ref().map_or(TopicId::ZERO, |topic| topic.id);
-        let partitions = asked.partitions.iter().map(|partition| {
+        let partitions = requested.partitions.iter().map(|partition| {
             let index = partition.partition_index;
             let error_code = match &found {
                 Err(code) => *code,
@@ -62,7 +62,7 @@ async fn alter<'a>(
         responses.push(Topic {
             topic_id: Uuid(topic.0),
             partitions: partitions.collect(),
-            topic_name: asked.topic_name,
+            topic_name: requested.topic_name,
         });
     }
     let partitions = offsets.len();

@@ -1,4 +1,4 @@
-//! DeleteShareGroupOffsets v0 (KIP-932): a group without members forgets topics.
+//! DeleteShareGroupOffsets v0 (KIP-932): deletes a share group's offsets for the given topics. The group must have no members.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +21,9 @@ pub(crate) async fn handle<'a>(
 ) -> Result<DeleteShareGroupOffsetsResponse<'a>, Stop> {
     Ok(match delete(incoming, request).await {
         Ok(responses) => DeleteShareGroupOffsetsResponse { responses, ..Default::default() },
-        Err((error_code, why)) => DeleteShareGroupOffsetsResponse {
+        Err((error_code, reason)) => DeleteShareGroupOffsetsResponse {
             error_code,
-            error_message: why.map(Into::into),
+            error_message: reason.map(Into::into),
             ..Default::default()
         },
     })
@@ -36,21 +36,21 @@ async fn delete<'a>(
     check_share_access(incoming, Operation::Delete, &request.group_id)?;
     let image = incoming.broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?.image();
     let group = image.groups.share_group(&request.group_id);
-    let known: BTreeSet<_> = group.iter().flat_map(|group| group.topics()).map(|(id, _)| id).collect();
+    let group_topics: BTreeSet<_> = group.iter().flat_map(|group| group.topics()).map(|(id, _)| id).collect();
     let (mut deleted, mut responses) = (BTreeSet::new(), Vec::with_capacity(request.topics.len()));
-    for asked in request.topics {
-        let topic_name = asked.topic_name;
+    for requested in request.topics {
+        let topic_name = requested.topic_name;
         responses.push(match incoming.find(Operation::Read, &topic_name, Uuid::ZERO) {
-            Ok(topic) if known.contains(&topic.id) => {
+            Ok(topic) if group_topics.contains(&topic.id) => {
                 deleted.insert(topic.id);
                 Topic { topic_name, topic_id: Uuid(topic.id.0), ..Default::default() }
             }
             found => {
-                let why = found
+                let reason = found
                     .as_ref()
                     .map_or_else(|code| message(*code), |_| "There is no offset information to delete.");
                 let error_code = found.err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-                Topic { topic_name, error_code, error_message: Some(why.into()), ..Default::default() }
+                Topic { topic_name, error_code, error_message: Some(reason.into()), ..Default::default() }
             }
         });
     }
