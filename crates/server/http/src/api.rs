@@ -1,5 +1,5 @@
-//! Administration by HTTP: `/api/v1`. It has no semantics of its own: each call is translated to Kafka's protocol, and answered by
-//! the handlers that answer all clients. The OpenAPI description is made of the code.
+//! The REST API for administration, under `/api/v1`. It has no semantics of its own: each call is translated to Kafka protocol requests,
+//! which the same handlers serve as for any client. The OpenAPI description is generated from the code.
 
 mod access;
 mod acl_check;
@@ -41,17 +41,17 @@ use utoipa_axum::{
 
 use crate::{Watched, health, problem::Problem};
 
-/// A body, or a [`Problem`].
+/// An extractor for a JSON body that rejects with a [`Problem`].
 #[derive(FromRequest)]
 #[from_request(via(axum::Json), rejection(Problem))]
 struct Body<T>(T);
 
-/// What stands in the path, or a [`Problem`].
+/// An extractor for path parameters that rejects with a [`Problem`].
 #[derive(FromRequestParts)]
 #[from_request(via(axum::extract::Path), rejection(Problem))]
 struct Path<T>(T);
 
-/// What stands behind the question mark, or a [`Problem`].
+/// An extractor for query parameters that rejects with a [`Problem`].
 #[derive(FromRequestParts)]
 #[from_request(via(axum::extract::Query), rejection(Problem))]
 struct Query<T>(T);
@@ -63,19 +63,19 @@ struct Query<T>(T);
 )]
 struct Description;
 
-/// Users log in as they do with Kafka's protocol.
+/// Adds HTTP Basic authentication to the OpenAPI description. Users have the same credentials as in Kafka's protocol.
 struct Login;
 
 impl Modify for Login {
     fn modify(&self, api: &mut utoipa::openapi::OpenApi) {
         let scheme = SecurityScheme::Http(Http::new(HttpAuthScheme::Basic));
         api.components.get_or_insert_default().add_security_scheme("user", scheme);
-        // Where the cluster does not ask who its clients are, nobody logs in.
+        // The empty requirement makes the login optional, for clusters that do not authenticate clients.
         api.security = Some(vec![SecurityRequirement::default(), SecurityRequirement::new("user", [""; 0])]);
     }
 }
 
-/// The routes, and their description.
+/// Returns the API's routes, including the one that serves their OpenAPI description.
 pub(crate) fn router() -> Router<Watched> {
     let router = OpenApiRouter::with_openapi(Description::openapi())
         .routes(routes!(health::live))
@@ -128,7 +128,7 @@ pub(crate) fn router() -> Router<Watched> {
         .route("/sql", get(async || axum::response::Redirect::to("/sql/")))
         .route("/sql/", get(sql::page))
         .route("/sql/{name}", get(sql::file));
-    // It is no part of the description.
+    // This fallback route is not part of the OpenAPI description.
     #[cfg(not(feature = "sql"))]
     let router = router.route(
         "/api/v1/sql",

@@ -15,9 +15,9 @@ const SEARCH_CHARS_MAX: usize = 1000;
 /// A user.
 #[derive(Serialize, ToSchema)]
 pub(super) struct User {
-    /// The name.
+    /// The user's name.
     name: String,
-    /// How the user can log in.
+    /// The SASL mechanisms with which the user can authenticate.
     mechanisms: Vec<&'static str>,
 }
 
@@ -40,52 +40,52 @@ pub(super) struct Rule {
     /// `allow` or `deny`.
     #[schema(example = "allow")]
     permission: String,
-    /// What is done, such as `read`.
+    /// The operation, such as `read`.
     #[schema(example = "read")]
     operation: String,
-    /// What it is done to: `topic:NAME`, `group:NAME`, `transactionalid:NAME` or `cluster`, with `*` behind the beginning of names.
+    /// The resource: `topic:NAME`, `group:NAME`, `transactionalid:NAME` or `cluster`. A trailing `*` makes the name a prefix.
     #[schema(example = "topic:orders")]
     resource: String,
     /// The address from which the user connects; `*` for any.
-    #[serde(default = "anywhere")]
+    #[serde(default = "any_host")]
     host: String,
-    /// A `*` at the end of the resource is part of its name. Only listed where that is so.
+    /// If true, a trailing `*` in the resource is part of its name. Responses include this field only if it is true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     literal: bool,
 }
 
-fn anywhere() -> String {
+fn any_host() -> String {
     ANY.to_owned()
 }
 
-/// Which rules.
+/// Filters and paging for the list of rules.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct About {
-    /// Only those about this principal, such as `User:alice`.
+pub(super) struct AclQuery {
+    /// Only rules for this principal, such as `User:alice`.
     principal: Option<String>,
-    /// Only those that contain each of these words in one of their fields, in upper or lower case.
+    /// Only rules that contain each of these words in one of their fields, ignoring case.
     #[param(max_length = 1000)]
     search: Option<String>,
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     after: Option<String>,
-    /// How many at most; 100 if it is not given.
+    /// The maximum number of results; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
 }
 
-/// Which users, roles or quotas.
+/// Filters and paging for the lists of users, roles and quotas.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Selection {
-    /// Only those that contain each of these words in a name, in upper or lower case.
+    /// Only items that contain each of these words in a name, ignoring case.
     #[param(max_length = 1000)]
     pub(super) search: Option<String>,
-    /// Only what comes after this name: `next` of the page before.
+    /// Only items after this name. Pass the `next` value of the previous page.
     pub(super) after: Option<String>,
-    /// How many at most; 100 if it is not given.
+    /// The maximum number of results; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     pub(super) limit: Option<usize>,
 }
@@ -102,36 +102,36 @@ impl Search {
         Ok(Self(text.split_whitespace().map(str::to_lowercase).collect()))
     }
 
-    /// Whether each word occurs in one of the fields.
+    /// Returns whether each search word occurs in at least one of the fields.
     pub(super) fn matches<'a>(&self, fields: impl IntoIterator<Item = &'a String>) -> bool {
         let text = fields.into_iter().map(|field| field.to_lowercase()).collect::<Vec<_>>().join(" ");
         self.0.iter().all(|word| text.contains(word))
     }
 }
 
-/// How much a user or a client may do on each broker. Null is no limit.
+/// The quotas of a user, client id or address, enforced on each broker. Null means no limit.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Limits {
-    /// The user; `*` for each that has no quota of its own.
+    /// The user; `*` for every user without a quota of its own.
     user: Option<String>,
-    /// The client id; `*` for each that has no quota of its own.
+    /// The client id; `*` for every client id without a quota of its own.
     client: Option<String>,
-    /// An address, without a user and a client id; `*` for each that has no quota of its own.
+    /// An IP address, which excludes `user` and `client`; `*` for every address without a quota of its own.
     address: Option<String>,
-    /// Bytes a second that are produced.
+    /// The produce rate, in bytes per second.
     #[schema(minimum = 0)]
     produce: Option<f64>,
-    /// Bytes a second that are fetched.
+    /// The fetch rate, in bytes per second.
     #[schema(minimum = 0)]
     fetch: Option<f64>,
-    /// Work, in percent of a processor.
+    /// The request processing time, in percent of one processor.
     #[schema(minimum = 0)]
     requests: Option<f64>,
-    /// Partitions a second that are made or deleted.
+    /// The number of partitions created or deleted per second.
     #[schema(minimum = 0)]
     mutations: Option<f64>,
-    /// Connections a second that an address opens.
+    /// The number of connections that an address may open per second.
     #[schema(minimum = 0)]
     connections: Option<f64>,
 }
@@ -140,7 +140,7 @@ pub(super) struct Limits {
 #[derive(Serialize, ToSchema)]
 pub(super) struct Users {
     users: Vec<User>,
-    /// `after` for the next page; null on the last.
+    /// The value to pass as `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -148,7 +148,7 @@ pub(super) struct Users {
 #[derive(Serialize, ToSchema)]
 pub(super) struct Rules {
     acls: Vec<Rule>,
-    /// `after` for the next page; null on the last.
+    /// The value to pass as `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -156,7 +156,7 @@ pub(super) struct Rules {
 #[derive(Serialize, ToSchema)]
 pub(super) struct Quotas {
     quotas: Vec<Limits>,
-    /// `after` for the next page; null on the last.
+    /// The value to pass as `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -174,7 +174,7 @@ pub(super) async fn users(
     Ok(Json(Users { users, next }))
 }
 
-/// Give a user a password; a new user is made
+/// Set a user's password, creating the user if necessary
 #[utoipa::path(put, path = "/api/v1/users/{user}", tag = "access", request_body = Password, params(("user" = String, Path)),
     responses((status = 204, description = "The user can log in"), Problem))]
 pub(super) async fn set_user(
@@ -189,7 +189,7 @@ pub(super) async fn set_user(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Have a user log in no more
+/// Delete a user's credentials
 #[utoipa::path(delete, path = "/api/v1/users/{user}", tag = "access", params(("user" = String, Path)),
     responses((status = 204, description = "The user was deleted"), Problem))]
 pub(super) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<StatusCode, Problem> {
@@ -213,7 +213,7 @@ impl Rule {
     }
 
     fn acl(&self) -> Result<Acl, Problem> {
-        let bad = |what: &str, value: &str| Problem::bad(format!("{value:?} is not a valid {what}"));
+        let bad = |field: &str, value: &str| Problem::bad(format!("{value:?} is not a valid {field}"));
         let (resource, pattern, name) =
             resource(&self.resource).ok_or_else(|| bad("resource", &self.resource))?;
         let (pattern, name) = match pattern {
@@ -234,11 +234,11 @@ impl Rule {
 }
 
 /// List the rules of the access control lists
-#[utoipa::path(get, path = "/api/v1/acls", tag = "access", params(About), responses((status = 200, body = Rules), Problem))]
-pub(super) async fn acls(caller: Caller, Query(about): Query<About>) -> Result<Json<Rules>, Problem> {
-    let filter = AclFilter { principal: about.principal, ..AclFilter::default() };
-    let page = Page { after: about.after, limit: about.limit };
-    let search = Search::new(about.search.as_deref())?;
+#[utoipa::path(get, path = "/api/v1/acls", tag = "access", params(AclQuery), responses((status = 200, body = Rules), Problem))]
+pub(super) async fn acls(caller: Caller, Query(query): Query<AclQuery>) -> Result<Json<Rules>, Problem> {
+    let filter = AclFilter { principal: query.principal, ..AclFilter::default() };
+    let page = Page { after: query.after, limit: query.limit };
+    let search = Search::new(query.search.as_deref())?;
     let found = caller.client().acls(&filter).await?.into_iter().filter(|acl| {
         let Rule { principal, permission, operation, resource, host, .. } = &Rule::of(acl);
         search.matches([principal, permission, operation, resource, host])
@@ -256,7 +256,7 @@ pub(super) async fn add_acls(caller: Caller, Body(rules): Body<Vec<Rule>>) -> Re
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Remove rules; those that are not there are passed over
+/// Remove rules, ignoring those that do not exist
 #[utoipa::path(delete, path = "/api/v1/acls", tag = "access", request_body = Vec<Rule>,
     responses((status = 204, description = "Deleted"), Problem))]
 pub(super) async fn remove_acls(caller: Caller, Body(rules): Body<Vec<Rule>>) -> Result<StatusCode, Problem> {
@@ -294,7 +294,7 @@ pub(super) async fn quotas(
     Ok(Json(Quotas { quotas: quotas.into_iter().map(|(_, limits)| limits).collect(), next }))
 }
 
-/// Set all quotas of a user, a client or an address; what is not given is no longer limited
+/// Replace all quotas of a user, a client or an address; omitted quotas are removed
 #[utoipa::path(put, path = "/api/v1/quotas", tag = "access", request_body = Limits, responses((status = 204, description = "Applied"), Problem))]
 pub(super) async fn set_quotas(caller: Caller, Body(limits): Body<Limits>) -> Result<StatusCode, Problem> {
     let named = |name: Option<String>| match name?.as_str() {

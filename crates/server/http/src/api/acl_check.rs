@@ -1,4 +1,4 @@
-//! `/api/v1/acls/check`: whether a principal may do something, and why.
+//! `/api/v1/acls/check`: reports whether a principal may perform an operation, and why.
 
 use axum::Json;
 use klamm_access_api::{Check, Decision, Reason};
@@ -11,10 +11,10 @@ use crate::{caller::Caller, problem::Problem};
 /// The authorizer's verdict.
 #[derive(Serialize, ToSchema)]
 pub(super) struct AclCheckResult {
-    /// Whether the principal may do it.
+    /// Whether the principal may perform the operation.
     allowed: bool,
     reason: Reason,
-    /// The address for which this holds.
+    /// The client address for which the check was made.
     host: String,
     /// The roles of the principal and of its groups.
     roles: Vec<String>,
@@ -22,7 +22,7 @@ pub(super) struct AclCheckResult {
     rules: Vec<Rule>,
 }
 
-/// Check whether a principal may do an operation on a resource
+/// Check whether a principal may perform an operation on a resource
 #[utoipa::path(post, path = "/api/v1/acls/check", tag = "access", request_body = Check,
     responses((status = 200, body = AclCheckResult), Problem))]
 pub(super) async fn check_access(

@@ -1,6 +1,6 @@
-//! Browsing a topic: previews of its records in bounded steps, a live tail, and one record in full.
+//! Routes for browsing a topic: a scan that returns record previews in bounded steps, a live tail, and one record in full.
 //!
-//! Contract: the broker keeps nothing between requests, so a caller cancels by not asking again.
+//! Contract: the broker keeps no state between requests, so a caller cancels a scan by not sending the next request.
 
 mod cursor;
 mod preview;
@@ -23,12 +23,12 @@ use self::{
 use super::{Path, Query, page::limited, records::Read};
 use crate::{caller::AnyCaller, problem::Problem};
 
-/// How long a tail waits for records.
+/// How long a tail request waits for new records.
 const TAIL_WAIT: Duration = Duration::from_secs(2);
-/// How often it looks at the partitions' ends meanwhile. A waiting fetch would read the records that the tail skips.
+/// How often a waiting tail request polls the partitions' end offsets. A long-polling fetch would read the records that the tail skips.
 const TAIL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What to scan.
+/// The parameters of a scan.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -36,37 +36,37 @@ pub(super) struct ScanQuery {
     /// Only this partition.
     #[param(minimum = 0)]
     partition: Option<i32>,
-    /// Newest first.
+    /// Return the newest records first.
     #[serde(default)]
     backward: bool,
     /// Only records at this offset or later, in each partition.
     #[param(minimum = 0)]
     offset: Option<i64>,
-    /// Only records from the first of this time on, in milliseconds since 1970.
+    /// Start at the first record with this timestamp or a later one, in milliseconds since 1970.
     #[param(minimum = 0)]
     time: Option<i64>,
-    /// Only records that this holds for before they are decoded, such as `header.region = 'eu'`.
+    /// Only records that match this filter before they are decoded, such as `header.region = 'eu'`.
     r#where: Option<String>,
-    /// How many at most; 100 if it is not given.
+    /// The maximum number of records; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
-    /// Those of open and aborted transactions, too.
+    /// Include records of open and aborted transactions.
     #[serde(default)]
     uncommitted: bool,
-    /// `cursor` of the step before, whose other parameters are repeated.
+    /// The `cursor` of the previous step. Repeat that step's other parameters.
     cursor: Option<String>,
 }
 
 /// A step of a scan.
 #[derive(Serialize, ToSchema)]
 pub(super) struct ScanStep {
-    /// What was found. There may be none, though the scan is not over.
+    /// The records found in this step. The list can be empty even though the scan is not finished.
     records: Vec<RecordPreview>,
-    /// How many offsets this step has covered.
+    /// The number of offsets that this step covered.
     scanned: i64,
-    /// How many are left.
+    /// The number of offsets that remain to be scanned.
     remaining: i64,
-    /// Where to go on; null at the end.
+    /// The cursor for the next step; null when the scan is finished.
     cursor: Option<String>,
 }
 
@@ -88,7 +88,7 @@ pub(super) async fn scan_records(
     let (client, cursor) = (caller.client(), parse_cursor(cursor)?);
     let (isolation, filter, limit) = (isolation(uncommitted), parse_filter(r#where)?, limited(limit)?);
     let partitions = client.partitions(&topic, partition).await?;
-    let mut stored = stored(&client, &partitions, uncommitted).await?;
+    let mut stored = readable_ranges(&client, &partitions, uncommitted).await?;
     let before = if let Some(mut cursor) = cursor {
         for (partition, range) in &mut cursor.unread {
             let unknown =
@@ -114,7 +114,7 @@ pub(super) async fn scan_records(
     Ok(Json(ScanStep { records, scanned: unread - remaining, remaining, cursor }))
 }
 
-/// What to follow.
+/// The parameters of a tail request.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -122,28 +122,28 @@ pub(super) struct TailQuery {
     /// Only this partition.
     #[param(minimum = 0)]
     partition: Option<i32>,
-    /// Only records that this holds for before they are decoded, such as `header.region = 'eu'`.
+    /// Only records that match this filter before they are decoded, such as `header.region = 'eu'`.
     r#where: Option<String>,
-    /// How many at most; 100 if it is not given.
+    /// The maximum number of records; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
-    /// Those of open and aborted transactions, too.
+    /// Include records of open and aborted transactions.
     #[serde(default)]
     uncommitted: bool,
-    /// `cursor` of the response before. Without it, the response comes at once, and has only a cursor for the topic's end.
+    /// The `cursor` of the previous response. Without it, the response is immediate, and has only a cursor for the topic's end.
     cursor: Option<String>,
 }
 
-/// What has arrived since a cursor.
+/// The records that have arrived since a cursor.
 #[derive(Serialize, ToSchema)]
 pub(super) struct TailStep {
     /// The newest records, newest first.
     records: Vec<RecordPreview>,
-    /// How many offsets have arrived. Transaction markers have offsets, too.
+    /// The number of offsets added since the cursor, including those of transaction markers.
     arrived: i64,
-    /// How many of them were passed over unread.
+    /// The number of those offsets that were skipped without being read.
     skipped: i64,
-    /// Where to go on.
+    /// The cursor for the next request.
     cursor: String,
 }
 
@@ -161,9 +161,9 @@ pub(super) async fn tail_records(
     let partitions = client.partitions(&topic, partition).await?;
     let deadline = client.env().clock.monotonic() + TAIL_WAIT;
     let new = loop {
-        let mut new = Cursor::new(stored(&client, &partitions, uncommitted).await?);
+        let mut new = Cursor::new(readable_ranges(&client, &partitions, uncommitted).await?);
         for (partition, range) in &mut new.unread {
-            // A partition that the cursor lacks was added since.
+            // A partition that is missing from the cursor was added after the cursor was issued.
             let seen = cursor
                 .as_ref()
                 .map_or(range.end, |cursor| cursor.unread.get(partition).map_or(0, |seen| seen.end));
@@ -182,12 +182,12 @@ pub(super) async fn tail_records(
     Ok(Json(TailStep { records, arrived, skipped: rest.remaining(), cursor }))
 }
 
-/// Which records count.
+/// The parameters for reading one record.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct RecordQuery {
-    /// Those of open and aborted transactions, too.
+    /// Include records of open and aborted transactions.
     #[serde(default)]
     uncommitted: bool,
 }
@@ -195,7 +195,7 @@ pub(super) struct RecordQuery {
 /// A record in full.
 #[derive(Serialize, ToSchema)]
 pub(super) struct RecordDetails {
-    /// Its exact bytes.
+    /// The record with its exact bytes.
     #[schema(value_type = Read)]
     record: Value,
     /// Null unless the key has Confluent's framing.
@@ -215,7 +215,7 @@ pub(super) async fn show_record(
 ) -> Result<Json<RecordDetails>, Problem> {
     let (client, of) = (caller.client(), TopicPartition::new(&topic, partition));
     let partitions = client.partitions(&topic, Some(partition)).await?;
-    let mut unread = stored(&client, &partitions, uncommitted).await?;
+    let mut unread = readable_ranges(&client, &partitions, uncommitted).await?;
     unread.values_mut().for_each(|range| *range = clamp(&(offset..offset.saturating_add(1)), range));
     let scan = Scan {
         client: &client,
@@ -249,8 +249,8 @@ fn parse_cursor(text: Option<String>) -> Result<Option<Cursor>, Problem> {
     text.map(|text| text.parse()).transpose().map_err(invalid)
 }
 
-/// The offsets that each partition has for a reader.
-async fn stored(
+/// Returns each partition's range of readable offsets at the requested isolation level.
+async fn readable_ranges(
     client: &Client,
     partitions: &[TopicPartition],
     uncommitted: bool,
@@ -260,7 +260,7 @@ async fn stored(
     Ok(partitions.iter().map(|of| (of.partition, starts[of]..ends[of].max(starts[of]))).collect())
 }
 
-/// The part of `range` that lies in `bounds`.
+/// Returns the part of `range` that lies within `bounds`.
 fn clamp(range: &Range<i64>, bounds: &Range<i64>) -> Range<i64> {
     range.start.clamp(bounds.start, bounds.end)..range.end.clamp(bounds.start, bounds.end)
 }

@@ -15,7 +15,7 @@ use crate::{caller::Caller, problem::Problem};
 pub(super) struct CheckSelection {
     /// Only this topic.
     topic: Option<String>,
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     after: Option<String>,
 }
 
@@ -28,7 +28,7 @@ pub(super) async fn check_records(
     match check_page(&caller.client(), selection.topic.as_deref(), selection.after.as_deref()).await {
         Ok(page) => Ok(Json(page)),
         Err(CheckError::Client(error)) => Err(error.into()),
-        Err(CheckError::Refused(why)) => Err(Problem::new(StatusCode::FORBIDDEN, why)),
+        Err(CheckError::Refused(reason)) => Err(Problem::new(StatusCode::FORBIDDEN, reason)),
         Err(error @ (CheckError::Unsupported(_) | CheckError::Malformed(_))) => {
             Err(Problem::new(StatusCode::BAD_GATEWAY, error.to_string()))
         }

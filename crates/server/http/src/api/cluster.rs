@@ -9,9 +9,9 @@ use crate::{caller::Caller, problem::Problem};
 /// The cluster.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Cluster {
-    /// Its id.
+    /// The cluster's id.
     id: Option<String>,
-    /// The broker that changes the cluster.
+    /// The id of the controller, the broker that applies metadata changes.
     controller: i32,
     /// The live brokers.
     brokers: Vec<Broker>,
@@ -20,26 +20,26 @@ pub(super) struct Cluster {
 /// A broker.
 #[derive(Serialize, ToSchema)]
 struct Broker {
-    /// Its id.
+    /// The broker's id.
     id: i32,
-    /// Where it is, as other brokers and tools know it.
+    /// The address at which other brokers and tools reach the broker.
     address: String,
-    /// Its rack.
+    /// The broker's rack.
     rack: Option<String>,
 }
 
 /// Show the cluster and its brokers
 #[utoipa::path(get, path = "/api/v1/cluster", tag = "cluster", responses((status = 200, body = Cluster), Problem))]
 pub(super) async fn show(caller: Caller) -> Result<Json<Cluster>, Problem> {
-    let known = caller.client().refresh(Some(&[]), false).await?;
+    let metadata = caller.client().refresh(Some(&[]), false).await?;
     let broker = |broker: &klamm_client::Broker| Broker {
         id: broker.id,
         address: broker.address.clone(),
         rack: broker.rack.clone(),
     };
     Ok(Json(Cluster {
-        id: known.cluster_id.clone(),
-        controller: known.controller,
-        brokers: known.brokers.values().map(broker).collect(),
+        id: metadata.cluster_id.clone(),
+        controller: metadata.controller,
+        brokers: metadata.brokers.values().map(broker).collect(),
     }))
 }

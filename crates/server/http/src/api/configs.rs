@@ -15,23 +15,23 @@ use crate::{
     problem::Problem,
 };
 
-/// Whose configuration it is.
+/// Selects one broker's configuration, or the cluster-wide defaults.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Whose {
-    /// A broker's id. Without it: what was set for all brokers.
+pub(super) struct BrokerQuery {
+    /// A broker's id. If omitted, the values that were set for all brokers are used.
     pub(super) broker: Option<i32>,
 }
 
 type Configs = BTreeMap<String, Option<String>>;
 
-async fn told(client: &Client, of: &ConfigOwner) -> Result<Json<Configs>, Problem> {
+async fn describe_configs(client: &Client, of: &ConfigOwner) -> Result<Json<Configs>, Problem> {
     let all = client.configs(of).await?;
     Ok(Json(all.into_iter().map(|config| (config.name, config.value)).collect()))
 }
 
-async fn of_group(client: &Client, group: &str) -> Result<Json<Configs>, Problem> {
+async fn describe_group_configs(client: &Client, group: &str) -> Result<Json<Configs>, Problem> {
     let all = client.group_configs(group).await?;
     Ok(Json(all.into_iter().map(|config| (config.name, config.value)).collect()))
 }
@@ -44,28 +44,28 @@ fn to_changes(configs: Configs) -> Vec<ConfigChange> {
     configs.into_iter().map(change).collect()
 }
 
-fn owner(whose: &Whose) -> ConfigOwner {
-    whose.broker.map_or(ConfigOwner::Brokers, ConfigOwner::Broker)
+fn owner(query: &BrokerQuery) -> ConfigOwner {
+    query.broker.map_or(ConfigOwner::Brokers, ConfigOwner::Broker)
 }
 
-/// Show what a broker is configured with, or what was set for all
-#[utoipa::path(get, path = "/api/v1/configs", tag = "cluster", params(Whose),
+/// Show a broker's configuration, or the values that were set for all brokers
+#[utoipa::path(get, path = "/api/v1/configs", tag = "cluster", params(BrokerQuery),
     responses((status = 200, body = BTreeMap<String, Option<String>>), Problem))]
-pub(super) async fn show(caller: Caller, Query(whose): Query<Whose>) -> Result<Json<Configs>, Problem> {
-    told(&caller.client(), &owner(&whose)).await
+pub(super) async fn show(caller: Caller, Query(query): Query<BrokerQuery>) -> Result<Json<Configs>, Problem> {
+    describe_configs(&caller.client(), &owner(&query)).await
 }
 
-/// Configure running brokers; null removes what was set
-#[utoipa::path(patch, path = "/api/v1/configs", tag = "cluster", params(Whose), request_body = BTreeMap<String, Option<String>>,
+/// Configure running brokers; null removes a value
+#[utoipa::path(patch, path = "/api/v1/configs", tag = "cluster", params(BrokerQuery), request_body = BTreeMap<String, Option<String>>,
     responses((status = 200, body = BTreeMap<String, Option<String>>), Problem))]
 pub(super) async fn alter(
     caller: Caller,
-    Query(whose): Query<Whose>,
+    Query(query): Query<BrokerQuery>,
     Body(changes): Body<Configs>,
 ) -> Result<Json<Configs>, Problem> {
-    let (client, owner) = (caller.client(), owner(&whose));
+    let (client, owner) = (caller.client(), owner(&query));
     client.alter_configs(&owner, &to_changes(changes)).await?;
-    told(&client, &owner).await
+    describe_configs(&client, &owner).await
 }
 
 /// Show a group's configuration, with the defaults
@@ -75,10 +75,10 @@ pub(super) async fn show_group_configs(
     AnyCaller(caller): AnyCaller,
     Path(group): Path<String>,
 ) -> Result<Json<Configs>, Problem> {
-    of_group(&caller.client(), &group).await
+    describe_group_configs(&caller.client(), &group).await
 }
 
-/// Configure a group, which need not exist yet; null removes what was set
+/// Configure a group, which need not exist yet; null removes a value
 #[utoipa::path(patch, path = "/api/v1/groups/{group}/configs", tag = "groups", params(("group" = String, Path)),
     request_body = BTreeMap<String, Option<String>>, responses((status = 200, body = BTreeMap<String, Option<String>>), Problem))]
 pub(super) async fn alter_group_configs(
@@ -88,10 +88,10 @@ pub(super) async fn alter_group_configs(
 ) -> Result<Json<Configs>, Problem> {
     let client = caller.client();
     client.alter_group_configs(&group, &to_changes(changes)).await?;
-    of_group(&client, &group).await
+    describe_group_configs(&client, &group).await
 }
 
-/// Have this broker read its file and its certificates again
+/// Make this broker reload its configuration file and its certificates
 #[utoipa::path(post, path = "/api/v1/reload", tag = "cluster",
     responses((status = 202, description = "Accepted; the broker logs the result"), Problem))]
 pub(super) async fn reload(State(watched): State<Watched>, caller: Caller) -> Result<StatusCode, Problem> {

@@ -1,4 +1,4 @@
-//! Records whose keys or values are JSON, by their schemas. It is a route of its own, because `records` promises text.
+//! Reads records with their keys or values decoded to JSON by their schemas. This is a separate route, because `records` guarantees text.
 
 use axum::{Json, http::StatusCode};
 use klamm_client::{Record, TopicPartition};
@@ -15,27 +15,27 @@ use super::{
 };
 use crate::{caller::AnyCaller, problem::Problem};
 
-/// Where to read, and what to decode.
+/// The position to read from, and the parts to decode.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct Wanted {
-    /// What has a schema; the value if it is not given.
+pub(super) struct DecodeQuery {
+    /// The parts of a record that have a schema; the value by default.
     #[param(inline)]
     decode: Option<Sides>,
-    /// The registry's context that the schema ids belong to; the default one if it is not given.
+    /// The registry context that the schema ids belong to; the default context if omitted.
     context: Option<String>,
-    /// The first offset; `-10` for the last ten records. The partition's beginning if neither this nor `time` is given.
+    /// The first offset, or `-10` for the last ten records. Without this and `time`, reading starts at the partition's beginning.
     offset: Option<i64>,
-    /// The first records of this time or later, in milliseconds since 1970.
+    /// Start at the first record with this timestamp or a later one, in milliseconds since 1970.
     #[param(minimum = 0)]
     time: Option<i64>,
-    /// How many at most; 100 if it is not given.
+    /// The maximum number of records; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
-    /// Only records that this holds for before they are decoded, such as `header.region = 'eu'`.
+    /// Only records that match this filter before they are decoded, such as `header.region = 'eu'`.
     r#where: Option<String>,
-    /// Those of open and aborted transactions, too.
+    /// Include records of open and aborted transactions.
     #[serde(default)]
     uncommitted: bool,
 }
@@ -55,15 +55,16 @@ pub(super) struct DecodedRecords {
     /// The records, in order.
     #[schema(value_type = Vec<DecodedRecord>)]
     records: Vec<Box<RawValue>>,
-    /// How many of them have `key_error` or `value_error`.
+    /// The number of records with `key_error` or `value_error`.
     undecoded: usize,
-    /// The offset after them: where to go on.
+    /// The offset at which to continue reading.
     next: i64,
-    /// Where the partition ends.
+    /// The partition's end offset.
     end: i64,
 }
 
-/// A record whose key or value is any JSON. One that can't be decoded comes as `key_base64` or `value_base64`, with the reason.
+/// A record whose key or value can be any JSON. A part that can't be decoded is returned as `key_base64` or `value_base64`, with the
+/// reason.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "it describes what klamm_registry_client::Decoded writes")]
 struct DecodedRecord {
@@ -82,23 +83,23 @@ struct DecodedRecord {
     value_base64: Option<String>,
     #[schema(nullable = false)]
     value_error: Option<String>,
-    /// Pairs of a name and a value. Bytes that are no text are shown as U+FFFD.
+    /// Pairs of a name and a value. Bytes that are not valid UTF-8 are shown as U+FFFD.
     headers: Vec<Vec<Option<String>>>,
-    /// The same pairs with their exact values, if one of them is no text.
+    /// The same pairs with their exact values in Base64. Present only if a value is not valid UTF-8.
     #[schema(nullable = false)]
     headers_base64: Option<Vec<Vec<Option<String>>>>,
 }
 
 /// Read records of a partition as JSON, each by its schema in the registry
 #[utoipa::path(get, path = "/api/v1/topics/{topic}/partitions/{partition}/records/decoded", tag = "records",
-    params(("topic" = String, Path), ("partition" = i32, Path), Wanted),
+    params(("topic" = String, Path), ("partition" = i32, Path), DecodeQuery),
     responses((status = 200, body = DecodedRecords), Problem))]
 pub(super) async fn read_decoded(
     AnyCaller(caller): AnyCaller,
     Path((topic, partition)): Path<(String, i32)>,
-    Query(wanted): Query<Wanted>,
+    Query(query): Query<DecodeQuery>,
 ) -> Result<Json<DecodedRecords>, Problem> {
-    let Wanted { decode, context, offset, time, limit, r#where, uncommitted } = wanted;
+    let DecodeQuery { decode, context, offset, time, limit, r#where, uncommitted } = query;
     let sides: &[Side] = match decode.unwrap_or(Sides::Value) {
         Sides::Value => &[Side::Value],
         Sides::Key => &[Side::Key],
@@ -113,7 +114,7 @@ pub(super) async fn read_decoded(
     let deadline = client.env().clock.monotonic() + schemas::DECODE_TIME_MAX;
     for record @ Record { offset, .. } in &records {
         let is_late = !response.records.is_empty() && client.env().clock.monotonic() >= deadline;
-        // JSON is larger than what it was decoded from.
+        // Check the size again here, because JSON is larger than the data that it was decoded from.
         if bytes >= BYTES_MAX || is_late {
             response.next = *offset;
             break;

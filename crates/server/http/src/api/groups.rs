@@ -1,4 +1,4 @@
-//! `/api/v1/groups`: classic, consumer and share groups. A share group's start offsets stand where the others have committed offsets.
+//! `/api/v1/groups`: classic, consumer and share groups. For a share group, start offsets take the place of committed offsets.
 
 pub(super) mod diagnosis;
 mod facts;
@@ -18,19 +18,19 @@ use crate::{
     problem::Problem,
 };
 
-/// Which groups, and which part of their list.
+/// Filters and paging for the list of groups.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Selection {
-    /// Only what comes after this name: `next` of the page before.
+    /// Only groups after this name. Pass the `next` value of the previous page.
     after: Option<String>,
-    /// How many at most; 100 if it is not given.
+    /// The maximum number of groups; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
     /// Only groups of this kind: `classic`, `consumer` or `share`.
     kind: Option<String>,
-    /// Only groups whose name contains this, in any case.
+    /// Only groups whose name contains this text, ignoring case.
     search: Option<String>,
     /// Only groups that have offsets in this topic. `lag` then counts this topic alone.
     topic: Option<String>,
@@ -38,12 +38,12 @@ pub(super) struct Selection {
     details: Option<bool>,
 }
 
-/// Which partitions of a topic.
+/// Selects partitions of a topic.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct Partitions {
-    /// The partition; all if it is not given. Not for a share group.
+pub(super) struct PartitionQuery {
+    /// The partition; all partitions if omitted. Not allowed for a share group.
     #[param(minimum = 0)]
     partition: Option<i32>,
 }
@@ -53,9 +53,9 @@ pub(super) struct Partitions {
 pub(super) struct Groups {
     /// The groups, by name.
     groups: Vec<Listed>,
-    /// What to give as `after` for the next page. Null on the last page.
+    /// The value to pass as `after` for the next page. Null on the last page.
     next: Option<String>,
-    /// With `details`: how many groups all pages have together.
+    /// With `details`: the number of groups on all pages together.
     #[serde(skip_serializing_if = "Option::is_none")]
     total: Option<usize>,
 }
@@ -64,16 +64,17 @@ pub(super) struct Groups {
 #[derive(Serialize, ToSchema)]
 #[schema(as = ListedGroup)]
 struct Listed {
-    /// Its name.
+    /// The group's name.
     name: String,
-    /// Its state, such as `Stable`.
+    /// The group's state, such as `Stable`.
     state: String,
-    /// Its kind: `classic`, `consumer` or `share`.
+    /// The group's kind: `classic`, `consumer` or `share`.
     kind: String,
-    /// With `details`: how many members it has. Left out if the user may not describe the group.
+    /// With `details`: the number of members. Omitted if the user may not describe the group.
     #[serde(skip_serializing_if = "Option::is_none")]
     members: Option<usize>,
-    /// With `details`: its lag in the topics that the user may describe. Left out if it has no offsets there, or a partition is offline.
+    /// With `details`: the group's lag in the topics that the user may describe. Omitted if it has no offsets there, or a partition is
+    /// offline.
     #[serde(skip_serializing_if = "Option::is_none")]
     lag: Option<i64>,
 }
@@ -81,34 +82,34 @@ struct Listed {
 /// A group.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Group {
-    /// Its name.
+    /// The group's name.
     name: String,
-    /// Its state, such as `Stable`.
+    /// The group's state, such as `Stable`.
     state: String,
-    /// Its kind: `classic`, `consumer` or `share`.
+    /// The group's kind: `classic`, `consumer` or `share`.
     kind: String,
-    /// Its epoch. Null for a classic group.
+    /// The group epoch. Null for a classic group.
     epoch: Option<i32>,
-    /// What shares the partitions out.
+    /// The assignor that distributes the partitions among the members.
     assignor: String,
-    /// Its members.
+    /// The group's members.
     members: Vec<Member>,
-    /// How far it is with each partition.
+    /// The group's offset and lag in each partition.
     offsets: Vec<Offset>,
 }
 
-/// A member.
+/// A member of a group.
 #[derive(Serialize, ToSchema)]
 struct Member {
-    /// Its id.
+    /// The member id.
     id: String,
     /// The instance id of a static member.
     instance: Option<String>,
     /// The client's id.
     client: String,
-    /// From where it connects.
+    /// The host from which the member connects.
     host: String,
-    /// What it reads, such as `orders[0]`.
+    /// The assigned partitions, such as `orders[0]`.
     partitions: Vec<String>,
 }
 
@@ -117,64 +118,64 @@ struct Member {
 pub(super) struct GroupOffsets {
     /// The lag of all partitions together.
     lag: i64,
-    /// How far it is with each partition.
+    /// The group's offset and lag in each partition.
     offsets: Vec<Offset>,
 }
 
-/// How far a group is.
+/// A group's offset and lag in one partition.
 #[derive(Serialize, ToSchema)]
 struct Offset {
     topic: String,
     partition: i32,
-    /// The next offset that the group reads. Of a share group, its start offset.
+    /// The next offset that the group reads. For a share group, its start offset.
     committed: i64,
-    /// Where the partition ends. Null if it is gone.
+    /// The partition's end offset. Null if the partition no longer exists.
     end: Option<i64>,
-    /// The records between; of a share group, those that it is not done with.
+    /// The number of records between `committed` and `end`. For a share group, only those that it has not completed.
     lag: Option<i64>,
 }
 
-/// Where a group's offsets shall go.
+/// A request to reset a group's offsets.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = OffsetReset)]
 pub(super) struct Reset {
     /// The topic.
     topic: String,
-    /// The partition; all if it is not given.
+    /// The partition; all partitions if omitted.
     #[schema(minimum = 0)]
     partition: Option<i32>,
-    /// Where to.
+    /// The position to reset to.
     to: To,
     /// Create the group as a share group if it does not exist.
     #[serde(default)]
     share: bool,
-    /// Do it. Without this it is a dry run.
+    /// Apply the reset. Without this, the request is a dry run.
     #[serde(default)]
     execute: bool,
 }
 
-/// A place in a partition.
+/// A position in a partition.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = Place)]
 enum To {
     /// The first record.
     Earliest,
-    /// The end.
+    /// The end of the partition.
     Latest,
-    /// An offset, or the nearest one that there is.
+    /// An offset, or the nearest existing one.
     Offset(i64),
-    /// The first record of this time or later, in milliseconds since 1970.
+    /// The first record with this timestamp or a later one, in milliseconds since 1970.
     Time(i64),
 }
 
-/// What a reset changes.
+/// The changes that a reset makes.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Changes {
-    /// Whether it was done.
+    /// Whether the reset was applied.
     executed: bool,
-    /// The offsets.
+    /// The current and new offset of each partition.
     offsets: Vec<Moved>,
 }
 
@@ -183,13 +184,14 @@ pub(super) struct Changes {
 struct Moved {
     topic: String,
     partition: i32,
-    /// The offset so far.
+    /// The offset before the reset.
     current: Option<i64>,
-    /// The new one.
+    /// The offset after the reset.
     new: i64,
 }
 
-/// Describes a group. Its members' assignments have only topics that the caller may describe, which DescribeGroups does not check.
+/// Describes a group. Removes from the members' assignments the topics that the caller may not describe, because DescribeGroups does not
+/// check that.
 async fn known(caller: &Caller, client: &Client, name: &str) -> Result<GroupDetails, Problem> {
     let details = client.group_details(name).await?;
     let mut details = details.ok_or_else(|| Problem::missing(format!("there is no group {name}")))?;
@@ -258,7 +260,7 @@ pub(super) async fn list(
     Ok(Json(Groups { groups: groups.into_iter().map(listed).collect(), next, total }))
 }
 
-/// Show a group, its members and how far it is
+/// Show a group with its members, offsets and lag
 #[utoipa::path(get, path = "/api/v1/groups/{group}", tag = "groups", params(("group" = String, Path)),
     responses((status = 200, body = Group), Problem))]
 pub(super) async fn show(
@@ -304,17 +306,17 @@ pub(super) async fn show_offsets(
 
 /// Delete a group's offsets in a topic that no member reads; a share group must have no members
 #[utoipa::path(delete, path = "/api/v1/groups/{group}/offsets/{topic}", tag = "groups",
-    params(("group" = String, Path), ("topic" = String, Path), Partitions),
+    params(("group" = String, Path), ("topic" = String, Path), PartitionQuery),
     responses((status = 204, description = "Deleted"), Problem))]
 pub(super) async fn delete_offsets(
     AnyCaller(caller): AnyCaller,
     Path((name, topic)): Path<(String, String)>,
-    Query(which): Query<Partitions>,
+    Query(query): Query<PartitionQuery>,
 ) -> Result<StatusCode, Problem> {
     let client = caller.client();
-    let partitions = client.partitions(&topic, which.partition).await?;
+    let partitions = client.partitions(&topic, query.partition).await?;
     let group_type = known(&caller, &client, &name).await?.group_type;
-    match (group_type, which.partition) {
+    match (group_type, query.partition) {
         (GroupType::Share, None) => client.delete_share_offsets(&name, &topic).await?,
         (GroupType::Share, Some(_)) => {
             return Err(Problem::bad(format!(
@@ -337,7 +339,7 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Move the offsets of a group that has no members
+/// Reset the offsets of a group that has no members
 #[utoipa::path(post, path = "/api/v1/groups/{group}/reset", tag = "groups", request_body = Reset, params(("group" = String, Path)),
     responses((status = 200, body = Changes), Problem))]
 pub(super) async fn reset(

@@ -9,7 +9,7 @@ use klamm_client::{ConfigEntry, ConfigOwner};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Query, configs::Whose};
+use super::{Query, configs::BrokerQuery};
 use crate::{caller::Caller, problem::Problem};
 
 /// A key of the brokers' configuration.
@@ -32,11 +32,11 @@ pub(super) struct BrokerSetting {
 }
 
 /// Describe each key of a broker's configuration, or those that can be set for all running brokers
-#[utoipa::path(get, path = "/api/v1/configs/details", tag = "cluster", params(Whose),
+#[utoipa::path(get, path = "/api/v1/configs/details", tag = "cluster", params(BrokerQuery),
     responses((status = 200, body = Vec<BrokerSetting>), Problem))]
 pub(super) async fn list_settings(
     caller: Caller,
-    Query(whose): Query<Whose>,
+    Query(whose): Query<BrokerQuery>,
 ) -> Result<Json<Vec<BrokerSetting>>, Problem> {
     let (client, tunables) = (caller.client(), caller.watched.broker.tunables());
     let known: BTreeMap<_, _> = tunables.settings.iter().map(|setting| (setting.name, setting)).collect();

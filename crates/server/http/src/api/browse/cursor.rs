@@ -1,25 +1,26 @@
-//! What a scan has still to read. The caller keeps it as text, so the broker keeps nothing between steps. Pure.
+//! The cursor of a scan, which lists the offsets that are still unread. The caller holds it as text, so the broker keeps no state between
+//! steps.
 
 use std::{collections::BTreeMap, fmt, ops::Range, str::FromStr};
 
-/// The largest window, in offsets.
+/// The maximum window size of a backward scan, in offsets.
 pub(super) const WINDOW_MAX: i64 = 1 << 24;
 
-/// As text: the window, then `_PARTITION.START.END` for each partition.
+/// The position of a scan. Its text form is the window size, then `_PARTITION.START.END` for each partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Cursor {
-    /// How many offsets of a partition a backward scan reads at a time.
+    /// The number of offsets per partition that a backward scan reads at a time.
     pub(super) window: i64,
     pub(super) unread: BTreeMap<i32, Range<i64>>,
 }
 
 impl Cursor {
-    /// A scan begins with a small window, because records may be large.
+    /// Creates a cursor with a small window, because records may be large.
     pub(super) fn new(unread: BTreeMap<i32, Range<i64>>) -> Self {
         Self { window: 8, unread }
     }
 
-    /// How many offsets are unread.
+    /// Returns the number of unread offsets.
     pub(super) fn remaining(&self) -> i64 {
         self.unread.values().fold(0, |sum, range| sum.saturating_add(range.end - range.start))
     }
@@ -34,7 +35,7 @@ impl fmt::Display for Cursor {
     }
 }
 
-/// The text is no cursor.
+/// The error for text that is not a valid cursor.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct InvalidCursor;
 

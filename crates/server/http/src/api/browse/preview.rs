@@ -1,4 +1,5 @@
-//! Records for people to look at: cut short, and decoded by the registry where they have Confluent's framing. JSON stays text.
+//! Record previews for display. Keys and values are truncated, and decoded through the schema registry if they have Confluent's framing.
+//! JSON is returned as text.
 
 use klamm_client::{Client, Record};
 use klamm_registry_client::{Error, RegistryClient};
@@ -11,40 +12,40 @@ use crate::{
     caller::Caller,
 };
 
-/// How much of a text a preview has.
+/// The maximum length of a text preview.
 const TEXT_BYTES_MAX: usize = 256;
-/// How much of binary data a preview has.
+/// The maximum number of bytes in a preview of binary data.
 const BINARY_BYTES_MAX: usize = 64;
 
-/// A record, cut short.
+/// A record with its key and value truncated.
 #[derive(Serialize, ToSchema)]
 pub(super) struct RecordPreview {
     partition: i32,
     offset: i64,
     /// Milliseconds since 1970.
     timestamp: i64,
-    /// Null if the record has none.
+    /// Null if the record has no key.
     key: Option<PayloadPreview>,
-    /// Null if the record has none.
+    /// Null if the record has no value.
     value: Option<PayloadPreview>,
-    /// How many headers it has.
+    /// The number of headers.
     headers: usize,
 }
 
 /// The beginning of a key or value.
 #[derive(Serialize, ToSchema)]
 struct PayloadPreview {
-    /// The size of all of it, as it is stored.
+    /// The full size in bytes, as stored.
     bytes: usize,
     format: PreviewFormat,
     text: String,
     /// Whether `text` is only the beginning.
     truncated: bool,
-    /// Why it could not be decoded, though it begins like data with a schema.
+    /// The reason why decoding failed, for data that starts like schema-encoded data.
     error: Option<String>,
 }
 
-/// What a preview's text is: UTF-8 as it is stored, hexadecimal bytes, or JSON by a schema.
+/// The format of a preview's text: UTF-8 as stored, hexadecimal bytes, or JSON decoded with a schema.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum PreviewFormat {
@@ -56,11 +57,11 @@ enum PreviewFormat {
 /// A key or value in Confluent's framing.
 #[derive(Serialize, ToSchema)]
 pub(super) struct DecodedPayload {
-    /// The id of its schema; null if it names the schema by a GUID.
+    /// The schema id; null if the data identifies its schema by a GUID.
     schema_id: Option<i32>,
-    /// JSON text, with all digits of its numbers.
+    /// The decoded data as JSON text, with numbers at full precision.
     json: Option<String>,
-    /// Why there is no `json`.
+    /// The reason why `json` is null.
     error: Option<String>,
 }
 
@@ -69,7 +70,8 @@ pub(super) struct Previewer<'a> {
     client: Client,
     registry: RegistryClient,
     topic: &'a str,
-    /// Why decoding has stopped: the time is up, or the registry failed. A response waits for a failing registry only once.
+    /// The reason why decoding has stopped: the time limit was reached, or the registry failed. Once it is set, the response does not wait
+    /// for the registry again.
     failure: Option<String>,
 }
 
@@ -99,7 +101,7 @@ impl<'a> Previewer<'a> {
         previews
     }
 
-    /// None if the side is null or has no framing.
+    /// Decodes a record's key or value. Returns `None` if it is null or lacks Confluent's framing.
     pub(super) async fn decode(&mut self, record: &Record, side: Side) -> Option<DecodedPayload> {
         let bytes = payload(record, side)?;
         let header = record.headers.iter().rfind(|(name, _)| name == side.header());
@@ -110,7 +112,7 @@ impl<'a> Previewer<'a> {
             _ => None,
         };
         let decoded = match &self.failure {
-            Some(why) => Err(why.clone()),
+            Some(reason) => Err(reason.clone()),
             None => {
                 let subject = side.subject(self.topic);
                 match schemas::off_io_threads(Box::pin(self.registry.decode(&subject, bytes, header, None)))
@@ -132,8 +134,8 @@ impl<'a> Previewer<'a> {
         let (json, error) =
             self.decode(record, side).await.map(|decoded| (decoded.json, decoded.error)).unwrap_or_default();
         let (format, (text, truncated)) = match (json, std::str::from_utf8(bytes)) {
-            (Some(json), _) => (PreviewFormat::Schema, cut(&json)),
-            (None, Ok(text)) if error.is_none() => (PreviewFormat::Text, cut(text)),
+            (Some(json), _) => (PreviewFormat::Schema, truncate_text(&json)),
+            (None, Ok(text)) if error.is_none() => (PreviewFormat::Text, truncate_text(text)),
             _ => {
                 let pairs: Vec<_> =
                     bytes.iter().take(BINARY_BYTES_MAX).map(|byte| format!("{byte:02x}")).collect();
@@ -151,8 +153,8 @@ fn payload(record: &Record, side: Side) -> Option<&[u8]> {
     }
 }
 
-/// The beginning of a text, and whether there is more.
-fn cut(text: &str) -> (String, bool) {
+/// Truncates text to the preview length. Also returns whether anything was cut off.
+fn truncate_text(text: &str) -> (String, bool) {
     let beginning = (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default();
     (beginning.to_owned(), beginning.len() < text.len())
 }

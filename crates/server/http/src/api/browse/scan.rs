@@ -1,8 +1,9 @@
 //! One step of a scan over partitions, bounded in time, bytes and records.
 //!
-//! Contract: steps that follow each other's cursor return each record once, those of a partition in the order of their offsets. Partitions
-//! are merged by timestamp. A step that reaches a bound returns what it has found, though another partition may have records that precede it.
-//! Kafka reads only forwards, so a backward scan reads windows, which grow while they are cheap.
+//! Contract: consecutive steps, each with the previous step's cursor, return every record once and in offset order within a partition.
+//! Partitions are merged by timestamp. A step that reaches a limit returns the records found so far, even if another partition may have
+//! records that precede them. Kafka reads only forward, so a backward scan reads windows of offsets, which grow while they are fast to
+//! read.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,18 +17,18 @@ use klamm_client::{Client, Error, Fetcher, Filter, Isolation, Record, TopicParti
 use super::cursor::{Cursor, WINDOW_MAX};
 use crate::{api::records::BYTES_MAX, problem::Problem};
 
-/// A search reports its progress after this time.
-const SEARCH_TIME: Duration = Duration::from_secs(1);
-/// Without a condition, the order across partitions is worth a longer wait.
-const READ_TIME: Duration = Duration::from_secs(4);
-/// A step that has made no progress ends after this time.
-const STALL_TIME: Duration = Duration::from_secs(8);
-/// The pause after a fetch that brought nothing, as when a quota is exceeded.
+/// The time limit of a step with a filter, after which the step reports its progress.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
+/// The time limit of a step without a filter. There, correct order across partitions is worth a longer wait.
+const READ_TIME_MAX: Duration = Duration::from_secs(4);
+/// The time limit of a step that has made no progress.
+const STALL_TIME_MAX: Duration = Duration::from_secs(8);
+/// The delay after an empty fetch, which happens for example when a quota is exceeded.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A step ends once it holds so many bytes of records.
-const HELD_BYTES_MAX: usize = 64 << 20;
+/// A step stops once it has buffered this many bytes of records.
+const BUFFERED_BYTES_MAX: usize = 64 << 20;
 
-/// What is read.
+/// The parameters of a scan over one topic.
 pub(super) struct Scan<'a> {
     pub(super) client: &'a Client,
     pub(super) topic: &'a str,
@@ -37,28 +38,28 @@ pub(super) struct Scan<'a> {
     pub(super) limit: usize,
 }
 
-/// A partition during a step.
-struct Source {
+/// One partition's state during a step.
+struct PartitionScan {
     unread: Range<i64>,
-    /// Read and not yet returned, in the order of the scan.
+    /// The records that were read but not yet returned, in scan order.
     found: VecDeque<Record>,
 }
 
-impl Source {
+impl PartitionScan {
     fn needs_reading(&self) -> bool {
         self.found.is_empty() && !self.unread.is_empty()
     }
 }
 
-/// Offsets of a partition that are being read.
+/// A range of one partition's offsets that is being read, with the records read so far.
 struct Window {
-    /// It shrinks by the records that do not fit.
+    /// The offsets that the window covers. The range shrinks when records are dropped because they do not fit.
     range: Range<i64>,
     records: VecDeque<Record>,
     bytes: usize,
 }
 
-/// How a round of fetches went.
+/// The outcome of one round of fetches.
 #[derive(Default)]
 struct Round {
     has_progressed: bool,
@@ -68,40 +69,40 @@ struct Round {
 }
 
 impl Scan<'_> {
-    /// The next records with their partitions, and what is unread after them.
+    /// Runs one step. Returns the next records with their partitions, and the cursor for the following step.
     pub(super) async fn step(&self, cursor: Cursor) -> Result<(Vec<(i32, Record)>, Cursor), Problem> {
         let Cursor { mut window, unread } = cursor;
-        let source = |(partition, unread)| (partition, Source { unread, found: VecDeque::new() });
-        let mut sources: BTreeMap<i32, Source> = unread.into_iter().map(source).collect();
-        let time = if self.filter.is_some() { SEARCH_TIME } else { READ_TIME };
-        let (began, mut records, mut has_progressed) = (self.now(), Vec::new(), false);
-        while records.len() < self.limit && sources.values().any(Source::needs_reading) {
-            let (round_began, deadline) =
-                (self.now(), began + if has_progressed { time } else { STALL_TIME });
+        let source = |(partition, unread)| (partition, PartitionScan { unread, found: VecDeque::new() });
+        let mut sources: BTreeMap<i32, PartitionScan> = unread.into_iter().map(source).collect();
+        let time_limit = if self.filter.is_some() { SEARCH_TIME_MAX } else { READ_TIME_MAX };
+        let (started, mut records, mut has_progressed) = (self.now(), Vec::new(), false);
+        while records.len() < self.limit && sources.values().any(PartitionScan::needs_reading) {
+            let (round_started, deadline) =
+                (self.now(), started + if has_progressed { time_limit } else { STALL_TIME_MAX });
             let found = sources.values().flat_map(|source| &source.found);
             let held = found.chain(records.iter().map(|(_, record)| record)).map(Record::bytes_max).sum();
             let round = self.read(&mut sources, window, held, deadline).await?;
             has_progressed |= round.has_progressed;
             if !has_progressed && (window == 1 || !self.backward) {
-                let why = format!("topic {} gave no records in time; a quota may be exceeded", self.topic);
-                return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, why));
+                let message = format!("topic {} gave no records in time; a quota may be exceeded", self.topic);
+                return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, message));
             }
-            let elapsed = self.now().saturating_sub(round_began);
+            let elapsed = self.now().saturating_sub(round_started);
             window = match round {
                 _ if !has_progressed => window / 8,
                 Round { has_overflowed: true, .. } => window / 2,
-                Round { is_complete: true, .. } if elapsed < SEARCH_TIME / 16 => window * 8,
-                Round { is_complete: true, .. } if elapsed < SEARCH_TIME / 2 => window * 2,
+                Round { is_complete: true, .. } if elapsed < SEARCH_TIME_MAX / 16 => window * 8,
+                Round { is_complete: true, .. } if elapsed < SEARCH_TIME_MAX / 2 => window * 2,
                 _ => window,
             }
             .clamp(1, WINDOW_MAX);
-            let is_last = !round.is_complete || self.now() >= began + time;
+            let is_last = !round.is_complete || self.now() >= started + time_limit;
             self.merge(&mut sources, &mut records, is_last);
             if is_last {
                 break;
             }
         }
-        let unread = sources.into_iter().map(|(partition, Source { unread, found })| match found.front() {
+        let unread = sources.into_iter().map(|(partition, PartitionScan { unread, found })| match found.front() {
             Some(next) if self.backward => (partition, unread.start..next.offset + 1),
             Some(next) => (partition, next.offset..unread.end),
             None => (partition, unread),
@@ -113,9 +114,10 @@ impl Scan<'_> {
         self.client.env().clock.monotonic()
     }
 
-    /// Moves found records to `records` for as long as their order is certain, or in the last round up to the limit.
-    fn merge(&self, sources: &mut BTreeMap<i32, Source>, records: &mut Vec<(i32, Record)>, is_last: bool) {
-        while records.len() < self.limit && (is_last || !sources.values().any(Source::needs_reading)) {
+    /// Moves buffered records to `records` while their order across partitions is certain. The last round fills `records` up to the limit
+    /// regardless.
+    fn merge(&self, sources: &mut BTreeMap<i32, PartitionScan>, records: &mut Vec<(i32, Record)>, is_last: bool) {
+        while records.len() < self.limit && (is_last || !sources.values().any(PartitionScan::needs_reading)) {
             let heads = sources
                 .iter()
                 .filter_map(|(partition, source)| Some((source.found.front()?.timestamp_ms, *partition)));
@@ -127,17 +129,18 @@ impl Scan<'_> {
         }
     }
 
-    /// Reads a window of each partition that needs it. A window that is incomplete at a bound stays unread.
+    /// Reads one window from each partition that has no buffered records. A window that is still incomplete when a limit is reached counts
+    /// as unread.
     async fn read(
         &self,
-        sources: &mut BTreeMap<i32, Source>,
+        sources: &mut BTreeMap<i32, PartitionScan>,
         size: i64,
         mut held: usize,
         deadline: Duration,
     ) -> Result<Round, Problem> {
-        let share = HELD_BYTES_MAX / 4 / sources.len().max(1);
+        let share = BUFFERED_BYTES_MAX / 4 / sources.len().max(1);
         let mut windows = BTreeMap::new();
-        for (partition, Source { unread, .. }) in sources.iter().filter(|(_, source)| source.needs_reading())
+        for (partition, PartitionScan { unread, .. }) in sources.iter().filter(|(_, source)| source.needs_reading())
         {
             let start = if self.backward { unread.start.max(unread.end - size) } else { unread.start };
             let window = Window { range: start..unread.end, records: VecDeque::new(), bytes: 0 };
@@ -150,22 +153,22 @@ impl Scan<'_> {
             .at_once();
         fetcher.limit(BYTES_MAX);
         let mut round = Round::default();
-        while !windows.is_empty() && held < HELD_BYTES_MAX && self.now() < deadline {
-            let came = match tokio::time::timeout(deadline.saturating_sub(self.now()), fetcher.poll()).await {
+        while !windows.is_empty() && held < BUFFERED_BYTES_MAX && self.now() < deadline {
+            let polled = match tokio::time::timeout(deadline.saturating_sub(self.now()), fetcher.poll()).await {
                 Err(_) => break,
-                // Retention has moved a partition's start. The next step begins there.
+                // Retention has advanced a partition's log start offset. The next step starts there.
                 Ok(Err(Error::OutOfRange { .. })) => return Ok(Round { has_progressed: true, ..round }),
-                Ok(came) => came?,
+                Ok(polled) => polled?,
             };
             let mut is_idle = true;
-            for fetched in came {
+            for fetched in polled {
                 let Some(window) = windows.get_mut(&fetched.of) else { continue };
                 if positions.insert(fetched.of.clone(), fetched.next) == Some(fetched.next) {
                     continue;
                 }
                 is_idle = false;
                 held -= window.bytes;
-                round.has_overflowed |= self.keep(window, fetched.records, share);
+                round.has_overflowed |= self.add_to_window(window, fetched.records, share);
                 held += window.bytes;
                 if self.backward && fetched.next < window.range.end {
                     continue;
@@ -191,8 +194,9 @@ impl Scan<'_> {
         Ok(Round { is_complete: windows.is_empty(), ..round })
     }
 
-    /// Adds records to a window, and keeps those that the scan returns first: one at least. Says whether others were dropped.
-    fn keep(&self, window: &mut Window, mut records: Vec<Record>, bytes_max: usize) -> bool {
+    /// Adds records to a window. If they exceed the limits, retains those that the scan returns first, and always at least one. Returns
+    /// whether any were dropped.
+    fn add_to_window(&self, window: &mut Window, mut records: Vec<Record>, bytes_max: usize) -> bool {
         records.retain(|record| window.range.contains(&record.offset));
         let (before, added) = (window.range.clone(), records.len());
         window.bytes += records.iter().map(Record::bytes_max).sum::<usize>();

@@ -1,4 +1,4 @@
-//! `/api/v1/groups/{group}/diagnosis`: why a group does not advance. It changes nothing.
+//! `/api/v1/groups/{group}/diagnosis`: explains why a group is not making progress. The route is read-only.
 
 use axum::Json;
 use serde::Serialize;
@@ -11,13 +11,13 @@ use super::{
 };
 use crate::{api::Path, caller::AnyCaller, problem::Problem};
 
-/// What holds a group back.
+/// The reasons why a group is not making progress.
 #[derive(Serialize, ToSchema)]
 #[schema(as = GroupDiagnosis)]
 pub(crate) struct Diagnosis {
     /// The observed findings, then the possible ones.
     findings: Vec<Finding>,
-    /// What could not be checked for lack of rights.
+    /// The checks that were skipped for lack of permissions.
     unchecked: Vec<String>,
 }
 

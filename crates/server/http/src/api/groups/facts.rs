@@ -1,4 +1,5 @@
-//! Gathers what a diagnosis needs to know about a group, with the caller's rights. What a right is missing for is noted, and is no error.
+//! Gathers the facts about a group that a diagnosis needs, with the caller's permissions. A missing permission is noted in
+//! `Facts::unchecked`, and is not an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +10,20 @@ use klamm_security::{ANY, Quota, QuotaOwner};
 use super::summaries::progress;
 use crate::{caller::Caller, problem::Problem};
 
-/// What is known about a group.
+/// The facts about a group on which a diagnosis is based.
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) state: String,
     pub(super) is_share: bool,
-    /// None for a classic group.
+    /// The group epoch, or `None` for a classic group.
     pub(super) epoch: Option<i32>,
     pub(super) members: Vec<Member>,
-    /// All partitions of the topics in which it has offsets or assignments.
+    /// All partitions of the topics in which the group has offsets or assignments.
     pub(super) partitions: BTreeMap<TopicPartition, Position>,
-    /// The transactions that are open there, by producer id.
+    /// The open transactions in those topics, by producer id.
     pub(super) transactions: BTreeMap<i64, Transaction>,
     pub(super) quotas: Vec<(QuotaOwner, Vec<(Quota, f64)>)>,
-    /// What could not be checked, and why.
+    /// A note for each check that was skipped, with the reason.
     pub(super) unchecked: Vec<String>,
 }
 
@@ -33,19 +34,19 @@ pub(super) struct Member {
     pub(super) epoch: Option<i32>,
 }
 
-/// Where a group stands in a partition.
+/// A group's assignment, committed offset and lag in one partition.
 #[derive(Default)]
 pub(super) struct Position {
     pub(super) is_assigned: bool,
     pub(super) committed: Option<i64>,
-    /// None if the partition is offline.
-    pub(super) log: Option<Log>,
-    /// None without a committed offset.
+    /// The partition's log offsets, or `None` if it is offline.
+    pub(super) log: Option<LogOffsets>,
+    /// The group's lag, or `None` without a committed offset.
     pub(super) lag: Option<i64>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Log {
+pub(super) struct LogOffsets {
     pub(super) start: i64,
     /// The last stable offset.
     pub(super) stable: i64,
@@ -54,12 +55,12 @@ pub(super) struct Log {
 
 #[derive(Default)]
 pub(super) struct Transaction {
-    /// None if no coordinator lists it for the caller.
+    /// The transactional id, or `None` if no coordinator lists it for the caller.
     pub(super) id: Option<String>,
-    /// Since it began; without an id, since its last write.
+    /// The time since the transaction started or, if its id is unknown, since its last write.
     pub(super) age_ms: i64,
     pub(super) timeout_ms: Option<i32>,
-    /// Its first offset in each partition.
+    /// The transaction's first offset in each partition.
     pub(super) offsets: Vec<(TopicPartition, i64)>,
 }
 
@@ -114,13 +115,13 @@ async fn add_partitions(
             facts.partitions.insert(of, position);
         }
     }
-    // Offsets only grow, so in this order no end is below its start or its last stable offset.
+    // Offsets only grow, so reading them in this order ensures that no end offset is below the start or last stable offset.
     let starts = client.offsets(&online, At::Earliest, false).await?;
     let stables = client.offsets(&online, At::Latest, true).await?;
     let ends = client.offsets(&online, At::Latest, false).await?;
     for (of, position) in &mut facts.partitions {
         if let (Some(&start), Some(&stable), Some(&end)) = (starts.get(of), stables.get(of), ends.get(of)) {
-            position.log = Some(Log { start, stable, end });
+            position.log = Some(LogOffsets { start, stable, end });
             position.lag = position.lag.or(position.committed.map(|committed| (end - committed).max(0)));
         }
     }
@@ -155,7 +156,7 @@ async fn add_transactions(caller: &Caller, client: &Client, facts: &mut Facts) -
                 transaction.age_ms = (now_ms - described.started_ms).max(0);
                 transaction.timeout_ms = Some(described.timeout_ms);
             }
-            // It has just ended, or it hangs in the partition.
+            // The transaction has just completed, or it is a hanging transaction.
             _ => {}
         }
         transaction.id = Some(listed.id);

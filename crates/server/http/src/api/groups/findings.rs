@@ -262,12 +262,12 @@ fn quota(facts: &Facts) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::facts::Log, *};
+    use super::{super::facts::LogOffsets, *};
 
     /// One member, at offset 5 of a log from 2 to 9.
     fn healthy() -> Facts {
         let member = Member { id: "m".into(), client: "app".into(), host: "h".into(), epoch: None };
-        let log = Some(Log { start: 2, stable: 9, end: 9 });
+        let log = Some(LogOffsets { start: 2, stable: 9, end: 9 });
         let position = Position { is_assigned: true, committed: Some(5), log, lag: Some(4) };
         let partitions = [(TopicPartition::new("t", 0), position)].into();
         Facts { state: "Stable".into(), members: vec![member], partitions, ..Facts::default() }
