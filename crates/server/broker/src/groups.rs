@@ -46,20 +46,20 @@ pub struct GroupShard {
 }
 
 impl GroupShard {
-    /// Spawns the group and transaction coordinators' tasks for a shard and its image. They exit when the shard has stopped. `parts`
+    /// Spawns the group and transaction coordinators' tasks for a shard and its image. They exit when the shard has stopped. `local_shards`
     /// locates the partitions and groups that take part in transactions.
     pub fn start(
         env: Env,
         shard: Shard<Coordinators>,
         image: Arc<Image<Coordinators>>,
         config: GroupConfig,
-        parts: &LocalShards,
+        local_shards: &LocalShards,
     ) -> Self {
         let (requests, receiver) = mpsc::channel(QUEUE_MAX);
         let transaction_completed = Arc::<Notify>::default();
-        let (cluster, consumer_config) = (Arc::clone(&parts.image), Arc::new(config.consumer.clone()));
-        let (parts, notifier) = (parts.clone(), Arc::clone(&transaction_completed));
-        tokio::spawn(transactions::run(env.clone(), shard.clone(), Arc::clone(&image), parts, notifier));
+        let (cluster, consumer_config) = (Arc::clone(&local_shards.image), Arc::new(config.consumer.clone()));
+        let (local_shards, notifier) = (local_shards.clone(), Arc::clone(&transaction_completed));
+        tokio::spawn(transactions::run(env.clone(), shard.clone(), Arc::clone(&image), local_shards, notifier));
         tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), cluster, config, receiver));
         Self { shard, image, transaction_completed, consumer_config, requests }
     }

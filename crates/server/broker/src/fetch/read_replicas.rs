@@ -197,8 +197,8 @@ impl ReplicaTask {
     }
 
     fn can_follow(&self) -> bool {
-        let parts = &self.broker.local_shards;
-        !parts.serves(self.shard) && can_follow(&parts.image.load(), self.shard, self.broker.config.id)
+        let local_shards = &self.broker.local_shards;
+        !local_shards.serves(self.shard) && can_follow(&local_shards.image.load(), self.shard, self.broker.config.id)
     }
 
     /// Follows the shard for as long as consumers use it.
@@ -248,9 +248,9 @@ impl ReplicaTask {
 
     /// Polls the shard's owner, and returns the end of the journal's durable entries. Returns None if no owner responds.
     async fn poll(&self, next: Slot, is_serving: bool) -> Option<Slot> {
-        let (image, others) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
+        let (image, peers) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
         let (owner, _) = image.owner(self.shard)?;
         let poll = PollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
-        others.call(PollDurable, &image, owner, &poll, CALL_MAX).await.ok().map(|durable| durable.0)
+        peers.call(PollDurable, &image, owner, &poll, CALL_MAX).await.ok().map(|durable| durable.0)
     }
 }

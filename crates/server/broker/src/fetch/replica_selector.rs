@@ -97,7 +97,7 @@ impl Broker {
     pub(crate) fn preferred_replica(self: &Arc<Self>, shard: ShardId, rack: &str) -> Option<BrokerId> {
         let (image, selector, now) =
             (self.local_shards.image.load(), &self.replica_selector, self.env.clock.monotonic());
-        let others = self.local_shards.peers()?;
+        let peers = self.local_shards.peers()?;
         if let Err(error) =
             image.format_level().require(FormatLevel::FOLLOWER_FETCH, "replica.selector.class")
         {
@@ -118,7 +118,7 @@ impl Broker {
         let (broker, rack) = (Arc::clone(self), rack.to_owned());
         tokio::spawn(async move {
             if let Err(error) =
-                others.call(StartReadReplica, &image, follower, &StartReplicaRequest(shard), CALL_MAX).await
+                peers.call(StartReadReplica, &image, follower, &StartReplicaRequest(shard), CALL_MAX).await
             {
                 broker.replica_selector.count_failure(shard, &rack);
                 if broker.replica_selector.warnings.allows(now) {

@@ -57,7 +57,7 @@ pub(crate) async fn handle<'a>(
         request.max_lifetime_ms.min(LIFETIME_MAX_MS)
     };
     let renewers =
-        request.renewers.iter().map(|one| format!("{}:{}", one.principal_type, one.principal_name));
+        request.renewers.iter().map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
     let mut token = DelegationToken {
         id: BASE64_URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
         owner,

@@ -83,8 +83,8 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
                 DELETE => loggers::change(&config.name, None),
                 other => {
                     let operation = if other == APPEND { "APPEND" } else { "SUBTRACT" };
-                    let why = format!("{operation} operation is not allowed for the BROKER_LOGGER resource");
-                    Err((ErrorCode::INVALID_REQUEST, why))
+                    let message = format!("{operation} operation is not allowed for the BROKER_LOGGER resource");
+                    Err((ErrorCode::INVALID_REQUEST, message))
                 }
             });
             changes.collect::<Result<_, _>>().map(Change::Loggers)

@@ -64,8 +64,8 @@ pub(crate) async fn handle<'a>(
     let replicas = image.replicas(ShardId::CLUSTER);
     let in_sync: Vec<_> = image.in_sync(replicas).collect();
     let mut voters = vec![voter(id, true)];
-    let others = replicas.iter().map(|replica| replica.broker).filter(|other| *other != id);
-    voters.extend(others.map(|other| voter(other, in_sync.contains(&other))));
+    let followers = replicas.iter().map(|replica| replica.broker).filter(|follower| *follower != id);
+    voters.extend(followers.map(|follower| voter(follower, in_sync.contains(&follower))));
     let partition = ResponsePartitionData {
         leader_id: id,
         leader_epoch: epoch.leader_epoch(),

@@ -50,7 +50,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Ref
         let problem = if image.groups.get(id).is_some() { "is not a share group" } else { "not found" };
         return Err((ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {problem}."))));
     };
-    let members: Vec<_> = group.members().map(|(id, known)| describe_member(incoming, id, known)).collect();
+    let members: Vec<_> = group.members().map(|(id, member)| describe_member(incoming, id, member)).collect();
     let may_describe = |topic: &TopicPartitions<'_>| {
         incoming.authorize(Operation::Describe, Resource::Topic(&topic.topic_name))
     };
