@@ -2,7 +2,8 @@
 //! offset, and lists the aborted transactions among them (KIP-98). A consumer that specifies its rack (v11) may be redirected to a broker
 //! in that rack (KIP-392). v16: errors include the partition's leader (KIP-951).
 //!
-//! Left out: replication by fetches (a replica id is refused), diverging epochs, and requests with more than 10,000 unknown partitions.
+//! Left out: replication by fetches (a request with a replica id requires ClusterAction, and is then served like a consumer's), diverging
+//! epochs, and requests with more than 10,000 unknown partitions.
 
 use klamm_protocol::{ErrorCode, FetchRequest, FetchResponse};
 
