@@ -24,7 +24,7 @@ use crate::{
     Tunables,
     auth::sessions::LocalSessions,
     cluster::{
-        departed::DepartedBrokers, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
+        departed::DepartedBrokers, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::ReadBarrier,
     },
     fetch::{
         filter_pools::FilterPools, read_replicas::ReadReplicas, replica_selector::ReplicaSelector,
@@ -98,7 +98,7 @@ pub struct Broker {
     controller_tasks: ArcSwapOption<ControllerTasks>,
     /// On the controller: how far each other broker has read the metadata journal.
     pub followers: Followers,
-    pub(crate) freshness: Freshness,
+    pub(crate) read_barrier: ReadBarrier,
     pub(crate) departed: DepartedBrokers,
     pub(crate) request_log: RequestLog,
     pub(crate) requests: RequestCounters,
@@ -183,7 +183,7 @@ impl Broker {
             producer_ids: Arc::default(),
             controller_tasks: ArcSwapOption::empty(),
             followers: Followers::default(),
-            freshness: Freshness::default(),
+            read_barrier: ReadBarrier::default(),
             departed: DepartedBrokers::default(),
             empty_name_log_limit: LogLimit::for_client_events(),
             audit_repeats: Mutex::default(),

@@ -418,7 +418,7 @@ impl Controller {
         self.heard.lock().remove(&id);
         self.waited.lock().remove(&id);
         self.held.lock().remove(&id);
-        common.broker.followers.has(id, None);
+        common.broker.followers.set_progress(id, None);
         Ok(())
     }
 
@@ -440,7 +440,7 @@ impl Controller {
             self.report(common, from, &fields.loads);
         }
         self.compare_clock(common, from, heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms));
-        common.broker.followers.has(from, Some(heartbeat.next));
+        common.broker.followers.set_progress(from, Some(heartbeat.next));
         let news =
             async { while self.cluster.durable() <= heartbeat.next && changes.changed().await.is_ok() {} };
         let held = self.held.lock().get(&from).copied().unwrap_or_default();

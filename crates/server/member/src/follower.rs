@@ -79,7 +79,7 @@ pub(crate) async fn run(
                 if told == Heard::Unconfirmed(slot) {
                     common.parts.set_unfenced_until(sent);
                 }
-                common.parts.set_lost(None);
+                common.parts.set_down_broker(None);
                 if slot > follower.next() {
                     advance(common, &mut follower, Some(slot), heard).await?;
                 } else {
@@ -115,7 +115,7 @@ pub(crate) async fn run(
             Some(known) => common.is_closed(&known.registration).await,
             None => false,
         };
-        common.parts.set_lost(controller.filter(|_| is_closed));
+        common.parts.set_down_broker(controller.filter(|_| is_closed));
         // Another broker may be the controller by now.
         let is_read = advance(common, &mut follower, None, heard).await?;
         // What was read may have been written just now, however long the read took.

@@ -89,7 +89,7 @@ impl State {
         *self.leading.lock() = Some(Arc::clone(&controller));
         // Another one may have asked for what has happened already.
         let _ = self.common.succeed.notified().now_or_never();
-        self.common.parts.set_lost(None);
+        self.common.parts.set_down_broker(None);
         self.common.sees_again().await;
         self.common.parts.set_cluster(Some(cluster));
         let next = tokio::select! { biased;
@@ -499,7 +499,7 @@ struct CallHandler(Arc<State>);
 impl PeerHandler for CallHandler {
     async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
         if kind >= CALL_KIND_MIN {
-            return self.0.common.broker.answer_peer(kind, body).await;
+            return self.0.common.broker.handle_peer_call(kind, body).await;
         }
         Ok(self.dispatch(from, kind, PayloadReader::new(body)).await?)
     }

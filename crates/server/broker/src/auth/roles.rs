@@ -131,7 +131,7 @@ impl Broker {
         let cluster = self.local_shards.cluster().map_err(unavailable)?;
         match cluster.ask(Command::AlterSecurity(changes)).await.map_err(unavailable)? {
             Reply::Done => {
-                self.followers.have(cluster.durable()).await;
+                self.followers.await_propagation(cluster.durable()).await;
                 Ok(())
             }
             Reply::LevelTooLow(error) => Err(Failure::Invalid(error.to_string())),

@@ -357,6 +357,6 @@ pub(super) async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<()
             other => return Err(Failure::fatal(format!("the controller refused a change: {other:?}"))),
         }
     }
-    broker.followers.have(cluster.durable()).await;
+    broker.followers.await_propagation(cluster.durable()).await;
     Ok(())
 }

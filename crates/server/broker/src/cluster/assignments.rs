@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::{
     Broker,
-    cluster::topics::{TopicError, created},
+    cluster::topics::{TopicError, check_created},
     request::errors,
 };
 
@@ -67,7 +67,7 @@ impl Broker {
         let failed = |_| errors::unfinished("the topic may have been created");
         let assignment = self.assign(new.pool(), lists).await.map_err(failed)?;
         let command = Command::CreateAssigned { new, shards: assignment.shards.clone() };
-        created(&name, self.change(id, command).await.map_err(failed)?)?;
+        check_created(&name, self.change_topic(id, command).await.map_err(failed)?)?;
         self.pin_leaders(id, 0, assignment).await;
         Ok(())
     }
@@ -82,7 +82,7 @@ impl Broker {
         commands.extend(orders.chunks(REPLICA_ORDERS_PER_RECORD_MAX).map(|chunk| Command::OrderReplicas(chunk.to_vec())));
         if cluster.submit(commands, Ack::Durable).await.is_ok() {
             self.await_pins(&pins).await;
-            self.followers.have(cluster.durable()).await;
+            self.followers.await_propagation(cluster.durable()).await;
         }
     }
 

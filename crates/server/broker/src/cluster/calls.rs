@@ -19,7 +19,7 @@ use klamm_transaction::{Participants, Producer};
 
 use crate::{Answer, Principal};
 
-/// The lowest call number that [`Broker::answer_peer`](crate::Broker::answer_peer) serves. Lower numbers belong to the member crate.
+/// The lowest call number that [`Broker::handle_peer_call`](crate::Broker::handle_peer_call) serves. Lower numbers belong to the member crate.
 pub const CALL_KIND_MIN: u16 = 16;
 
 const _: () = assert!(Kind::is_within(CALL_KIND_MIN, u16::MAX));

@@ -1,37 +1,37 @@
-//! How far the other brokers know the cluster's state. A change of a topic is answered when they have it, so that no broker
-//! denies a topic that another one has just created.
+//! Tracks how far the other brokers have read the metadata journal. The response to a topic change waits until they all have the change, so
+//! that no broker reports a topic as unknown that another has just created.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_env::watch;
 use klamm_model::{BrokerId, Slot};
 
-/// How long a change waits for brokers that do not answer.
+/// The maximum time that a change waits for unresponsive brokers.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The slots of shard 0 below which each broker knows all entries.
+/// For each other broker, the slot of shard 0 below which it has all entries.
 #[derive(Default)]
 pub struct Followers(watch::Sender<BTreeMap<BrokerId, Slot>>);
 
 impl Followers {
-    /// A broker has the state up to this slot; None if nobody waits for it any more.
-    pub fn has(&self, broker: BrokerId, slot: Option<Slot>) {
-        self.0.send_modify(|known| match slot {
-            Some(slot) => drop(known.insert(broker, slot)),
-            None => drop(known.remove(&broker)),
+    /// Records that a broker has the metadata up to this slot. None stops tracking the broker, so that changes no longer wait for it.
+    pub fn set_progress(&self, broker: BrokerId, slot: Option<Slot>) {
+        self.0.send_modify(|slots| match slot {
+            Some(slot) => drop(slots.insert(broker, slot)),
+            None => drop(slots.remove(&broker)),
         });
     }
 
-    /// Nobody waits for any broker now.
+    /// Stops tracking all brokers.
     pub(crate) fn clear(&self) {
         self.0.send_replace(BTreeMap::new());
     }
 
-    /// Waits until all brokers have the state up to this slot.
-    pub(crate) async fn have(&self, slot: Slot) {
-        let mut known = self.0.subscribe();
-        let all = known.wait_for(|known| known.values().all(|known| *known >= slot));
-        // Whoever is late asks again when it finds something missing.
-        let _ = tokio::time::timeout(WAIT_MAX, all).await;
+    /// Waits, for at most `WAIT_MAX`, until all tracked brokers have the metadata up to this slot.
+    pub(crate) async fn await_propagation(&self, slot: Slot) {
+        let mut slots = self.0.subscribe();
+        let caught_up = slots.wait_for(|slots| slots.values().all(|reached| *reached >= slot));
+        // A timeout is ignored: a client of a lagging broker retries when it finds something missing.
+        let _ = tokio::time::timeout(WAIT_MAX, caught_up).await;
     }
 }

@@ -1,8 +1,9 @@
-//! Forks of topics. A client asks for one by creating a topic with the configuration `klamm.fork`: `SOURCE` for all records that are
-//! there now, `SOURCE@OFFSET` for those before an offset, `SOURCE@time=MS` for those before a time (in milliseconds since 1970).
+//! Topic forks. A client requests a fork by creating a topic with the configuration `klamm.fork`. The value is `SOURCE` for all current
+//! records, `SOURCE@OFFSET` for the records before an offset, or `SOURCE@time=MS` for the records before a time (in milliseconds since
+//! 1970).
 //!
-//! A fork shares stored batches with its source. Where the offset lies within a batch, the fork gets the first part of it as a
-//! batch of its own. `leader` has what the leaders of the partitions do.
+//! A fork shares stored batches with its source. If the offset is inside a batch, the fork gets the first part of that batch as a batch of
+//! its own. `leader` has the steps that run on the partitions' leaders.
 
 mod leader;
 
@@ -17,13 +18,13 @@ use crate::{
     auth::authorizer::Operation,
     cluster::{
         calls::ForkPoint,
-        topics::{TopicError, created},
+        topics::{TopicError, check_created},
     },
     offsets_topic,
     request::{context::Incoming, errors},
 };
 
-/// The configuration that names the source. It is not kept.
+/// The configuration key that names the source topic. It is not stored with the new topic.
 pub(crate) const FORK: &str = "klamm.fork";
 
 /// A value of [`FORK`] that can't be parsed.
@@ -33,7 +34,7 @@ struct InvalidFork {
     value: String,
 }
 
-/// A topic to fork.
+/// A requested fork: the source topic, and the point up to which its records are inherited.
 pub(crate) struct Fork {
     pub(crate) source: Arc<Topic>,
     until: ForkPoint,
@@ -52,8 +53,9 @@ fn parse(value: &str) -> Result<(&str, ForkPoint), InvalidFork> {
 }
 
 impl Fork {
-    /// Takes the wish for a fork out of a new topic's configurations, and adds the source's.
-    pub(crate) fn take(incoming: &Incoming, configs: &mut Configs) -> Result<Option<Self>, TopicError> {
+    /// Removes `FORK` from a new topic's configurations and parses it, or returns None if it is absent. Adds the source's configurations
+    /// for keys that the new topic does not set.
+    pub(crate) fn extract(incoming: &Incoming, configs: &mut Configs) -> Result<Option<Self>, TopicError> {
         let Some(value) = configs.remove(FORK) else { return Ok(None) };
         let (name, until) = parse(&value).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let source = incoming.find(Operation::Read, name, klamm_protocol::Uuid::ZERO);
@@ -65,28 +67,28 @@ impl Fork {
         Ok(Some(Self { source, until }))
     }
 
-    /// How many partitions the fork has.
-    pub(crate) fn partitions(&self, asked: i32) -> Result<i32, TopicError> {
-        let has = self.source.partitions.len() as i32;
-        if asked == -1 || asked == has {
-            return Ok(has);
+    /// Returns the fork's partition count, which is the source's. Fails if the request has any other count than -1.
+    pub(crate) fn partitions(&self, requested: i32) -> Result<i32, TopicError> {
+        let source_count = self.source.partitions.len() as i32;
+        if requested == -1 || requested == source_count {
+            return Ok(source_count);
         }
-        let why = format!("a fork has as many partitions as its source, {has}");
-        Err((ErrorCode::INVALID_PARTITIONS, why))
+        let reason = format!("a fork has as many partitions as its source, {source_count}");
+        Err((ErrorCode::INVALID_PARTITIONS, reason))
     }
 
-    /// The storage class of a fork that does not choose.
+    /// Returns the fork's default storage class, which is the source's.
     pub(crate) fn class(&self) -> StorageClass {
         self.source.class
     }
 }
 
 impl Broker {
-    /// Creates a topic that begins with the records of another one.
+    /// Creates a topic that starts with the records of another one.
     pub(crate) async fn fork_topic(self: &Arc<Self>, fork: &Fork, new: NewTopic) -> Result<(), TopicError> {
         let mut cuts = Vec::with_capacity(fork.source.partitions.len());
         for index in 0..fork.source.partitions.len() as i32 {
-            let cut = self.cut(PartitionId { topic: fork.source.id, index }, fork.until).await;
+            let cut = self.find_cut(PartitionId { topic: fork.source.id, index }, fork.until).await;
             cuts.push(cut.map_err(|code| {
                 (code, format!("partition {index} of topic '{}' can't be read", fork.source.name))
             })?);
@@ -95,14 +97,14 @@ impl Broker {
         let end_offsets = cuts.iter().map(|cut| cut.end).collect();
         let failed = || errors::unfinished("the topic may have been created");
         let reply =
-            self.change(id, Command::ForkTopic { source, new, end_offsets }).await.map_err(|_| failed())?;
-        created(&name, reply)?;
+            self.change_topic(id, Command::ForkTopic { source, new, end_offsets }).await.map_err(|_| failed())?;
+        check_created(&name, reply)?;
         for (index, cut) in (0..).zip(cuts) {
-            if let Some(batch) = cut.rest {
-                self.append_own(PartitionId { topic: id, index }, batch).await.map_err(|_| failed())?;
+            if let Some(batch) = cut.partial_batch {
+                self.append_internal_batch(PartitionId { topic: id, index }, batch).await.map_err(|_| failed())?;
             }
         }
-        // Its storage class may be another one than its source's.
+        // The fork's storage class may differ from its source's, so the mover may have to move its partitions.
         self.wake_controller_tasks();
         Ok(())
     }
@@ -110,11 +112,11 @@ impl Broker {
 
 #[cfg(test)]
 #[test]
-fn sources_are_named() {
+fn parses_source_and_fork_point() {
     assert_eq!(parse("orders"), Ok(("orders", ForkPoint::Now)));
     assert_eq!(parse("orders@17"), Ok(("orders", ForkPoint::Offset(17))));
     assert_eq!(parse("orders@time=1700000000000"), Ok(("orders", ForkPoint::Time(1_700_000_000_000))));
-    for wrong in ["orders@", "orders@-1", "orders@noon", "orders@time=noon"] {
-        assert!(parse(wrong).is_err(), "{wrong}");
+    for invalid in ["orders@", "orders@-1", "orders@noon", "orders@time=noon"] {
+        assert!(parse(invalid).is_err(), "{invalid}");
     }
 }

@@ -1,4 +1,4 @@
-//! The shards that this broker serves. They come and go while it runs: the cluster gives them to brokers.
+//! The shards that this broker serves. The set changes at runtime, as the controller assigns shards to brokers.
 
 use std::{
     collections::BTreeMap,
@@ -18,24 +18,24 @@ use klamm_shard::{Image, Partitions, Replication, Shard, ShardError};
 
 use crate::{GroupShard, PeerClient, Tunables};
 
-/// No broker has this id.
-const NOBODY: BrokerId = -1;
+/// A sentinel that is not the id of any broker.
+const NO_BROKER: BrokerId = -1;
 
 /// A shard that holds partitions.
 #[derive(Clone)]
 pub struct PartitionShard {
-    /// Takes batches.
+    /// The write side: the handle for submitting batches and other commands.
     pub shard: Shard<PartitionMachine>,
-    /// Gives them back.
+    /// The read side: the views of the shard's partitions.
     pub view: Arc<Partitions>,
-    /// Its copies, if its store keeps them on the disks of brokers.
+    /// The shard's replication, if its store keeps replicas on the brokers' disks.
     pub replication: Option<Arc<dyn Replication>>,
 }
 
-/// The shards of a broker, all serving, and what it knows of the cluster. Cheap to clone.
+/// The shards that this broker serves, its image of the cluster's metadata, and its client for peers. Cheap to clone.
 #[derive(Clone)]
 pub struct LocalShards {
-    /// The cluster's state.
+    /// The current image of the cluster's metadata.
     pub image: Arc<Image<Cluster>>,
     served: Arc<Served>,
 }
@@ -45,20 +45,20 @@ struct Served {
     cluster: ArcSwapOption<Shard<Cluster>>,
     shards: ArcSwap<BTreeMap<ShardId, PartitionShard>>,
     groups: ArcSwap<BTreeMap<ShardId, GroupShard>>,
-    /// Shards whose replica on this broker has not caught up since the start.
+    /// Shards whose replica on this broker has not caught up since the broker started.
     catching_up: ArcSwap<BTreeMap<ShardId, ()>>,
     peers: ArcSwapOption<PeerClient>,
     tunables: ArcSwapOption<Tunables>,
-    /// Whether this broker has not heard of the controller for so long that others may have its shards.
+    /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
     is_cut_off: AtomicBool,
     /// See [`LocalShards::set_unfenced_until`].
     unfenced_until: parking_lot::Mutex<Option<Duration>>,
-    /// A broker that has ended, though the cluster's state does not say so yet; -1 for none.
+    /// A broker that has stopped, although the metadata does not show that yet. -1 for none.
     lost: AtomicI32,
 }
 
-/// The map with one entry more or less.
-fn change<T: Clone>(map: &ArcSwap<BTreeMap<ShardId, T>>, id: ShardId, value: Option<&T>) {
+/// Inserts an entry into a copy-on-write map, or removes the entry if `value` is None.
+fn update_map<T: Clone>(map: &ArcSwap<BTreeMap<ShardId, T>>, id: ShardId, value: Option<&T>) {
     map.rcu(|old| {
         let mut new = BTreeMap::clone(old);
         match value {
@@ -70,26 +70,26 @@ fn change<T: Clone>(map: &ArcSwap<BTreeMap<ShardId, T>>, id: ShardId, value: Opt
 }
 
 impl LocalShards {
-    /// No shards yet.
+    /// Creates an empty set of shards.
     pub fn new(image: Arc<Image<Cluster>>) -> Self {
-        let served = Served { lost: AtomicI32::new(NOBODY), ..Served::default() };
+        let served = Served { lost: AtomicI32::new(NO_BROKER), ..Served::default() };
         Self { image, served: Arc::new(served) }
     }
 
-    /// Shard 0, if this broker is the controller.
+    /// Returns shard 0.
     ///
     /// # Errors
-    /// If it is not.
+    /// If this broker is not the controller.
     pub fn cluster(&self) -> Result<Shard<Cluster>, ShardError> {
         self.served.cluster.load().as_deref().cloned().ok_or(ShardError::NotServing)
     }
 
-    /// Shard 0 is served here from now on, or not any more.
+    /// Registers shard 0 when this broker becomes the controller. None removes it.
     pub fn set_cluster(&self, shard: Option<Shard<Cluster>>) {
         self.served.cluster.store(shard.map(Arc::new));
     }
 
-    /// The broker's configuration; None while it starts. The tasks of its shards run before that.
+    /// Returns the broker's dynamic configuration, or None while the broker starts. The tasks of its shards already run at that time.
     pub(crate) fn tunables(&self) -> Option<Arc<Tunables>> {
         self.served.tunables.load_full()
     }
@@ -98,17 +98,17 @@ impl LocalShards {
         self.served.tunables.store(Some(Arc::new(tunables)));
     }
 
-    /// The other brokers; None if there can't be any.
+    /// Returns the client for calling other brokers, or None if this broker is standalone and can't have peers.
     pub fn peers(&self) -> Option<PeerClient> {
         self.served.peers.load().as_deref().cloned()
     }
 
-    /// There are other brokers.
-    pub fn set_peers(&self, others: PeerClient) {
-        self.served.peers.store(Some(Arc::new(others)));
+    /// Sets the client for calling other brokers.
+    pub fn set_peers(&self, peers: PeerClient) {
+        self.served.peers.store(Some(Arc::new(peers)));
     }
 
-    /// Whether what is served here may be old: this broker has not heard of the controller for some time.
+    /// Whether this broker's state may be stale, because it has lost contact with the controller.
     pub fn is_cut_off(&self) -> bool {
         self.served.is_cut_off.load(Ordering::Relaxed) && !planted(Bug::AnswerCutOff)
     }
@@ -118,19 +118,19 @@ impl LocalShards {
         self.served.is_cut_off.store(is_cut_off, Ordering::Relaxed);
     }
 
-    /// The controller gives none of this broker's shards away unasked before this time (monotonic).
+    /// Records the monotonic time before which the controller will not reassign this broker's shards without its consent.
     pub fn set_unfenced_until(&self, until: Duration) {
         *self.served.unfenced_until.lock() = Some(until);
     }
 
-    /// Whether the controller may have given this broker's shards away.
+    /// Whether the controller may have reassigned this broker's shards by now.
     pub fn may_be_fenced(&self, now: Duration) -> bool {
         self.served.unfenced_until.lock().is_some_and(|until| now >= until)
     }
 
-    /// This broker's replica of a shard lacks entries, or has caught up.
+    /// Records whether this broker's replica of a shard is still catching up.
     pub fn set_catching_up(&self, id: ShardId, is_catching_up: bool) {
-        change(&self.served.catching_up, id, is_catching_up.then_some(&()));
+        update_map(&self.served.catching_up, id, is_catching_up.then_some(&()));
     }
 
     /// The shards whose replicas on this broker have not caught up.
@@ -138,50 +138,51 @@ impl LocalShards {
         self.served.catching_up.load().keys().copied().collect()
     }
 
-    /// Whether a broker has ended. Clients that are told that its partitions have no leader ask again soon.
-    pub(crate) fn is_lost(&self, broker: BrokerId) -> bool {
+    /// Whether a broker is known to have stopped. Its partitions are reported as leaderless, which makes clients refresh their metadata
+    /// soon.
+    pub(crate) fn is_broker_down(&self, broker: BrokerId) -> bool {
         self.served.lost.load(Ordering::Relaxed) == broker
     }
 
-    /// Nobody listens any more where this broker did.
-    pub fn set_lost(&self, broker: Option<BrokerId>) {
-        self.served.lost.store(broker.unwrap_or(NOBODY), Ordering::Relaxed);
+    /// Records a broker whose address refuses connections. None clears the record.
+    pub fn set_down_broker(&self, broker: Option<BrokerId>) {
+        self.served.lost.store(broker.unwrap_or(NO_BROKER), Ordering::Relaxed);
     }
 
-    /// Whether a shard of partitions or groups is served here.
+    /// Whether this broker serves the shard, as a partition shard or a group shard.
     pub(crate) fn serves(&self, id: ShardId) -> bool {
         self.served.shards.load().contains_key(&id) || self.served.groups.load().contains_key(&id)
     }
 
-    /// A shard of partitions.
+    /// Returns a partition shard, if this broker serves it.
     pub fn shard(&self, id: ShardId) -> Option<PartitionShard> {
         self.served.shards.load().get(&id).cloned()
     }
 
-    /// All shards of partitions.
+    /// Returns all partition shards that this broker serves.
     pub fn shards(&self) -> Arc<BTreeMap<ShardId, PartitionShard>> {
         self.served.shards.load_full()
     }
 
-    /// A shard of partitions is served here from now on, or not any more.
+    /// Registers a partition shard as served by this broker. None removes it.
     pub fn set_shard(&self, id: ShardId, shard: Option<&PartitionShard>) {
-        change(&self.served.shards, id, shard);
+        update_map(&self.served.shards, id, shard);
     }
 
-    /// All shards of groups that are served here.
+    /// Returns all group shards that this broker serves.
     pub fn groups(&self) -> Arc<BTreeMap<ShardId, GroupShard>> {
         self.served.groups.load_full()
     }
 
-    /// A shard of groups is served here from now on, or not any more.
+    /// Registers a group shard as served by this broker. None removes it.
     pub fn set_groups(&self, id: ShardId, shard: Option<&GroupShard>) {
-        change(&self.served.groups, id, shard);
+        update_map(&self.served.groups, id, shard);
     }
 
-    /// The shard that a group belongs in; None in a cluster that has not begun.
+    /// Returns the id of the shard that a group belongs to, or None if the cluster has no group shards yet.
     pub fn shard_of_group(&self, group: &str) -> Option<ShardId> {
         let shards: Vec<_> = self.image.load().group_shards().collect();
-        let at = (crc32c(group.as_bytes()) as usize).checked_rem(shards.len())?;
-        Some(shards[at])
+        let index = (crc32c(group.as_bytes()) as usize).checked_rem(shards.len())?;
+        Some(shards[index])
     }
 }

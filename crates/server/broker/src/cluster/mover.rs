@@ -1,5 +1,5 @@
-//! Moves partitions to the shards where the storage class of their topic wants them. One task begins the moves and takes up those
-//! that were under way when the broker ended; `mover/partition.rs` moves one partition.
+//! Moves partitions to the shards that their topic's storage class requires. One task starts new moves, and resumes those that were in
+//! progress when the previous controller stopped. `mover/partition.rs` moves one partition.
 
 mod error;
 mod partition;
@@ -27,37 +27,38 @@ use tokio::{sync::Notify, task::JoinHandle};
 use self::{error::MoveError, partition::move_partition, throttles::Throttles};
 use crate::LocalShards;
 
-/// Partitions that are copied at the same time.
-const AT_ONCE: usize = 16;
+/// The maximum number of partitions that are copied at the same time.
+const CONCURRENT_MOVES_MAX: usize = 16;
 
 /// The delay before a failed move is retried.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 
-/// The task's handle; dropping it ends the task.
+/// The handle of the mover's task. Dropping it aborts the task.
 pub(crate) struct Mover {
     wake: Arc<Notify>,
     task: JoinHandle<()>,
 }
 
 impl Mover {
-    /// Starts the task. It calls `settled` whenever a partition has moved, so that its old shard forgets it.
-    pub(crate) fn start(local_shards: LocalShards, env: Env, settled: Arc<Notify>, controller: BrokerId) -> Self {
+    /// Starts the task. It notifies `outbox_waker` whenever a partition has moved, so that the outbox drops the partition from its old
+    /// shard.
+    pub(crate) fn start(local_shards: LocalShards, env: Env, outbox_waker: Arc<Notify>, controller: BrokerId) -> Self {
         let wake = Arc::new(Notify::new());
-        let mover = Running {
+        let mover = MoverTask {
             throttles: Arc::new(Throttles::new(local_shards.clone(), Arc::clone(&env.clock), controller)),
             local_shards,
             env,
-            settled,
-            under_way: BTreeSet::new(),
+            outbox_waker,
+            in_progress: BTreeSet::new(),
             failed: BTreeSet::new(),
             topics: BTreeMap::new(),
-            lines: LogLimit::once_per_minute(),
+            log_limit: LogLimit::once_per_minute(),
         };
         let task = tokio::spawn(mover.run(Arc::clone(&wake)));
         Self { wake, task }
     }
 
-    /// There may be something to move.
+    /// Wakes the task to check for partitions to move.
     pub(crate) fn wake(&self) {
         self.wake.notify_one();
     }
@@ -69,12 +70,12 @@ impl Drop for Mover {
     }
 }
 
-/// Has the cluster say which partitions move where. Whether any place changed.
-pub(crate) async fn place(cluster: &Shard<Cluster>, image: &Image<Cluster>) -> Result<bool, ShardError> {
-    let mut any = false;
+/// Makes shard 0 choose target shards for all misplaced partitions. Returns whether any topic was misplaced.
+pub(crate) async fn place_partitions(cluster: &Shard<Cluster>, image: &Image<Cluster>) -> Result<bool, ShardError> {
+    let mut placed_any = false;
     loop {
-        let Some(topic) = image.load().misplaced().next() else { return Ok(any) };
-        any = true;
+        let Some(topic) = image.load().misplaced().next() else { return Ok(placed_any) };
+        placed_any = true;
         cluster.ready().await.map_err(|_| ShardError::NotServing)?;
         if cluster.ask(Command::PlacePartitions(topic)).await? != Reply::Done {
             // The disk is full.
@@ -83,98 +84,98 @@ pub(crate) async fn place(cluster: &Shard<Cluster>, image: &Image<Cluster>) -> R
     }
 }
 
-type Moved = (PartitionId, Result<u64, MoveError>);
+type MoveOutcome = (PartitionId, Result<u64, MoveError>);
 
-/// What the log says of a topic when all its partitions have moved.
-struct Progress {
-    began: Duration,
+/// The totals of a topic's move, which are logged once all its partitions have moved.
+struct TopicProgress {
+    started_at: Duration,
     partitions: usize,
     bytes: u64,
 }
 
-struct Running {
+struct MoverTask {
     local_shards: LocalShards,
     throttles: Arc<Throttles>,
     env: Env,
-    settled: Arc<Notify>,
-    under_way: BTreeSet<PartitionId>,
-    /// Moves that wait for another try.
+    outbox_waker: Arc<Notify>,
+    in_progress: BTreeSet<PartitionId>,
+    /// Partitions whose move failed, and is retried after the backoff.
     failed: BTreeSet<PartitionId>,
-    topics: BTreeMap<TopicId, Progress>,
-    lines: LogLimit,
+    topics: BTreeMap<TopicId, TopicProgress>,
+    log_limit: LogLimit,
 }
 
-impl Running {
+impl MoverTask {
     async fn run(mut self, wake: Arc<Notify>) {
-        let mut moves: FuturesUnordered<BoxFuture<'static, Moved>> = FuturesUnordered::new();
-        // It outlasts wake-ups, which may come more often.
+        let mut moves: FuturesUnordered<BoxFuture<'static, MoveOutcome>> = FuturesUnordered::new();
+        // The timer persists across loop iterations, so that frequent wake-ups don't postpone the retry.
         let mut retry = pin!(Fuse::terminated());
         loop {
             let placed = match self.local_shards.cluster() {
-                Ok(cluster) => place(&cluster, &self.local_shards.image).await,
+                Ok(cluster) => place_partitions(&cluster, &self.local_shards.image).await,
                 Err(error) => Err(error),
             };
             if placed == Ok(true) {
-                // Moves that were given up leave something to do.
-                self.settled.notify_one();
+                // Canceled moves leave effects for the outbox to deliver.
+                self.outbox_waker.notify_one();
             }
-            self.begin(&mut moves);
+            self.start_moves(&mut moves);
             if placed.is_ok() && self.failed.is_empty() {
                 retry.set(Fuse::terminated());
             } else if retry.is_terminated() {
                 retry.set(tokio::time::sleep(BACKOFF.initial()).fuse());
             }
             tokio::select! { biased;
-                Some((id, result)) = moves.next(), if !moves.is_empty() => self.done(id, result),
+                Some((id, result)) = moves.next(), if !moves.is_empty() => self.finish_move(id, result),
                 () = &mut retry => self.failed.clear(),
                 () = wake.notified() => {}
             }
         }
     }
 
-    fn begin(&mut self, moves: &mut FuturesUnordered<BoxFuture<'static, Moved>>) {
+    fn start_moves(&mut self, moves: &mut FuturesUnordered<BoxFuture<'static, MoveOutcome>>) {
         let image = self.local_shards.image.load();
         for (id, _) in image.moves() {
-            if moves.len() >= AT_ONCE {
+            if moves.len() >= CONCURRENT_MOVES_MAX {
                 break;
             }
-            if self.failed.contains(&id) || self.under_way.contains(&id) {
+            if self.failed.contains(&id) || self.in_progress.contains(&id) {
                 continue;
             }
-            self.announce(&image, id.topic);
-            self.under_way.insert(id);
-            let (parts, env, throttles) = (self.local_shards.clone(), self.env.clone(), Arc::clone(&self.throttles));
-            moves.push(async move { (id, move_partition(&parts, &env, &throttles, id).await) }.boxed());
+            self.track_topic(&image, id.topic);
+            self.in_progress.insert(id);
+            let (local_shards, env, throttles) = (self.local_shards.clone(), self.env.clone(), Arc::clone(&self.throttles));
+            moves.push(async move { (id, move_partition(&local_shards, &env, &throttles, id).await) }.boxed());
         }
     }
 
-    fn announce(&mut self, image: &Cluster, id: TopicId) {
-        let began = self.env.clock.monotonic();
+    fn track_topic(&mut self, image: &Cluster, id: TopicId) {
+        let started_at = self.env.clock.monotonic();
         self.topics.entry(id).or_insert_with(|| {
             if let Some(topic) = image.topic(id) {
                 let partitions = image.moves().filter(|(partition, _)| partition.topic == id).count();
                 tracing::info!(topic = %topic.name, class = topic.class.name(), partitions, "topic moves");
             }
-            Progress { began, partitions: 0, bytes: 0 }
+            TopicProgress { started_at, partitions: 0, bytes: 0 }
         });
     }
 
-    fn done(&mut self, id: PartitionId, result: Result<u64, MoveError>) {
-        self.under_way.remove(&id);
+    fn finish_move(&mut self, id: PartitionId, result: Result<u64, MoveError>) {
+        self.in_progress.remove(&id);
         let image = self.local_shards.image.load();
         let name = image.topic(id.topic).map(|topic| topic.name.as_str());
         match result {
             Ok(bytes) => {
-                self.settled.notify_one();
+                self.outbox_waker.notify_one();
                 if let Some(progress) = self.topics.get_mut(&id.topic) {
                     progress.bytes += bytes;
                     progress.partitions += 1;
                 }
             }
-            Err(MoveError::GivenUp) => {}
+            Err(MoveError::Aborted) => {}
             Err(error) => {
                 self.failed.insert(id);
-                if self.lines.allows(self.env.clock.monotonic()) {
+                if self.log_limit.allows(self.env.clock.monotonic()) {
                     let partition = id.index;
                     tracing::warn!(topic = name, partition, %error, "a partition can't move; trying again");
                 }
@@ -182,14 +183,14 @@ impl Running {
         }
         let of_topic = |partition: PartitionId| partition.topic == id.topic;
         if image.moves().any(|(partition, _)| of_topic(partition))
-            || self.under_way.iter().any(|partition| of_topic(*partition))
+            || self.in_progress.iter().any(|partition| of_topic(*partition))
         {
             return;
         }
-        if let Some(Progress { began, partitions, bytes }) = self.topics.remove(&id.topic)
+        if let Some(TopicProgress { started_at, partitions, bytes }) = self.topics.remove(&id.topic)
             && partitions > 0
         {
-            let took_ms = self.env.clock.monotonic().saturating_sub(began).as_millis() as u64;
+            let took_ms = self.env.clock.monotonic().saturating_sub(started_at).as_millis() as u64;
             tracing::info!(topic = name, partitions, bytes, took_ms, "topic moved");
         }
     }

@@ -1,4 +1,4 @@
-//! Which brokers clients are told of, and which of them leads what.
+//! The brokers, partition leaders and replicas that responses report to clients.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,25 +24,25 @@ pub(crate) struct Node {
 
 impl Node {
     fn registered(broker: &klamm_cluster::Broker, endpoint: &Endpoint) -> Self {
-        let known = &broker.registration;
-        let (host, port) = known.address(&endpoint.listener.name);
-        Self { id: known.id, host: host.to_owned(), port: port.into(), rack: known.rack.clone() }
+        let registration = &broker.registration;
+        let (host, port) = registration.address(&endpoint.listener.name);
+        Self { id: registration.id, host: host.to_owned(), port: port.into(), rack: registration.rack.clone() }
     }
 }
 
-/// A partition as clients see it.
-pub(crate) struct Led {
-    /// The leader and its epoch; None while there is none.
+/// A partition's leader and replicas, as reported to clients.
+pub(crate) struct PartitionLeadership {
+    /// The leader and its epoch. None while the partition has no leader.
     pub(crate) leader: Option<(BrokerId, Epoch)>,
-    /// All brokers that have a copy or can lead it; its leader first, if that is one of them.
+    /// All brokers that have a replica of the partition or can lead it. The leader is first, if it is one of them.
     pub(crate) replicas: Vec<BrokerId>,
-    /// Of them, those that have all that was acknowledged.
+    /// The replicas that have all acknowledged records.
     pub(crate) in_sync: Vec<BrokerId>,
-    /// And those that are not there.
+    /// The replicas whose brokers are not live.
     pub(crate) offline: Vec<BrokerId>,
 }
 
-impl Led {
+impl PartitionLeadership {
     pub(crate) fn error(&self) -> ErrorCode {
         if self.leader.is_some() { ErrorCode::NONE } else { ErrorCode::LEADER_NOT_AVAILABLE }
     }
@@ -56,30 +56,31 @@ impl Led {
     }
 }
 
-/// How long an answer waits for the next leader of a partition that has none.
-const LEADERLESS_MAX: Duration = Duration::from_secs(1);
+/// The maximum time that a response waits for a leaderless partition to get its next leader.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// From so many live brokers on, a partition in a shared store names only some of them as its replicas.
-const LARGE_CLUSTER: usize = 10;
+/// With at least this many live brokers, a partition in a shared store lists only some of them as its replicas.
+const LARGE_CLUSTER_BROKERS_MIN: usize = 10;
 const LARGE_CLUSTER_REPLICAS: usize = 3;
 
-/// Errors after which a client looks for the leader.
-const LOST: [ErrorCode; 2] = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH];
+/// The errors that make a client look up the partition's leader again.
+const LEADER_CHANGED_ERRORS: [ErrorCode; 2] = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH];
 
-/// Where clients find the leaders of partitions that this broker does not lead (KIP-951): they need not ask for metadata.
-pub(crate) struct Hints<'a> {
+/// Collects the current leaders of partitions that this broker does not lead, so that clients need no Metadata request to find them
+/// (KIP-951).
+pub(crate) struct LeaderHints<'a> {
     incoming: &'a Incoming,
     leaders: BTreeSet<BrokerId>,
 }
 
-impl<'a> Hints<'a> {
+impl<'a> LeaderHints<'a> {
     pub(crate) fn new(incoming: &'a Incoming) -> Self {
         Self { incoming, leaders: BTreeSet::new() }
     }
 
-    /// Waits a moment if an answer's error says that a partition is led elsewhere, and its shard is on its way from one broker to
-    /// another. A client that is told the new leader goes there at once; else it would ask, and wait longer each time.
-    pub(crate) async fn settle(&self, errors: impl Iterator<Item = (ErrorCode, &str, Uuid, i32)>) {
+    /// Waits briefly if a partition failed with `NOT_LEADER_OR_FOLLOWER` and its shard is being transferred between brokers. A client that
+    /// gets the new leader in the response switches at once. Otherwise it would poll for metadata, with a growing backoff.
+    pub(crate) async fn await_leaders(&self, errors: impl Iterator<Item = (ErrorCode, &str, Uuid, i32)>) {
         let broker = &self.incoming.broker;
         if broker.local_shards.peers().is_none() {
             return;
@@ -87,21 +88,21 @@ impl<'a> Hints<'a> {
         let shard = |(_, name, id, index): (_, &str, _, i32)| {
             Some(broker.topic(name, id).ok()?.partitions.get(usize::try_from(index).ok()?)?.shard)
         };
-        let lost = errors.filter(|(error, ..)| *error == ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        let shards: BTreeSet<ShardId> = lost.filter_map(shard).collect();
+        let not_leader = errors.filter(|(error, ..)| *error == ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        let shards: BTreeSet<ShardId> = not_leader.filter_map(shard).collect();
         if shards.is_empty() {
             return;
         }
-        let is_led = |shard: &ShardId| {
+        let has_leader = |shard: &ShardId| {
             let owner = broker.local_shards.image.load().owner(*shard);
             broker.local_shards.serves(*shard) || owner.is_some_and(|(owner, _)| owner != broker.config.id)
         };
         let mut changes = broker.local_shards.image.changes();
-        let settled = async { while !shards.iter().all(is_led) && changes.changed().await.is_ok() {} };
-        let _ = self.incoming.wait_for(timeout(LEADERLESS_MAX, settled)).await;
+        let settled = async { while !shards.iter().all(has_leader) && changes.changed().await.is_ok() {} };
+        let _ = self.incoming.wait_for(timeout(LEADER_WAIT_MAX, settled)).await;
     }
 
-    /// The leader of a partition and its epoch, if the answer's error asks for them and another broker leads it.
+    /// Returns the leader and epoch to report for a partition, if its error calls for a hint and another broker leads it.
     pub(crate) fn leader(
         &mut self,
         error: ErrorCode,
@@ -110,19 +111,19 @@ impl<'a> Hints<'a> {
         index: i32,
     ) -> Option<(i32, i32)> {
         let broker = &self.incoming.broker;
-        if !LOST.contains(&error) || broker.local_shards.peers().is_none() {
+        if !LEADER_CHANGED_ERRORS.contains(&error) || broker.local_shards.peers().is_none() {
             return None;
         }
         let topic = broker.topic(name, topic).ok()?;
-        let place = topic.partitions.get(usize::try_from(index).ok()?)?;
-        let (leader, epoch) = broker.led(PartitionId { topic: topic.id, index }, place).leader?;
+        let location = topic.partitions.get(usize::try_from(index).ok()?)?;
+        let (leader, epoch) = broker.leadership(PartitionId { topic: topic.id, index }, location).leader?;
         (leader != broker.config.id).then(|| {
             self.leaders.insert(leader);
             (leader, epoch.leader_epoch())
         })
     }
 
-    /// Where the leaders are that were told.
+    /// Returns the addresses of the leaders that `Self::leader` has reported.
     pub(crate) fn nodes(self) -> impl Iterator<Item = Node> {
         let nodes = if self.leaders.is_empty() {
             Vec::new()
@@ -134,7 +135,7 @@ impl<'a> Hints<'a> {
 }
 
 impl Broker {
-    /// All live brokers. The only one is told by the address that the client reached.
+    /// Returns all live brokers. If this broker is the only one, it is listed with the address that the client connected to.
     pub(crate) fn nodes(&self, endpoint: &Endpoint) -> Vec<Node> {
         let image = self.local_shards.image.load();
         let live: Vec<_> = image.brokers().filter(|broker| broker.is_live()).collect();
@@ -145,8 +146,8 @@ impl Broker {
         live.into_iter().map(|broker| Node::registered(broker, endpoint)).collect()
     }
 
-    /// The brokers that are known, but not live.
-    pub(crate) fn fenced(&self, endpoint: &Endpoint) -> Vec<Node> {
+    /// Returns the brokers that are registered, but not live.
+    pub(crate) fn fenced_nodes(&self, endpoint: &Endpoint) -> Vec<Node> {
         let image = self.local_shards.image.load();
         image
             .brokers()
@@ -155,12 +156,12 @@ impl Broker {
             .collect()
     }
 
-    /// The controller, as this broker knows it.
+    /// Returns the controller's id according to this broker's metadata, or this broker's id if there is no controller.
     pub(crate) fn controller_id(&self) -> BrokerId {
         self.local_shards.image.load().controller().unwrap_or(self.config.id)
     }
 
-    /// The broker that serves a shard of groups.
+    /// Returns the broker that serves a group shard, if any does.
     pub(crate) fn coordinator(&self, shard: ShardId) -> Option<BrokerId> {
         if self.local_shards.groups().contains_key(&shard) {
             return Some(self.config.id);
@@ -169,10 +170,11 @@ impl Broker {
         (owner != self.config.id).then_some(owner)
     }
 
-    /// The brokers that are named as the replicas of a partition in a shared store. Any broker can take it over, but in a large cluster
-    /// Metadata would grow with brokers times partitions. Java's consumer fetches only from followers that are named.
+    /// Returns the brokers to list as the replicas of a partition in a shared store. Any broker can take it over, but in a large cluster,
+    /// listing them all would make Metadata grow with brokers times partitions. With read replicas, all are listed, because Java's consumer
+    /// fetches only from listed followers.
     fn shared_replicas(&self, image: &Cluster, leader: Option<BrokerId>) -> Vec<BrokerId> {
-        let limit = if self.read_replicas.is_enabled() { usize::MAX } else { LARGE_CLUSTER };
+        let limit = if self.read_replicas.is_enabled() { usize::MAX } else { LARGE_CLUSTER_BROKERS_MIN };
         let mut live: Vec<BrokerId> = image.live_brokers_from(leader.unwrap_or(0)).take(limit).collect();
         if live.len() == limit {
             return live[..LARGE_CLUSTER_REPLICAS].to_vec();
@@ -181,44 +183,44 @@ impl Broker {
         live
     }
 
-    /// How many replicas Metadata lists for a topic that was created, or would list for one that was only validated.
+    /// Returns the number of replicas that Metadata lists for a created topic, or would list for one that was only validated.
     pub(crate) fn replica_count(&self, new: &NewTopic) -> i16 {
         let (image, id) = (self.local_shards.image.load(), PartitionId { topic: new.id, index: 0 });
         let pool = new.pool();
         // A fork may still be in its source's pool.
-        let own = image.partition(id).map(|place| place.shard);
-        let own = own.filter(|shard| image.pool_of(*shard) == Some(pool));
-        let count = match own.or_else(|| image.shards_in(pool).next()) {
-            Some(shard) => self.led(id, &TopicPartition { shard, reserved_end: Offset::MAX }).replicas.len(),
+        let current_shard = image.partition(id).map(|location| location.shard);
+        let current_shard = current_shard.filter(|shard| image.pool_of(*shard) == Some(pool));
+        let count = match current_shard.or_else(|| image.shards_in(pool).next()) {
+            Some(shard) => self.leadership(id, &TopicPartition { shard, reserved_end: Offset::MAX }).replicas.len(),
             None => image.brokers().count().clamp(1, pool.replicas),
         };
         i16::try_from(count).unwrap_or(i16::MAX)
     }
 
-    /// Who leads a partition.
-    pub(crate) fn led(&self, id: PartitionId, place: &TopicPartition) -> Led {
+    /// Returns a partition's leader and replicas.
+    pub(crate) fn leadership(&self, id: PartitionId, location: &TopicPartition) -> PartitionLeadership {
         let image = self.local_shards.image.load();
-        let here = self.local_shards.shard(place.shard).and_then(|shard| match shard.shard.state() {
+        let local = self.local_shards.shard(location.shard).and_then(|shard| match shard.shard.state() {
             ShardState::Serving(epoch) => {
                 shard.view.get(id).map(|view| (self.config.id, view.leader_epoch(epoch)))
             }
             _ => None,
         });
-        let coordinated = || match self.local_shards.groups().get(&place.shard)?.shard.state() {
+        let coordinated = || match self.local_shards.groups().get(&location.shard)?.shard.state() {
             ShardState::Serving(epoch) => Some((self.config.id, epoch)),
             _ => None,
         };
-        let elsewhere = || {
-            let (owner, epoch) = image.owner(place.shard)?;
-            let is_there = owner != self.config.id && !self.local_shards.is_lost(owner);
-            is_there.then(|| (owner, Epoch(epoch.0 + image.epoch_lead(id))))
+        let remote = || {
+            let (owner, epoch) = image.owner(location.shard)?;
+            let is_available = owner != self.config.id && !self.local_shards.is_broker_down(owner);
+            is_available.then(|| (owner, Epoch(epoch.0 + image.epoch_lead(id))))
         };
-        let leader = here.or_else(coordinated).or_else(elsewhere);
+        let leader = local.or_else(coordinated).or_else(remote);
         let is_live = |id: &BrokerId| image.broker(*id).is_some_and(|broker| broker.is_live());
-        let copies = image.replicas(place.shard);
-        let [mut replicas, mut in_sync] = if !copies.is_empty() {
-            [copies.iter().map(|replica| replica.broker).collect(), image.in_sync(copies).collect()]
-        } else if image.class_of(place.shard) == Some(StorageClass::Memory) {
+        let disk_replicas = image.replicas(location.shard);
+        let [mut replicas, mut in_sync] = if !disk_replicas.is_empty() {
+            [disk_replicas.iter().map(|replica| replica.broker).collect(), image.in_sync(disk_replicas).collect()]
+        } else if image.class_of(location.shard) == Some(StorageClass::Memory) {
             [Vec::new(), Vec::new()]
         } else {
             let live = self.shared_replicas(&image, leader.map(|(leader, _)| leader));
@@ -226,15 +228,15 @@ impl Broker {
         };
         let offline = replicas.iter().copied().filter(|id| !is_live(id)).collect();
         let first = leader.map(|(leader, _)| leader).or(replicas.is_empty().then_some(self.config.id));
-        // A leader without a replica counts for neither list.
-        let first = first.filter(|first| copies.is_empty() || replicas.contains(first));
-        for all in [&mut replicas, &mut in_sync] {
-            image.order_replicas(id, all);
+        // A leader that holds no replica is not added to either list.
+        let first = first.filter(|first| disk_replicas.is_empty() || replicas.contains(first));
+        for list in [&mut replicas, &mut in_sync] {
+            image.order_replicas(id, list);
             if let Some(first) = first {
-                all.retain(|id| *id != first);
-                all.insert(0, first);
+                list.retain(|id| *id != first);
+                list.insert(0, first);
             }
         }
-        Led { leader, replicas, in_sync, offline }
+        PartitionLeadership { leader, replicas, in_sync, offline }
     }
 }

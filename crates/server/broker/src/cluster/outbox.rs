@@ -23,112 +23,113 @@ use crate::{
     produce::producer_ids::ProducerIds,
 };
 
-/// How long whoever made an effect waits for it.
+/// The maximum time that a request waits for the effects that it caused.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How long one delivery may take; then it is the turn of other shards, and it is tried again.
-const DELIVERY_MAX: Duration = Duration::from_secs(4);
+/// The timeout of one delivery. After it, the effects for other shards get their turn, and this one is retried later.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(4);
 const _: () = assert!(
-    2 * DELIVERY_MAX.as_secs() < WAIT_MAX.as_secs(),
-    "one shard that is stuck makes nobody else late"
+    2 * DELIVERY_TIMEOUT.as_secs() < WAIT_MAX.as_secs(),
+    "one stuck shard must not make requests for other shards time out"
 );
 
 /// The delay before a failed effect is retried.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
-/// The same while an effect waits for a broker to serve its shard.
+/// The shorter retry delay that applies while an effect waits for its shard to get an owner.
 const WAITING_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(50));
 
 /// Whether an effect only frees space in a homed shard whose brokers are down. That may last for days, so nothing waits for it.
 fn is_deferred(image: &Cluster, effect: &Effect) -> bool {
-    // A partition that has come back to the shard meanwhile refuses a late Forget by its number.
+    // A late `Forget` is safe: a partition that has since moved back to the shard rejects it by its move number.
     let frees_space = matches!(effect.kind, EffectKind::DropTopic | EffectKind::DropPartitions(_));
     frees_space && effect.shard.is_homed() && image.lacks_quorum(effect.shard)
 }
 
-/// The task's handle; dropping it ends the task.
+/// The handle of the outbox's task. Dropping it aborts the task.
 pub(crate) struct Outbox {
     wake: Arc<Notify>,
     progress: watch::Receiver<Progress>,
     task: JoinHandle<()>,
 }
 
-/// What was delivered.
+/// The delivery state of effects, by sequence number.
 #[derive(Debug, Default)]
 struct Progress {
     rounds: u64,
-    /// All effects up to this number were tried.
-    until: Option<u64>,
-    /// Of them, those that failed, and are tried again.
+    /// All effects up to and including this sequence number have been tried.
+    tried_up_to: Option<u64>,
+    /// The effects whose last attempt failed. They are retried.
     failed: BTreeSet<u64>,
-    /// Of them, those whose shard is on its way to another broker.
+    /// The effects that wait because their shard is being transferred to another broker.
     waiting: BTreeSet<u64>,
 }
 
-/// What came of a try.
+/// The outcome of one attempt to deliver an effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Tried {
+enum DeliveryOutcome {
     Delivered,
     Failed,
-    Waits,
+    Waiting,
 }
 
 impl Progress {
-    fn has(&self, sequence: u64) -> bool {
-        let is_open = self.failed.contains(&sequence) || self.waiting.contains(&sequence);
-        self.until.is_some_and(|until| sequence <= until) && !is_open
+    fn is_delivered(&self, sequence: u64) -> bool {
+        let is_pending = self.failed.contains(&sequence) || self.waiting.contains(&sequence);
+        self.tried_up_to.is_some_and(|last| sequence <= last) && !is_pending
     }
 
-    fn tried(&mut self, sequence: u64, tried: Tried) {
-        self.until = self.until.max(Some(sequence));
+    fn record_attempt(&mut self, sequence: u64, outcome: DeliveryOutcome) {
+        self.tried_up_to = self.tried_up_to.max(Some(sequence));
         self.failed.remove(&sequence);
         self.waiting.remove(&sequence);
-        match tried {
-            Tried::Delivered => {}
-            Tried::Failed => drop(self.failed.insert(sequence)),
-            Tried::Waits => drop(self.waiting.insert(sequence)),
+        match outcome {
+            DeliveryOutcome::Delivered => {}
+            DeliveryOutcome::Failed => drop(self.failed.insert(sequence)),
+            DeliveryOutcome::Waiting => drop(self.waiting.insert(sequence)),
         }
     }
 }
 
 impl Outbox {
-    /// Starts the task; returns when each effect that stands there was tried once.
+    /// Starts the task. Returns once each pending effect has been tried once.
     pub(crate) async fn start(local_shards: LocalShards, producer_ids: Arc<ProducerIds>, clock: Arc<dyn Clock>) -> Self {
-        let (tell, progress) = watch::channel(Progress::default());
+        let (progress_sender, progress) = watch::channel(Progress::default());
         let wake = Arc::new(Notify::new());
         let next_producer_id_at_start = local_shards.image.load().next_producer_id();
-        let marker_sender = MarkerSender {
+        let worker = OutboxWorker {
             local_shards,
             producer_ids,
             next_producer_id_at_start,
             revived: BTreeMap::new(),
-            progress: tell,
+            progress: progress_sender,
             clock,
-            lines: LogLimit::once_per_minute(),
+            log_limit: LogLimit::once_per_minute(),
         };
-        let task = tokio::spawn(marker_sender.run(Arc::clone(&wake)));
+        let task = tokio::spawn(worker.run(Arc::clone(&wake)));
         let mut outbox = Self { wake, progress, task };
-        // The task ends with this handle only.
+        // This can't fail, because the task stops only when this handle is dropped.
         let _ = outbox.progress.wait_for(|progress| progress.rounds > 0).await;
         outbox
     }
 
-    /// Wakes the task when there are effects that no request waits for.
+    /// Returns the notifier that wakes the task, for effects that no request waits for.
     pub(crate) fn waker(&self) -> Arc<Notify> {
         Arc::clone(&self.wake)
     }
 
-    /// Waits until the effects on a topic that stand in this image are delivered; an error if one was not at the first try.
-    async fn settled(&self, image: &Cluster, topic: TopicId) -> Result<(), ShardError> {
+    /// Waits until a topic's pending effects in this image are delivered. Fails as soon as an attempt to deliver one of them fails, or
+    /// after `WAIT_MAX`.
+    async fn await_delivery(&self, image: &Cluster, topic: TopicId) -> Result<(), ShardError> {
         let of_topic =
             image.outbox().filter(|(_, effect)| effect.topic == topic && !is_deferred(image, effect));
         let sequences: BTreeSet<u64> = of_topic.map(|(sequence, _)| sequence).collect();
         self.wake.notify_one();
         let mut progress = self.progress.clone();
-        let tried = progress.wait_for(|progress| {
+        let attempted = progress.wait_for(|progress| {
             let failed = sequences.iter().any(|sequence| progress.failed.contains(sequence));
-            failed || sequences.iter().all(|sequence| progress.has(*sequence))
+            failed || sequences.iter().all(|sequence| progress.is_delivered(*sequence))
         });
-        match tokio::time::timeout(WAIT_MAX, tried).await {
+        match tokio::time::timeout(WAIT_MAX, attempted).await {
             Ok(Ok(progress)) if progress.failed.is_disjoint(&sequences) => Ok(()),
             Ok(_) | Err(_) => Err(ShardError::NotServing),
         }
@@ -141,28 +142,30 @@ impl Drop for Outbox {
     }
 }
 
-/// Delivers. Invariant: a topic in memory that was there before this process gets nothing before it is revived, so that its
-/// partitions do not begin at offsets that were used.
-struct MarkerSender {
+/// The task that delivers effects.
+///
+/// Invariant: an in-memory topic that is older than this process gets no effect until it is revived (recreated in its restarted shard), so
+/// that its partitions never reuse offsets.
+struct OutboxWorker {
     local_shards: LocalShards,
     producer_ids: Arc<ProducerIds>,
-    /// Producers with ids below this one began before this process did.
+    /// Producer ids below this one were allocated before this process started.
     next_producer_id_at_start: ProducerId,
-    /// The shards in memory whose topics have begun again since the shard did, in this epoch.
+    /// For each in-memory shard, the epoch in which its topics were last revived.
     revived: BTreeMap<ShardId, Epoch>,
     progress: watch::Sender<Progress>,
     clock: Arc<dyn Clock>,
-    /// Limits the log's lines about topics in memory that are not revived.
-    lines: LogLimit,
+    /// Rate-limits warnings about in-memory topics that can't be revived.
+    log_limit: LogLimit,
 }
 
-impl MarkerSender {
+impl OutboxWorker {
     async fn run(mut self, wake: Arc<Notify>) {
         loop {
-            let all = self.round().await;
+            let is_done = self.deliver_pending().await;
             self.progress.send_modify(|progress| progress.rounds += 1);
             let retry = async {
-                match all {
+                match is_done {
                     true => std::future::pending().await,
                     false if self.progress.borrow().waiting.is_empty() => {
                         tokio::time::sleep(BACKOFF.initial()).await
@@ -177,40 +180,40 @@ impl MarkerSender {
         }
     }
 
-    /// Delivers every effect that stands in the image; says whether nothing is left to be tried again.
-    async fn round(&mut self) -> bool {
+    /// Tries to deliver every pending effect in the image. Returns true if nothing is left to retry.
+    async fn deliver_pending(&mut self) -> bool {
         let revived = self.revive_memory().await;
         if let Err(error) = &revived
-            && self.lines.allows(self.clock.monotonic())
+            && self.log_limit.allows(self.clock.monotonic())
         {
             tracing::warn!(%error, "topics in memory are not served yet; trying again");
         }
         let image = self.local_shards.image.load();
-        let (mut held, mut stuck, mut done) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-        // Topics with an effect that failed. What is held by one that merely waits waits, too.
+        let (mut blocked_topics, mut stuck_shards, mut done) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        // Topics with a failed effect. An effect that is blocked only by a waiting effect counts as waiting, not as failed.
         let mut failed = BTreeSet::new();
         let mut has_deferred = false;
         for (sequence, effect) in image.outbox() {
-            let mut delivered = self.progress.borrow().has(sequence);
+            let mut delivered = self.progress.borrow().is_delivered(sequence);
             if !delivered && is_deferred(&image, effect) {
                 has_deferred = true;
-                self.progress.send_modify(|progress| progress.tried(sequence, Tried::Failed));
+                self.progress.send_modify(|progress| progress.record_attempt(sequence, DeliveryOutcome::Failed));
                 continue;
             }
-            let is_next = effect.topics().all(|topic| !held.contains(&topic));
-            let mut is_moving = !is_next && effect.topics().all(|topic| !failed.contains(&topic));
-            if !delivered && is_next && !stuck.contains(&effect.shard) {
+            let is_unblocked = effect.topics().all(|topic| !blocked_topics.contains(&topic));
+            let mut is_waiting = !is_unblocked && effect.topics().all(|topic| !failed.contains(&topic));
+            if !delivered && is_unblocked && !stuck_shards.contains(&effect.shard) {
                 let delivery = self.deliver(&image, sequence, effect);
-                let delivery = tokio::time::timeout(DELIVERY_MAX, delivery).await;
+                let delivery = tokio::time::timeout(DELIVERY_TIMEOUT, delivery).await;
                 match delivery.unwrap_or(Err(EffectError::TimedOut)) {
                     Ok(()) => delivered = true,
                     Err(error) => {
                         if matches!(error, EffectError::TimedOut) {
-                            stuck.insert(effect.shard);
+                            stuck_shards.insert(effect.shard);
                         }
-                        is_moving = self.local_shards.peers().is_some() && error.is_transient();
-                        // Logged once; the delivery is tried again for as long as it takes.
-                        if !is_moving && !self.progress.borrow().failed.contains(&sequence) {
+                        is_waiting = self.local_shards.peers().is_some() && error.is_transient();
+                        // Log only the first failure. The delivery is retried indefinitely.
+                        if !is_waiting && !self.progress.borrow().failed.contains(&sequence) {
                             let topic = image.topic(effect.topic).map(|topic| topic.name.as_str());
                             tracing::warn!(
                                 topic,
@@ -226,30 +229,31 @@ impl MarkerSender {
             match delivered {
                 true => done.push(Command::EffectDone { sequence }),
                 false => {
-                    held.extend(effect.topics());
-                    if !is_moving {
+                    blocked_topics.extend(effect.topics());
+                    if !is_waiting {
                         failed.extend(effect.topics());
                     }
                 }
             }
-            let tried = match (delivered, is_moving) {
-                (true, _) => Tried::Delivered,
-                (_, true) => Tried::Waits,
-                _ => Tried::Failed,
+            let outcome = match (delivered, is_waiting) {
+                (true, _) => DeliveryOutcome::Delivered,
+                (_, true) => DeliveryOutcome::Waiting,
+                _ => DeliveryOutcome::Failed,
             };
-            self.progress.send_modify(|progress| progress.tried(sequence, tried));
+            self.progress.send_modify(|progress| progress.record_attempt(sequence, outcome));
         }
         if !done.is_empty() {
-            // Nobody waits for the records: what they close is done. What is not closed is closed after another round.
+            // Don't wait for the `EffectDone` records, because their effects are already delivered. If the write fails, a later round
+            // submits them again.
             if let Ok(cluster) = self.local_shards.cluster() {
                 tokio::spawn(async move { cluster.submit(done, Ack::Durable).await });
             }
         }
-        held.is_empty() && !has_deferred && revived.is_ok()
+        blocked_topics.is_empty() && !has_deferred && revived.is_ok()
     }
 
     async fn deliver(&self, image: &Cluster, number: u64, effect: &Effect) -> Result<(), EffectError> {
-        // It was delivered before, perhaps, and its record was lost; the topic is gone since.
+        // The topic has been deleted since. The effect may have been delivered before, and its `EffectDone` record lost.
         if matches!(effect.kind, EffectKind::Create(_) | EffectKind::Fork { .. })
             && image.topic(effect.topic).is_none()
         {
@@ -263,20 +267,20 @@ impl MarkerSender {
         }
         let forgotten_below = self.forgotten_below(image).await;
         if !self.local_shards.serves(effect.shard)
-            && let Some(others) = self.local_shards.peers()
+            && let Some(peers) = self.local_shards.peers()
         {
             let (owner, _) = image.owner(effect.shard).ok_or(EffectError::NoOwner)?;
-            return Ok(others.apply_effect(image, owner, number, effect, forgotten_below).await?);
+            return Ok(peers.apply_effect(image, owner, number, effect, forgotten_below).await?);
         }
         self.local_shards.apply_effect(number, effect, forgotten_below).await
     }
 
-    /// Producers with ids below this one may have written to another topic of the name that a new one has.
+    /// Returns the producer id below which producers may have written to an earlier topic with the same name as a new one.
     async fn forgotten_below(&self, image: &Cluster) -> ProducerId {
         if image.brokers().nth(1).is_some() {
             return image.forgotten_below();
         }
-        // The cluster counts in blocks; what is left of the only broker's, nobody has yet.
+        // Shard 0 allocates producer ids in blocks. With a single broker, no producer has an id from the unused part of its block.
         self.producer_ids.first_unused(image).await.min(image.forgotten_below())
     }
 
@@ -284,7 +288,7 @@ impl MarkerSender {
         image.class_of(shard) == Some(StorageClass::Memory)
     }
 
-    /// The epoch in which a shard is served now.
+    /// Returns the epoch in which a shard is currently served, or None if it is not served.
     fn epoch(&self, image: &Cluster, shard: ShardId) -> Option<Epoch> {
         match self.local_shards.shard(shard).map(|shard| shard.shard.state()) {
             Some(ShardState::Serving(epoch)) => Some(epoch),
@@ -293,11 +297,11 @@ impl MarkerSender {
         }
     }
 
-    /// Topics in memory begin again when their shard did, at offsets that were never used. What a full disk does not let us
-    /// reserve is not lent: such a partition takes no records until there is space.
+    /// Recreates the partitions of each in-memory shard that has restarted, at offsets that were never used. If a full disk prevents
+    /// reserving offsets, the partition gets none, and accepts no records until there is space.
     async fn revive_memory(&mut self) -> Result<(), EffectError> {
         let image = self.local_shards.image.load();
-        for (shard, known) in
+        for (shard, metadata) in
             image.shards().filter(|(shard, _)| self.is_memory(&image, *shard)).collect::<Vec<_>>()
         {
             let Some(epoch) = self.epoch(&image, shard) else { continue };
@@ -305,11 +309,11 @@ impl MarkerSender {
             if last == Some(&epoch) {
                 continue;
             }
-            // Whoever had an id before the shard began may have been forgotten by it.
+            // The restarted shard may have lost the state of any producer that got its id before the restart.
             let forgotten_below =
                 if last.is_none() { self.next_producer_id_at_start } else { image.next_producer_id() };
-            // Each broker has such a shard, and most are empty.
-            if known.partitions > 0 {
+            // Skip empty shards: every broker has an in-memory shard, and most hold no partitions.
+            if metadata.partitions > 0 {
                 for topic in image.topics() {
                     self.revive(&image, topic, shard, forgotten_below).await?;
                 }
@@ -319,7 +323,7 @@ impl MarkerSender {
         Ok(())
     }
 
-    /// Begins those partitions of a topic again that are in this shard.
+    /// Recreates those partitions of a topic that are in this shard, with a new block of reserved offsets.
     async fn revive(
         &self,
         image: &Cluster,
@@ -328,8 +332,8 @@ impl MarkerSender {
         forgotten_below: ProducerId,
     ) -> Result<(), EffectError> {
         let (mut reserve, mut partitions) = (Vec::new(), Vec::new());
-        let places = (0..).zip(&topic.partitions);
-        for (index, partition) in places.filter(|(_, partition)| partition.shard == shard) {
+        let locations = (0..).zip(&topic.partitions);
+        for (index, partition) in locations.filter(|(_, partition)| partition.shard == shard) {
             let start = if planted(Bug::MemoryReusesOffsets) { 0 } else { partition.reserved_end };
             let end = partition.reserved_end + OFFSETS_RESERVED;
             let id = PartitionId { topic: topic.id, index };
@@ -347,35 +351,36 @@ impl MarkerSender {
             return self.local_shards.submit_commands(shard, create_commands(topic.id, &partitions, forgotten_below)).await;
         }
         let (owner, _) = image.owner(shard).ok_or(EffectError::NoOwner)?;
-        let others = self.local_shards.peers().ok_or(EffectError::NoOwner)?;
+        let peers = self.local_shards.peers().ok_or(EffectError::NoOwner)?;
         let effect = Effect { shard, topic: topic.id, kind: EffectKind::Create(partitions) };
-        Ok(others.apply_effect(image, owner, 0, &effect, forgotten_below).await?)
+        Ok(peers.apply_effect(image, owner, 0, &effect, forgotten_below).await?)
     }
 }
 
 impl Broker {
-    /// Changes a topic, and waits until the effects are delivered. Goes on if nobody waits any more.
-    pub(crate) async fn change(
+    /// Submits a command that changes a topic, and waits until its effects are delivered and the other brokers have the change. The work
+    /// continues even if the caller is canceled.
+    pub(crate) async fn change_topic(
         self: &Arc<Self>,
         topic: TopicId,
         command: Command,
     ) -> Result<Reply, ShardError> {
         let broker = Arc::clone(self);
         let change = tokio::spawn(async move {
-            let (cluster, duties) = (broker.local_shards.cluster()?, broker.controller_tasks()?);
+            let (cluster, tasks) = (broker.local_shards.cluster()?, broker.controller_tasks()?);
             let reply = match cluster.ask(command).await {
                 Ok(reply) => reply,
                 Err(error) => {
-                    // It may have taken effect all the same: that is seen when the shard has loaded again.
+                    // The command may still have taken effect. Wake the outbox once shard 0 has reloaded, to deliver any effects.
                     tokio::spawn(async move {
                         let _ = cluster.ready().await;
-                        duties.outbox.wake.notify_one();
+                        tasks.outbox.wake.notify_one();
                     });
                     return Err(error);
                 }
             };
-            duties.outbox.settled(&broker.local_shards.image.load(), topic).await?;
-            broker.followers.have(cluster.durable()).await;
+            tasks.outbox.await_delivery(&broker.local_shards.image.load(), topic).await?;
+            broker.followers.await_propagation(cluster.durable()).await;
             Ok(reply)
         });
         change.await.unwrap_or(Err(ShardError::NotServing))
@@ -383,25 +388,27 @@ impl Broker {
 }
 
 impl LocalShards {
-    /// Has the cluster reserve more offsets of a partition in memory. Gives their end.
+    /// On the controller: reserves another block of offsets for an in-memory partition in shard 0. Returns the new end of the reserved
+    /// offsets.
     pub(crate) async fn reserve_block(&self, id: PartitionId) -> Result<Offset, EffectError> {
-        let known = self.image.load().partition(id).ok_or(ShardError::NotServing)?;
-        let end = known.reserved_end + OFFSETS_RESERVED;
+        let location = self.image.load().partition(id).ok_or(ShardError::NotServing)?;
+        let end = location.reserved_end + OFFSETS_RESERVED;
         match self.cluster()?.ask(Command::ReserveOffsets { partition: id, end }).await? {
             Reply::Full => Err(EffectError::Full),
             _ => Ok(end),
         }
     }
 
-    /// Reserves more offsets of a partition in memory, another block: durably in shard 0 first, so that none is used twice.
+    /// Gives a local in-memory partition another block of offsets. The reservation is made durable in shard 0 first, so that no offset is
+    /// used twice.
     pub(crate) async fn reserve_offsets(&self, id: PartitionId) -> Result<(), EffectError> {
         let image = self.image.load();
-        let Some(known) = image.partition(id) else { return Ok(()) };
+        let Some(location) = image.partition(id) else { return Ok(()) };
         let end = match self.peers().filter(|_| self.cluster().is_err()) {
-            Some(others) => others.reserve_offsets(&image, id).await?,
+            Some(peers) => peers.reserve_offsets(&image, id).await?,
             None => self.reserve_block(id).await?,
         };
-        let shard = self.shard(known.shard).ok_or(ShardError::NotServing)?;
+        let shard = self.shard(location.shard).ok_or(ShardError::NotServing)?;
         check_not_full(&shard.shard.ask(PartitionCommand::Reserve { partition: id, end }).await?)
     }
 }

@@ -1,4 +1,4 @@
-//! Sends the calls that `calls` declares, and dispatches those of other brokers to their handlers.
+//! Sends the calls that `calls` declares, and dispatches incoming calls from other brokers to their handlers.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -12,20 +12,20 @@ use klamm_peer::{Call, PeerAddress, PeerError, Peers, Raw, Refusal, UnknownKind,
 use super::calls::{self, ForwardedRequest, Kind};
 use crate::{Answer, Broker, Session};
 
-/// How long a forwarded request may take: changes of topics wait for 10 s at most.
+/// The timeout of a forwarded request. It allows for topic changes, which wait up to 10 s for their effects.
 const FORWARD_MAX: Duration = Duration::from_secs(30);
-/// How long the other calls of this module may take.
+/// The timeout of the other calls in this module.
 const CALL_MAX: Duration = Duration::from_secs(4);
 
-/// The longest delay of a duplicate, where tests duplicate calls on purpose.
+/// The maximum delay of a duplicated call, when tests duplicate calls on purpose.
 const DUPLICATE_DELAY_MAX_MS: u64 = 20_000;
 
-/// The other brokers.
+/// The client for calling the other brokers of the cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerClient(Arc<Peers>);
 
 impl PeerClient {
-    /// Calls by these peers.
+    /// Creates a client that sends its calls through `peers`.
     pub fn new(peers: Arc<Peers>) -> Self {
         Self(peers)
     }
@@ -42,7 +42,7 @@ impl PeerClient {
         C::decode_response(self.send(image, to, C::KIND, C::encode_request(request), within).await?)
     }
 
-    /// As [`Self::call`], but another broker relays the call if `to` is unreachable from here. It may then arrive twice.
+    /// Like [`Self::call`], but another broker relays the call if `to` is unreachable from here. The call may then arrive twice.
     pub(crate) async fn call_or_relay<C: Call<Service = Kind>>(
         &self,
         _call: C,
@@ -94,7 +94,7 @@ impl PeerClient {
         result
     }
 
-    /// Asks the owner of a shard to apply an effect.
+    /// Calls the owner of a shard to apply an effect.
     pub(crate) async fn apply_effect(
         &self,
         image: &Cluster,
@@ -108,11 +108,11 @@ impl PeerClient {
     }
 
     /// Reserves a block of producer ids at the controller, and returns its first id.
-    pub(crate) async fn producer_ids(&self, image: &Cluster) -> Result<ProducerId, PeerError> {
+    pub(crate) async fn reserve_producer_ids(&self, image: &Cluster) -> Result<ProducerId, PeerError> {
         self.call(calls::ReserveProducerIds, image, controller(image)?, &(), CALL_MAX).await
     }
 
-    /// Reserves more offsets for a partition in memory at the controller, and returns their end.
+    /// Reserves more offsets for an in-memory partition at the controller, and returns the new end of the reserved offsets.
     pub(crate) async fn reserve_offsets(
         &self,
         image: &Cluster,
@@ -122,12 +122,12 @@ impl PeerClient {
     }
 
     /// Forwards a client's request to the controller.
-    pub(crate) async fn forward(&self, image: &Cluster, request: &ForwardedRequest) -> Result<Answer, PeerError> {
+    pub(crate) async fn forward_to_controller(&self, image: &Cluster, request: &ForwardedRequest) -> Result<Answer, PeerError> {
         self.call(calls::ForwardToController, image, controller(image)?, request, FORWARD_MAX).await
     }
 
-    /// Forwards a client's request to a broker.
-    pub(crate) async fn ask(
+    /// Forwards a client's request to the broker `to`.
+    pub(crate) async fn forward_to_broker(
         &self,
         image: &Cluster,
         to: BrokerId,
@@ -141,7 +141,7 @@ fn controller(image: &Cluster) -> Result<BrokerId, PeerError> {
     image.controller().ok_or(PeerError::NotSent(Unreachable::NoController))
 }
 
-/// Why this broker does not take a forwarded or relayed call.
+/// The reason why this broker rejects a forwarded or relayed call.
 #[derive(Debug, thiserror::Error)]
 enum RoutingError {
     #[error("this broker is not the controller")]
@@ -153,11 +153,11 @@ enum RoutingError {
 }
 
 impl Broker {
-    /// Serves a call of another broker.
+    /// Serves a call from another broker.
     ///
     /// # Errors
-    /// The reason that is sent to the caller.
-    pub fn answer_peer(self: &Arc<Self>, kind: u16, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+    /// If the call is unknown, malformed or fails. The error is sent to the caller.
+    pub fn handle_peer_call(self: &Arc<Self>, kind: u16, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let Some(kind) = Kind::from_number(kind) else { return Err(Refusal::new(UnknownKind(kind))) };
             if repeats_calls() && matches!(kind, Kind::ApplyEffect | Kind::EndTransaction) {
@@ -173,40 +173,40 @@ impl Broker {
     }
 
     async fn dispatch_call(self: &Arc<Self>, kind: Kind, input: PayloadReader) -> Result<Bytes, Refusal> {
-        let parts = &self.local_shards;
+        let local_shards = &self.local_shards;
         match kind {
-            Kind::ForwardToController if parts.cluster().is_err() => Err(RoutingError::NotController.into()),
-            // The two calls have the same messages.
+            Kind::ForwardToController if local_shards.cluster().is_err() => Err(RoutingError::NotController.into()),
+            // Both calls have the same request and response types.
             Kind::ForwardToController | Kind::ForwardToBroker => {
-                serve(calls::ForwardToBroker, input, |request| self.answer_forwarded(request)).await
+                serve(calls::ForwardToBroker, input, |request| self.handle_forwarded(request)).await
             }
             Kind::ApplyEffect => {
-                serve(calls::ApplyEffect, input, |request| self.answer_effect(request)).await
+                serve(calls::ApplyEffect, input, |request| self.handle_effect(request)).await
             }
             Kind::ReserveProducerIds => {
-                serve(calls::ReserveProducerIds, input, |()| self.answer_producer_ids()).await
+                serve(calls::ReserveProducerIds, input, |()| self.handle_reserve_producer_ids()).await
             }
             Kind::TakeMoveSteps => {
-                serve(calls::TakeMoveSteps, input, |request| parts.answer_steps(request)).await
+                serve(calls::TakeMoveSteps, input, |request| local_shards.handle_move_steps(request)).await
             }
-            Kind::ReadBatches => serve(calls::ReadBatches, input, |request| parts.answer_read(request)).await,
-            Kind::FindForkCut => serve(calls::FindForkCut, input, |request| self.answer_cut(request)).await,
+            Kind::ReadBatches => serve(calls::ReadBatches, input, |request| local_shards.handle_read_batches(request)).await,
+            Kind::FindForkCut => serve(calls::FindForkCut, input, |request| self.handle_find_cut(request)).await,
             Kind::AppendBatch => {
-                serve(calls::AppendBatch, input, |request| self.answer_append(request)).await
+                serve(calls::AppendBatch, input, |request| self.handle_append(request)).await
             }
-            Kind::ReserveOffsets => serve(calls::ReserveOffsets, input, |id| self.answer_offsets(id)).await,
+            Kind::ReserveOffsets => serve(calls::ReserveOffsets, input, |id| self.handle_reserve_offsets(id)).await,
             Kind::JoinTransaction => {
                 serve(calls::JoinTransaction, input, |request| self.serve_join_transaction(request)).await
             }
             Kind::EndTransaction => {
-                serve(calls::EndTransaction, input, |endings| parts.serve_end_transaction(endings)).await
+                serve(calls::EndTransaction, input, |endings| local_shards.serve_end_transaction(endings)).await
             }
-            Kind::Relay => serve(calls::Relay, input, |request| self.answer_relay(request)).await,
+            Kind::Relay => serve(calls::Relay, input, |request| self.handle_relay(request)).await,
             Kind::PullBatches => {
-                serve(calls::PullBatches, input, |request| Box::pin(parts.answer_pull(request))).await
+                serve(calls::PullBatches, input, |request| Box::pin(local_shards.handle_pull(request))).await
             }
             Kind::GetOffsetRange => {
-                serve(calls::GetOffsetRange, input, |request| Box::pin(parts.answer_offset_range(request)))
+                serve(calls::GetOffsetRange, input, |request| Box::pin(local_shards.handle_offset_range(request)))
                     .await
             }
             Kind::StartReadReplica => {
@@ -234,29 +234,29 @@ impl Broker {
         }
     }
 
-    async fn answer_forwarded(self: &Arc<Self>, request: ForwardedRequest) -> Result<Answer, Refusal> {
+    async fn handle_forwarded(self: &Arc<Self>, request: ForwardedRequest) -> Result<Answer, Refusal> {
         let ForwardedRequest { principal, listener, local, peer, frame } = request;
         let listener = self.config.listeners.named(&listener);
         let mut session = Session::open(Arc::clone(self), listener, local, peer).of(principal);
         Ok(session.call(frame).1.await)
     }
 
-    async fn answer_effect(&self, request: (u64, ProducerId, Effect)) -> Result<(), Refusal> {
+    async fn handle_effect(&self, request: (u64, ProducerId, Effect)) -> Result<(), Refusal> {
         let (number, forgotten_below, effect) = request;
         Ok(self.local_shards.apply_effect(number, &effect, forgotten_below).await?)
     }
 
-    async fn answer_producer_ids(&self) -> Result<ProducerId, Refusal> {
+    async fn handle_reserve_producer_ids(&self) -> Result<ProducerId, Refusal> {
         self.reserve_producer_ids().await.map_err(|code| Refusal::new(code.text()))
     }
 
-    async fn answer_offsets(&self, id: PartitionId) -> Result<Offset, Refusal> {
+    async fn handle_reserve_offsets(&self, id: PartitionId) -> Result<Offset, Refusal> {
         Ok(self.local_shards.reserve_block(id).await?)
     }
 
-    async fn answer_relay(&self, (to, kind, body): (BrokerId, u32, Bytes)) -> Result<Raw, Refusal> {
-        let others = self.local_shards.peers().ok_or(RoutingError::NoPeers)?;
+    async fn handle_relay(&self, (to, kind, body): (BrokerId, u32, Bytes)) -> Result<Raw, Refusal> {
+        let peers = self.local_shards.peers().ok_or(RoutingError::NoPeers)?;
         let kind = u16::try_from(kind).map_err(|_| RoutingError::InvalidKind)?;
-        Ok(Raw(others.send(&self.local_shards.image.load(), to, kind, body, CALL_MAX).await?))
+        Ok(Raw(peers.send(&self.local_shards.image.load(), to, kind, body, CALL_MAX).await?))
     }
 }

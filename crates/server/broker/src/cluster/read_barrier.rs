@@ -1,8 +1,9 @@
-//! Answers that must not be old. A broker learns from the others that its shards may be another's. One that is alone learns it only
-//! from the store: so it writes to shard 0 before such an answer, at most once in a while.
+//! A read barrier for responses that must not be stale. A broker normally learns from its peers that another broker may own its shards. The
+//! only live broker can learn that only from the store, so it writes to shard 0 before such a response, unless it has done so recently.
 //!
-//! A controller whose connections a broker seems to refuse fences it before that broker counts itself as cut off. In between, the broker
-//! writes to the shards themselves. So do all brokers while their controller may have been replaced.
+//! If a broker seems to refuse the controller's connections, the controller fences it before the broker considers itself cut off. During
+//! that window, the broker confirms its ownership by writing to each of its shards. So do all brokers while their controller may have been
+//! replaced.
 
 use std::time::Duration;
 
@@ -13,55 +14,56 @@ use tokio::{sync::Mutex, time::timeout};
 
 use crate::Broker;
 
-/// After a write, no other broker takes shards over for longer than this: it watches shard 0 first.
-const PROVEN: Duration = Duration::from_millis(1500);
-/// The same where there are other brokers. They count their patience from a heartbeat that they sent before the write.
-const PROVEN_AMONG_OTHERS: Duration = Duration::from_millis(500);
-/// How long the write may take.
-const WRITE_MAX: Duration = Duration::from_secs(3);
+/// How long a write to shard 0 confirms ownership. Another broker watches shard 0 for longer than this before it takes shards over.
+const PROOF_LIFETIME: Duration = Duration::from_millis(1500);
+/// How long a write to shard 0 confirms ownership if other brokers are live. It is shorter, because they measure their takeover timeout
+/// from a heartbeat that they sent before the write.
+const PROOF_LIFETIME_WITH_PEERS: Duration = Duration::from_millis(500);
+/// The timeout of a write that confirms ownership.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// When the last write to shard 0 for this purpose began.
+/// The read barrier's state: when the last write to shard 0 that confirmed ownership started.
 #[derive(Default)]
-pub(crate) struct Freshness(Mutex<Option<Duration>>);
+pub(crate) struct ReadBarrier(Mutex<Option<Duration>>);
 
-impl Freshness {
-    /// Waits until it is certain that this broker's shards are its own.
+impl ReadBarrier {
+    /// Waits until it is certain that this broker still owns its shards.
     ///
     /// # Errors
-    /// If they may be another's.
+    /// If another broker may own them.
     pub(crate) async fn prove(&self, broker: &Broker) -> Result<(), ShardError> {
-        let parts = &broker.local_shards;
-        let Ok(cluster) = parts.cluster() else { return prove_by_shards(broker).await };
-        if parts.peers().is_none() {
+        let local_shards = &broker.local_shards;
+        let Ok(cluster) = local_shards.cluster() else { return prove_by_shards(broker).await };
+        if local_shards.peers().is_none() {
             return Ok(());
         }
         if !is_alone(broker) {
             return prove_by_shards(broker).await;
         }
-        let mut proven = self.0.lock().await;
+        let mut proven_at = self.0.lock().await;
         let now = broker.env.clock.monotonic();
-        if proven.is_none_or(|proven| now > proven + PROVEN) {
-            timeout(WRITE_MAX, cluster.ask(Command::ControllerHeartbeat))
+        if proven_at.is_none_or(|proven_at| now > proven_at + PROOF_LIFETIME) {
+            timeout(WRITE_TIMEOUT, cluster.ask(Command::ControllerHeartbeat))
                 .await
                 .map_err(|_| ShardError::Busy)??;
-            *proven = Some(now);
+            *proven_at = Some(now);
         }
         Ok(())
     }
 
-    /// Waits until it is certain that shard 0 was this broker's at some moment since the call.
+    /// Waits until it is certain that this broker owned shard 0 at some moment since this call started.
     ///
     /// # Errors
-    /// If it may be another's.
+    /// If another broker may own shard 0.
     pub(crate) async fn prove_metadata(&self, broker: &Broker) -> Result<(), ShardError> {
         let (cluster, clock) = (broker.local_shards.cluster()?, &broker.env.clock);
-        let called = clock.monotonic();
-        let valid_for = if is_alone(broker) { PROVEN } else { PROVEN_AMONG_OTHERS };
-        let mut proven = self.0.lock().await;
-        if proven.is_none_or(|proven| called > proven + valid_for) {
-            let began = clock.monotonic();
-            timeout(WRITE_MAX, cluster.proven()).await.map_err(|_| ShardError::Busy)??;
-            *proven = Some(began);
+        let called_at = clock.monotonic();
+        let valid_for = if is_alone(broker) { PROOF_LIFETIME } else { PROOF_LIFETIME_WITH_PEERS };
+        let mut proven_at = self.0.lock().await;
+        if proven_at.is_none_or(|proven_at| called_at > proven_at + valid_for) {
+            let started_at = clock.monotonic();
+            timeout(WRITE_TIMEOUT, cluster.proven()).await.map_err(|_| ShardError::Busy)??;
+            *proven_at = Some(started_at);
         }
         Ok(())
     }
@@ -71,15 +73,16 @@ fn is_alone(broker: &Broker) -> bool {
     broker.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count() < 2
 }
 
-/// The handlers refuse the requests of a broker that is cut off.
+/// Confirms ownership with a write to each local shard, if the broker may have been fenced. A broker that is cut off skips this, because
+/// the handlers reject its requests anyway.
 async fn prove_by_shards(broker: &Broker) -> Result<(), ShardError> {
-    let parts = &broker.local_shards;
-    if parts.is_cut_off() || !parts.may_be_fenced(broker.env.clock.monotonic()) {
+    let local_shards = &broker.local_shards;
+    if local_shards.is_cut_off() || !local_shards.may_be_fenced(broker.env.clock.monotonic()) {
         return Ok(());
     }
-    let (partitions, groups) = (parts.shards(), parts.groups());
+    let (partitions, groups) = (local_shards.shards(), local_shards.groups());
     let partitions = try_join_all(partitions.values().map(|served| served.shard.proven()));
     let groups = try_join_all(groups.values().map(|served| served.shard.proven()));
     let both = futures_util::future::try_join(partitions, groups);
-    timeout(WRITE_MAX, both).await.map_err(|_| ShardError::Busy)?.map(drop)
+    timeout(WRITE_TIMEOUT, both).await.map_err(|_| ShardError::Busy)?.map(drop)
 }

@@ -11,13 +11,13 @@ use klamm_protocol::ErrorCode;
 
 use crate::{Broker, config::topic_configs, offsets_topic, request::errors};
 
-/// Why a topic was not made or deleted: Kafka's code and a text for a person.
+/// The reason why a topic was not created or deleted: Kafka's error code and a message for the user.
 pub(crate) type TopicError = (ErrorCode, String);
 
-/// The most partitions of one topic; the answer and the record must fit in a frame and an entry.
+/// The maximum number of partitions of one topic. The response must fit in a frame, and the record in a journal entry.
 pub(crate) const PARTITIONS_MAX: i32 = 100_000;
 
-fn not_created(name: &TopicName, error: &CreateError) -> TopicError {
+fn create_error(name: &TopicName, error: &CreateError) -> TopicError {
     match error {
         CreateError::Exists => (ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")),
         CreateError::Collides(other) => (
@@ -29,23 +29,24 @@ fn not_created(name: &TopicName, error: &CreateError) -> TopicError {
         }
         CreateError::NoStore(class) => {
             let class = class.name();
-            let why = format!("storage class {class} is not available: store.log names no such store");
-            (ErrorCode::INVALID_CONFIG, why)
+            let reason = format!("storage class {class} is not available: store.log names no such store");
+            (ErrorCode::INVALID_CONFIG, reason)
         }
     }
 }
 
-/// Whether a topic was created.
-pub(crate) fn created(name: &TopicName, reply: Reply) -> Result<(), TopicError> {
+/// Converts shard 0's reply to a topic creation into a result.
+pub(crate) fn check_created(name: &TopicName, reply: Reply) -> Result<(), TopicError> {
     match reply {
         Reply::Created(Ok(())) => Ok(()),
-        Reply::Created(Err(error)) => Err(not_created(name, &error)),
+        Reply::Created(Err(error)) => Err(create_error(name, &error)),
         _ => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
     }
 }
 
 impl Broker {
-    /// A topic that passed all checks but those of the cluster's state. `class` is its storage class if it does not choose.
+    /// Validates a new topic's name, partition count and configurations, and assigns its id. Does not check for conflicts with existing
+    /// topics. `class` is the default storage class.
     pub(crate) fn plan_topic(
         &self,
         name: &str,
@@ -57,12 +58,12 @@ impl Broker {
             .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::of_name(name, &error)))?;
         let partitions = if partitions == -1 { self.tunables().partitions_default } else { partitions };
         if partitions < 1 {
-            let why = "Number of partitions was set to an invalid non-positive value.".to_owned();
-            return Err((ErrorCode::INVALID_PARTITIONS, why));
+            let reason = "Number of partitions was set to an invalid non-positive value.".to_owned();
+            return Err((ErrorCode::INVALID_PARTITIONS, reason));
         }
         if partitions > PARTITIONS_MAX {
-            let why = format!("at most {PARTITIONS_MAX} partitions to a topic");
-            return Err((ErrorCode::INVALID_PARTITIONS, why));
+            let reason = format!("a topic can have at most {PARTITIONS_MAX} partitions");
+            return Err((ErrorCode::INVALID_PARTITIONS, reason));
         }
         let configs =
             topic_config::check(&configs).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
@@ -73,9 +74,9 @@ impl Broker {
         Ok(NewTopic { name, id, partitions, class, configs })
     }
 
-    /// Whether there are brokers enough for that many replicas; -1 asks for the default.
+    /// Checks that enough brokers are registered for this replication factor. -1 means the default factor.
     pub(crate) fn check_replication(&self, factor: i16) -> Result<(), TopicError> {
-        let refuse = |why: String| Err((ErrorCode::INVALID_REPLICATION_FACTOR, why));
+        let refuse = |reason: String| Err((ErrorCode::INVALID_REPLICATION_FACTOR, reason));
         let registered = self.registered_brokers();
         match if factor == -1 { self.tunables().replication_factor_default } else { factor } {
             factor if factor >= 1 && factor as usize <= registered.len() => Ok(()),
@@ -90,45 +91,47 @@ impl Broker {
         }
     }
 
-    /// The ids of all brokers. As in Kafka, fenced ones count: topics are created during a rolling restart, too.
+    /// Returns the ids of all registered brokers. As in Kafka, fenced ones count, so that topics can be created during a rolling restart.
     fn registered_brokers(&self) -> Vec<BrokerId> {
         let ids: Vec<_> = self.local_shards.image.load().brokers().map(|broker| broker.registration.id).collect();
         if ids.is_empty() { vec![self.config.id] } else { ids }
     }
 
-    /// Whether a partition's replicas can be those brokers. The stores replicate; any live broker can lead.
+    /// Checks a partition's manual replica list: it must be non-empty, and name distinct, registered brokers. Nothing more is required,
+    /// because the stores replicate, and any live broker can lead.
     pub(crate) fn check_assignment(&self, brokers: &[i32]) -> Result<(), TopicError> {
-        let refuse = |why: String| {
-            let why = format!("The manual partition assignment includes {why}");
-            Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why))
+        let refuse = |reason: String| {
+            let reason = format!("The manual partition assignment includes {reason}");
+            Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason))
         };
         let registered = self.registered_brokers();
-        if let Some(other) = brokers.iter().find(|broker| !registered.contains(broker)) {
-            return refuse(format!("broker {other}, but no such broker is registered."));
+        if let Some(unknown) = brokers.iter().find(|broker| !registered.contains(broker)) {
+            return refuse(format!("broker {unknown}, but no such broker is registered."));
         }
         match brokers.len() {
             0 => refuse("an empty replica list.".to_owned()),
-            _ => match brokers.iter().enumerate().find(|(at, id)| brokers[..*at].contains(id)) {
+            _ => match brokers.iter().enumerate().find(|(index, id)| brokers[..*index].contains(id)) {
                 None => Ok(()),
-                Some((_, twice)) => refuse(format!("the broker {twice} more than once.")),
+                Some((_, duplicate)) => refuse(format!("the broker {duplicate} more than once.")),
             },
         }
     }
 
-    /// Refuses the names of Kafka's internal topics and of the audit topic. A restore does not ask: its archive may have a stored topic of such a name.
+    /// Rejects the names of Kafka's internal topics and of the audit topic. A restore of a whole cluster skips this check, because its
+    /// archive may have a stored topic with such a name.
     pub(crate) fn check_unreserved(&self, name: &TopicName) -> Result<(), TopicError> {
         if !offsets_topic::is_reserved(name.as_str()) && self.audit.topic() != Some(name) {
             return Ok(());
         }
         Err(match offsets_topic::topic_named(&self.local_shards.image.load(), name.as_str()) {
-            Some(_) => not_created(name, &CreateError::Exists),
+            Some(_) => create_error(name, &CreateError::Exists),
             None => (ErrorCode::INVALID_REQUEST, format!("Creation of internal topic {name} is prohibited.")),
         })
     }
 
-    /// Whether the name is free now. Another client may take it before this one creates the topic.
+    /// Checks that the name is currently free. Another client may still take it before this one creates the topic.
     pub(crate) fn check_name(&self, name: &TopicName) -> Result<(), TopicError> {
-        self.local_shards.image.load().check_name(name).map_err(|error| not_created(name, &error))
+        self.local_shards.image.load().check_name(name).map_err(|error| create_error(name, &error))
     }
 
     /// Creates a topic. When this returns, its partitions accept batches.
@@ -136,17 +139,17 @@ impl Broker {
         let (name, id) = (new.name.clone(), new.id);
         let failed = |_| errors::unfinished("the topic may have been created");
         self.fill_pool(new.pool()).await.map_err(failed)?;
-        created(&name, self.change(id, Command::CreateTopic(new)).await.map_err(failed)?)
+        check_created(&name, self.change_topic(id, Command::CreateTopic(new)).await.map_err(failed)?)
     }
 
     /// Deletes a topic and its data.
     pub(crate) async fn delete_topic(self: &Arc<Self>, id: TopicId) -> Result<(), TopicError> {
         offsets_topic::require_stored(id, "deleted")?;
         let failed = |_| errors::unfinished("the topic may have been deleted");
-        match self.change(id, Command::DeleteTopic(id)).await.map_err(failed)? {
+        match self.change_topic(id, Command::DeleteTopic(id)).await.map_err(failed)? {
             Reply::Deleted(true) => Ok(()),
             Reply::Full => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
-            // Another client deleted it first. Kafka answers so even if the topic was named by its name.
+            // Another client deleted the topic first. Kafka returns this error even if the request identified the topic by name.
             _ => Err((ErrorCode::UNKNOWN_TOPIC_ID, errors::NO_TOPIC_ID.to_owned())),
         }
     }

@@ -215,7 +215,7 @@ async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChang
                 ConfigOwner::Group(group) => audit::group_configured(incoming, group, &before),
                 _ => audit::brokers_configured(incoming, &owner),
             }
-            broker.followers.have(cluster.durable()).await;
+            broker.followers.await_propagation(cluster.durable()).await;
             Ok(())
         }
         Reply::Configured(Err(ConfigError::Invalid(error))) => {
@@ -252,9 +252,9 @@ async fn apply(
                 if result.is_ok() {
                     audit::configs_changed(incoming, topic);
                     // The storage class may be another one. If this fails, the mover does it later.
-                    let _ = mover::place(&cluster, &broker.local_shards.image).await;
+                    let _ = mover::place_partitions(&cluster, &broker.local_shards.image).await;
                     broker.wake_controller_tasks();
-                    broker.followers.have(cluster.durable()).await;
+                    broker.followers.await_propagation(cluster.durable()).await;
                 }
                 result
             }

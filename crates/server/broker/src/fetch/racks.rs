@@ -179,7 +179,7 @@ fn shard_of(topic: &Topic, index: i32) -> Option<ShardId> {
 /// Returns the leader of a partition, unless it has none or this broker is the leader.
 fn other_leader(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
     let metadata = broker.local_shards.image.load().partition(partition)?;
-    let (leader, _) = broker.led(partition, &metadata).leader?;
+    let (leader, _) = broker.leadership(partition, &metadata).leader?;
     (leader != broker.config.id).then_some(leader)
 }
 

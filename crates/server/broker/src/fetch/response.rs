@@ -8,7 +8,7 @@ use klamm_protocol::{
 };
 
 use crate::{
-    cluster::nodes::{Hints, Node},
+    cluster::nodes::{LeaderHints, Node},
     fetch::{
         racks::PreferredReplicas,
         read::{FetchParams, PartitionResult},
@@ -56,7 +56,7 @@ pub(crate) fn build_response<'a>(
     preferred: &PreferredReplicas,
 ) -> FetchResponse<'a> {
     let mut responses = group_by_topic(params, requested, results, preferred);
-    let mut hints = Hints::new(incoming);
+    let mut hints = LeaderHints::new(incoming);
     for topic in responses.iter_mut().filter(|_| incoming.version >= LEADER_HINTS_SINCE) {
         for partition in &mut topic.partitions {
             let index = partition.partition_index;

@@ -64,7 +64,7 @@ async fn create(
         };
         configs.insert(config.name.to_string(), value.to_string());
     }
-    let fork = Fork::take(incoming, &mut configs)?;
+    let fork = Fork::extract(incoming, &mut configs)?;
     // A fork puts records into the new topic, which the Create permission alone does not allow.
     if fork.is_some() && !incoming.authorize(Operation::Write, Resource::Topic(&topic.name)) {
         return Err((

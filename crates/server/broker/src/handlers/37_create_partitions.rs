@@ -87,7 +87,7 @@ async fn add_partitions(
     };
     let shards = assignment.as_ref().map(|assignment| assignment.shards.clone());
     let change = Command::AddPartitions { topic: topic.id, total: requested.count, assigned: shards };
-    match broker.change(topic.id, change).await.map_err(failed)? {
+    match broker.change_topic(topic.id, change).await.map_err(failed)? {
         Reply::PartitionsAdded(result) => {
             result.map_err(refused)?;
             incoming.charge(Quota::Mutations, f64::from(requested.count) - topic.partitions.len() as f64);

@@ -65,7 +65,7 @@ fn elect(incoming: &Incoming, name: &str, index: i32, election_type: i8) -> Elec
     };
     let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
     let Some(partition) = partition else { return unknown(format!("No such partition as {name}-{index}")) };
-    match broker.led(PartitionId { topic: topic.id, index }, partition).leader {
+    match broker.leadership(PartitionId { topic: topic.id, index }, partition).leader {
         Some(_) => (ErrorCode::ELECTION_NOT_NEEDED, Some(NOT_NEEDED_MESSAGE.to_owned())),
         None if election_type == UNCLEAN_ELECTION => (ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, None),
         None => (ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE, None),

@@ -33,7 +33,7 @@ pub(crate) async fn handle<'a>(
             continue;
         }
         let adding = image.owner(reassignment.to).map(|(owner, _)| owner);
-        let mut replicas = incoming.broker.led(id, &metadata).replicas;
+        let mut replicas = incoming.broker.leadership(id, &metadata).replicas;
         // As in Kafka, the replicas include those that are being added, even if Metadata does not list them yet.
         let unlisted = adding.filter(|adding| !replicas.contains(adding));
         replicas.extend(unlisted);

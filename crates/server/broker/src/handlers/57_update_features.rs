@@ -146,7 +146,7 @@ async fn raise_format_level(incoming: &Incoming, level: FormatLevel) -> Result<(
     match reply.map_err(|error| with_default_message(errors::of_shard(&error)))? {
         Reply::FormatLevelRaised(Ok(())) => {
             audit::feature_changed(incoming, FormatLevel::FEATURE, level.0);
-            broker.followers.have(cluster.durable()).await;
+            broker.followers.await_propagation(cluster.durable()).await;
             Ok(())
         }
         Reply::FormatLevelRaised(Err(error)) => {
@@ -169,6 +169,6 @@ async fn set_feature_level(incoming: &Incoming, feature: Feature, level: i16) ->
         return Err(with_default_message(ErrorCode::KAFKA_STORAGE_ERROR));
     };
     audit::feature_changed(incoming, feature.name, level);
-    broker.followers.have(cluster.durable()).await;
+    broker.followers.await_propagation(cluster.durable()).await;
     Ok(())
 }

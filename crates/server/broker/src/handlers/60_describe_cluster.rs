@@ -44,7 +44,7 @@ pub(crate) async fn handle<'a>(
         is_fenced,
     };
     let live = broker.nodes(&incoming.endpoint).into_iter().map(|node| describe(node, false));
-    let fenced = if request.include_fenced_brokers { broker.fenced(&incoming.endpoint) } else { Vec::new() };
+    let fenced = if request.include_fenced_brokers { broker.fenced_nodes(&incoming.endpoint) } else { Vec::new() };
     let fenced = fenced.into_iter().map(|node| describe(node, true));
     Ok(DescribeClusterResponse {
         endpoint_type: ENDPOINT_TYPE_BROKER,

@@ -100,7 +100,7 @@ fn describe_partition(
     index: i32,
     metadata: &TopicPartition,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let led = broker.led(PartitionId { topic, index }, metadata);
+    let led = broker.leadership(PartitionId { topic, index }, metadata);
     DescribeTopicPartitionsResponsePartition {
         error_code: led.error(),
         partition_index: index,

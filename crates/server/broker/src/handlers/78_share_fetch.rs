@@ -17,7 +17,7 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
-    cluster::nodes::{Hints, Node},
+    cluster::nodes::{LeaderHints, Node},
     observability::traffic::Direction,
     request::{
         context::{Incoming, Stop},
@@ -150,7 +150,7 @@ fn charge_quota(incoming: &Incoming, outcomes: &PartitionOutcomes) {
 }
 
 fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareFetchResponse<'a> {
-    let (mut responses, mut hints) = (Vec::<ShareFetchableTopicResponse<'a>>::new(), Hints::new(incoming));
+    let (mut responses, mut hints) = (Vec::<ShareFetchableTopicResponse<'a>>::new(), LeaderHints::new(incoming));
     for (id, outcome) in outcomes {
         let topic_id = Uuid(id.topic.0);
         let (error_code, error_message) = outcome.fetch_error.unwrap_or_default();

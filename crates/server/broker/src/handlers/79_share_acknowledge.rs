@@ -7,7 +7,7 @@ use klamm_protocol::{
 };
 
 use crate::{
-    cluster::nodes::{Hints, Node},
+    cluster::nodes::{LeaderHints, Node},
     request::{
         context::{Incoming, Stop},
         response_budget::Unknown,
@@ -75,7 +75,7 @@ pub(crate) async fn handle<'a>(
 }
 
 fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareAcknowledgeResponse<'a> {
-    let (mut responses, mut hints) = (Vec::<ShareAcknowledgeTopicResponse<'a>>::new(), Hints::new(incoming));
+    let (mut responses, mut hints) = (Vec::<ShareAcknowledgeTopicResponse<'a>>::new(), LeaderHints::new(incoming));
     for (id, outcome) in outcomes {
         let Some(acknowledged) = outcome.acknowledged else { continue };
         let (topic_id, (error_code, message)) = (Uuid(id.topic.0), acknowledged.err().unwrap_or_default());

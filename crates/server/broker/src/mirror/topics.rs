@@ -91,7 +91,7 @@ impl Host {
     /// Adds partitions to a topic until it has `total`.
     #[klamm_env::boxed]
     pub async fn grow_topic(&self, topic: TopicId, total: i32) -> Result<(), ChangeError> {
-        match self.0.change(topic, Command::AddPartitions { topic, total, assigned: None }).await {
+        match self.0.change_topic(topic, Command::AddPartitions { topic, total, assigned: None }).await {
             Ok(Reply::PartitionsAdded(_)) => Ok(()),
             Ok(other) => reply_to_result(other),
             Err(error) => Err(error.into()),
@@ -146,7 +146,7 @@ impl Host {
             let replies = cluster.submit(chunk, Ack::Durable).await?;
             replies.into_iter().try_for_each(reply_to_result)?;
         }
-        self.0.followers.have(cluster.durable()).await;
+        self.0.followers.await_propagation(cluster.durable()).await;
         Ok(())
     }
 }

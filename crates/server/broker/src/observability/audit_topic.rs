@@ -107,7 +107,7 @@ impl Broker {
         let events = self.audit.oldest(BATCH_BYTES);
         let batch = build_batch(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()))?;
         let partition = PartitionId { topic: topic.id, index: 0 };
-        self.append_own(partition, batch).await.map_err(WriteError::Append)?;
+        self.append_internal_batch(partition, batch).await.map_err(WriteError::Append)?;
         let count = self.audit.remove(events.len());
         if count > 0 {
             report!(self.audit, warn, Count, "audit events are only in the log", count);

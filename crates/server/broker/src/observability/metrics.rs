@@ -123,7 +123,7 @@ impl Broker {
             let partition = |(index, assignment): (i32, &klamm_cluster::TopicPartition)| {
                 let id = PartitionId { topic: topic.id, index };
                 let view = self.local_shards.shard(assignment.shard)?.view.get(id)?;
-                let (marks, led) = (view.watermarks(), self.led(id, assignment));
+                let (marks, led) = (view.watermarks(), self.leadership(id, assignment));
                 Some(PartitionMetrics {
                     index,
                     leader: self.config.id,

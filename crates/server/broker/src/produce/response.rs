@@ -9,7 +9,7 @@ use klamm_protocol::{
 };
 
 use crate::{
-    cluster::nodes::{Hints, Node},
+    cluster::nodes::{LeaderHints, Node},
     produce::refusal::Refused,
     request::context::Incoming,
 };
@@ -64,13 +64,13 @@ pub(crate) async fn with_leader_hints<'a>(
     incoming: &Incoming,
     mut responses: Vec<TopicProduceResponse<'a>>,
 ) -> ProduceResponse<'a> {
-    let mut hints = Hints::new(incoming);
+    let mut hints = LeaderHints::new(incoming);
     let errors = responses.iter().flat_map(|topic| {
         let error_entry =
             |response: &PartitionProduceResponse<'_>| (response.error_code, &*topic.name, topic.topic_id, response.index);
         topic.partition_responses.iter().map(error_entry)
     });
-    hints.settle(errors).await;
+    hints.await_leaders(errors).await;
     for topic in responses.iter_mut().filter(|_| incoming.version >= HINTS_SINCE) {
         for partition in &mut topic.partition_responses {
             let leader = hints.leader(partition.error_code, &topic.name, topic.topic_id, partition.index);

@@ -147,7 +147,7 @@ impl Broker {
         let reply = cluster.ask(klamm_cluster::Command::Registry(command)).await;
         Ok(match reply? {
             Reply::Registry { outcome, revision } => {
-                self.followers.have(cluster.durable()).await;
+                self.followers.await_propagation(cluster.durable()).await;
                 RegistryDecision::Applied { outcome, revision }
             }
             Reply::LevelTooLow(error) => RegistryDecision::Refused(error.to_string()),
@@ -160,7 +160,7 @@ impl Broker {
 
     /// Returns the registry's revision on the controller, after confirming that no newer controller can have acknowledged a higher one.
     async fn confirmed_revision(&self) -> Result<u64, AttemptError> {
-        let proven = self.freshness.prove_metadata(self).await;
+        let proven = self.read_barrier.prove_metadata(self).await;
         proven.map_err(AttemptError::Unproven)?;
         Ok(self.local_shards.image.load().registry().revision())
     }

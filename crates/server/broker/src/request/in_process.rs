@@ -189,7 +189,7 @@ impl Caller {
             peer: self.from,
             frame,
         };
-        let answered = others.ask(&self.broker.local_shards.image.load(), self.to, &request).await;
+        let answered = others.forward_to_broker(&self.broker.local_shards.image.load(), self.to, &request).await;
         answered.unwrap_or_else(|error| Answer::Close(error.to_string()))
     }
 }

@@ -104,7 +104,7 @@ async fn forward(incoming: &Incoming, others: &PeerClient) -> Answered {
         peer: incoming.peer,
         frame: incoming.frame.clone(),
     };
-    match others.forward(&incoming.broker.local_shards.image.load(), &request).await {
+    match others.forward_to_controller(&incoming.broker.local_shards.image.load(), &request).await {
         Ok(answer) => Answered { answer, error: ErrorCode::NONE },
         // Clients connect again and ask for the controller.
         Err(error) => {
@@ -121,7 +121,7 @@ async fn is_fresh(incoming: &Incoming) -> Result<(), ShardError> {
         return Err(ShardError::NotServing);
     }
     if is_for_controller || FRESH.contains(&incoming.api) {
-        broker.freshness.prove(broker).await
+        broker.read_barrier.prove(broker).await
     } else {
         Ok(())
     }

@@ -189,7 +189,7 @@ async fn copy(
         let batch = letters.batch.build().and_then(|bytes| validate(single(&bytes)?, &Limits::broker()));
         let index = id.index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         broker
-            .append_own(
+            .append_internal_batch(
                 PartitionId { topic: topic.id, index },
                 batch.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?,
             )

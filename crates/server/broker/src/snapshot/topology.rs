@@ -62,7 +62,7 @@ impl Broker {
             topology.partitions += topic.partitions.len();
             for (index, location) in (0..).zip(&topic.partitions) {
                 let (leader, lacks_replica) = *shards.entry(location.shard).or_insert_with(|| {
-                    let led = self.led(PartitionId { topic: topic.id, index }, location);
+                    let led = self.leadership(PartitionId { topic: topic.id, index }, location);
                     let local_leader = self.local_shards.serves(location.shard).then_some(self.config.id);
                     (local_leader.or(led.leader.map(|(leader, _)| leader)), led.in_sync.len() < led.replicas.len())
                 });

@@ -482,7 +482,7 @@ async fn every_api_authorizes_before_acting() {
     parts.cluster().unwrap().ask(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
-    broker.change(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(send_request(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
     assert!(send_request(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
     assert!(send_request(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
@@ -512,7 +512,7 @@ async fn any_one_required_permission_is_enough() {
     parts.cluster().unwrap().ask(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
-    broker.change(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(send_request(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
     assert!(send_request(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
     assert!(send_request(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());

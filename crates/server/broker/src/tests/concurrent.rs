@@ -17,7 +17,7 @@ use crate::{AllowClients, Broker, groups::coordinators::ask_groups};
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker(mut stores: Stores) -> Arc<Broker> {
     let broker = broker(stores.start().await, Arc::new(AllowClients)).await;
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }
 

@@ -16,7 +16,7 @@ async fn relocate(parts: &LocalShards, class: StorageClass) {
     let set = ConfigChange::Set(class.name().to_owned());
     let change = ConfigsChange::Incremental(vec![("klamm.storage.class".to_owned(), set)]);
     parts.cluster().unwrap().ask(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
-    mover::place(&parts.cluster().unwrap(), &parts.image).await.unwrap();
+    mover::place_partitions(&parts.cluster().unwrap(), &parts.image).await.unwrap();
 }
 
 /// Waits until the topic is in the storage class. Returns its log start offset and high watermark there.
@@ -39,7 +39,7 @@ async fn wait_for_move(parts: &LocalShards, class: StorageClass) -> (Offset, Off
 async fn a_log_that_starts_within_a_batch_moves() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
     let shard = parts.image.load().partition(PARTITION).unwrap().shard;
     let start = PartitionCommand::MoveLogStart { partition: PARTITION, to: Some(1) };
@@ -58,7 +58,7 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
         let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
         let copy_rates = CopyRates { by_broker: [(1, rate)].into(), ..CopyRates::default() };
         broker.tune(Tunables { copy_rates, ..Tunables::default() });
-        broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+        broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
         assert!(append(&broker, -1, None).await.is_ok());
         relocate(&parts, StorageClass::Memory).await;
         broker.wake_controller_tasks();
@@ -75,7 +75,7 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
 async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let target = parts.image.load().shard_for(StorageClass::Memory).unwrap();
     let served = parts.shard(target).unwrap();
     parts.set_shard(target, None);
@@ -95,7 +95,7 @@ async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
 async fn replicas_are_listed_in_the_order_of_their_reassignment() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let location = parts.image.load().partition(PARTITION).unwrap();
     let replicas = [1, 2, 3].map(|broker| Replica { broker, is_in_sync: true }).to_vec();
     for command in [
@@ -105,5 +105,5 @@ async fn replicas_are_listed_in_the_order_of_their_reassignment() {
     ] {
         parts.cluster().unwrap().ask(command).await.unwrap();
     }
-    assert_eq!(broker.led(PARTITION, &location).replicas, [1, 3, 2]);
+    assert_eq!(broker.leadership(PARTITION, &location).replicas, [1, 3, 2]);
 }

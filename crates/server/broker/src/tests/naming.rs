@@ -15,7 +15,7 @@ use crate::{AllowClients, Broker, config::entries};
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker() -> Arc<Broker> {
     let broker = broker(Stores::default().start().await, Arc::new(AllowClients)).await;
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }
 

@@ -149,7 +149,7 @@ async fn offsets_grow_across_idle_times_and_restarts() {
 #[tokio::test(start_paused = true)]
 async fn a_waiting_fetch_wakes_for_commits_and_for_stored_records() {
     let broker = start(&mut Stores::default()).await;
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let (_, end) = read(&broker, 0).await;
     let (soon, limit) = (Duration::from_secs(1), Duration::from_secs(10));
 

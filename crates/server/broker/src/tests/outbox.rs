@@ -101,7 +101,7 @@ async fn partitions_are_created_after_the_caller_gives_up() {
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let closed = gate.permits.acquire().await.unwrap();
-    let create = broker.change(TOPIC, new_topic(StorageClass::Disk, 1));
+    let create = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1));
     tokio::time::timeout(Duration::from_millis(30), create).await.expect_err("it is not durable");
     drop(closed);
     eventually(|| parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some())).await;
@@ -116,7 +116,7 @@ async fn change_with_unknown_outcome_still_has_its_effects() {
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     gate.unacknowledged.store(1, Ordering::Relaxed);
-    let changed = broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await;
+    let changed = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
     assert_eq!(changed, Err(ShardError::NotServing));
     eventually(|| parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some())).await;
     eventually(|| parts.image.load().outbox().next().is_none()).await;
@@ -151,12 +151,12 @@ async fn stuck_shard_does_not_delay_other_shards() {
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let closed = gate.permits.acquire().await.unwrap();
-    let stuck = broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await;
+    let stuck = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
     assert_eq!(stuck, Err(ShardError::NotServing));
     let id = TopicId([8; 16]);
     let (name, configs) = (TopicName::parse("other").unwrap(), Default::default());
     let other = NewTopic { name, id, partitions: 1, class: StorageClass::Memory, configs };
-    let created = broker.change(id, ClusterCommand::CreateTopic(other)).await;
+    let created = broker.change_topic(id, ClusterCommand::CreateTopic(other)).await;
     assert_eq!(created, Ok(ClusterReply::Created(Ok(()))));
     drop(closed);
     eventually(|| parts.image.load().outbox().next().is_none()).await;
@@ -209,7 +209,7 @@ async fn a_partition_has_no_leader_until_its_shard_has_it() {
     // The topic is in the metadata, but its shard has not been notified yet.
     parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert_eq!(leader().await, (ErrorCode::LEADER_NOT_AVAILABLE, -1));
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert_eq!(leader().await, (ErrorCode::NONE, 1));
 }
 

@@ -13,7 +13,7 @@ use crate::AllowClients;
 async fn raising_retention_during_a_pass_prevents_deletion() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
     let set_retention_ms = async |ms: &str| {
         let set = ConfigChange::Set(ms.to_owned());

@@ -156,7 +156,7 @@ async fn wait_for_markers(broker: &Arc<Broker>) {
 
 async fn start_broker() -> Arc<Broker> {
     let broker = broker(Stores::default().start().await, Arc::new(AllowClients)).await;
-    broker.change(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
+    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }
 

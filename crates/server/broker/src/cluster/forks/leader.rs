@@ -1,5 +1,5 @@
-//! What the leader of a partition does for a fork: it says where the fork begins to be on its own, and appends what is left of a batch
-//! that was cut. The leader may be another broker than the controller, which creates the fork.
+//! A partition leader's part in a fork: it finds the offset at which the fork diverges from its source, and appends the first part of a
+//! batch that was split there. The leader may be a different broker from the controller, which creates the fork.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,21 +18,22 @@ use crate::{
     request::errors,
 };
 
-/// How long another broker may take.
+/// The timeout of a call to another broker.
 const CALL_MAX: Duration = Duration::from_secs(8);
 
-/// Where a partition's fork begins to be on its own.
+/// The offset at which a forked partition stops sharing batches with its source.
 pub(super) struct Cut {
     pub(super) end: Offset,
-    /// The first part of the batch that begins there.
-    pub(super) rest: Option<ValidBatch>,
+    /// If the fork point is inside the batch that starts at `end`: that batch's records before the fork point.
+    pub(super) partial_batch: Option<ValidBatch>,
 }
 
-fn valid(batch: &Bytes) -> Result<ValidBatch, BatchError> {
+fn validate_batch(batch: &Bytes) -> Result<ValidBatch, BatchError> {
     validate(single(batch)?, &Limits::broker())
 }
 
-/// The last end up to an offset that lies in no aborted transaction: a fork has no marker that would hide the part of one.
+/// Returns the highest offset up to `end` that is not inside an aborted transaction. The fork would inherit that transaction's records
+/// without the abort marker that hides them.
 fn before_aborted(transactions: &Transactions, mut end: Offset) -> Offset {
     while let Some(first) = transactions.aborted(end, end).first() {
         end = first.first_offset;
@@ -41,78 +42,78 @@ fn before_aborted(transactions: &Transactions, mut end: Offset) -> Offset {
 }
 
 impl Broker {
-    /// The broker that leads a partition, if it is another one.
-    fn led_elsewhere(&self, id: PartitionId) -> Result<Option<(PeerClient, Arc<Cluster>, BrokerId)>, ErrorCode> {
+    /// Returns the peer client, the image and the partition's leader, or None if no other broker leads the partition.
+    fn remote_leader(&self, id: PartitionId) -> Result<Option<(PeerClient, Arc<Cluster>, BrokerId)>, ErrorCode> {
         let image = self.local_shards.image.load();
-        let place = image.partition(id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        let location = image.partition(id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         match self.local_shards.peers() {
-            Some(others) if !self.local_shards.serves(place.shard) => {
-                let (owner, _) = image.owner(place.shard).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-                Ok(Some((others, image, owner)))
+            Some(peers) if !self.local_shards.serves(location.shard) => {
+                let (owner, _) = image.owner(location.shard).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+                Ok(Some((peers, image, owner)))
             }
             _ => Ok(None),
         }
     }
 
-    /// Where a fork of a partition begins to be on its own.
-    pub(super) async fn cut(&self, id: PartitionId, until: ForkPoint) -> Result<Cut, ErrorCode> {
-        let Some((others, image, leader)) = self.led_elsewhere(id)? else {
-            return self.cut_here(id, until).await;
+    /// Finds the offset at which a fork of this partition diverges, calling the partition's leader if that is another broker.
+    pub(super) async fn find_cut(&self, id: PartitionId, until: ForkPoint) -> Result<Cut, ErrorCode> {
+        let Some((peers, image, leader)) = self.remote_leader(id)? else {
+            return self.find_cut_locally(id, until).await;
         };
-        let (end, rest) = match others.call(FindForkCut, &image, leader, &(id, until), CALL_MAX).await {
+        let (end, rest) = match peers.call(FindForkCut, &image, leader, &(id, until), CALL_MAX).await {
             Ok(response) => response,
             Err(PeerError::BadResponse(_)) => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
             Err(_) => return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         };
-        let rest = (!rest.is_empty()).then(|| valid(&rest)).transpose();
-        Ok(Cut { end, rest: rest.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)? })
+        let rest = (!rest.is_empty()).then(|| validate_batch(&rest)).transpose();
+        Ok(Cut { end, partial_batch: rest.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)? })
     }
 
-    async fn cut_here(&self, id: PartitionId, until: ForkPoint) -> Result<Cut, ErrorCode> {
+    async fn find_cut_locally(&self, id: PartitionId, until: ForkPoint) -> Result<Cut, ErrorCode> {
         let topic = self.local_shards.image.load().topic(id.topic).cloned();
         let located = self.locate(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, id.index)?;
-        // What was acknowledged before belongs to it.
+        // The fork must include all records that were acknowledged before this call.
         located.shard.shard.settled().await.map_err(|error| errors::of_shard(&error))?;
         let (view, _) = located.leading_view(-1)?;
-        let (reader, marks) = (&located.shard.view, view.watermarks());
+        let (reader, watermarks) = (&located.shard.view, view.watermarks());
         let offset = match until {
-            ForkPoint::Now => marks.last_stable_offset,
-            ForkPoint::Offset(offset) => offset.clamp(marks.log_start, marks.last_stable_offset),
+            ForkPoint::Now => watermarks.last_stable_offset,
+            ForkPoint::Offset(offset) => offset.clamp(watermarks.log_start, watermarks.last_stable_offset),
             ForkPoint::Time(time) => {
                 let query = TimestampQuery::AtOrAfter(time);
                 let found = reader.find_by_time(&view, query, DecompressCap::default()).await;
                 let found = found.map_err(|error| errors::of_read(&error))?;
-                let end = marks.last_stable_offset;
+                let end = watermarks.last_stable_offset;
                 found.map_or(end, |(found, _)| found.offset.min(end))
             }
         };
-        let offset = before_aborted(&view.transactions(), offset).max(marks.log_start);
+        let offset = before_aborted(&view.transactions(), offset).max(watermarks.log_start);
         let fetched = reader.read(&view, offset, 1, true).await.map_err(|error| errors::of_read(&error))?;
         if fetched.bytes == 0 {
-            return Ok(Cut { end: offset, rest: None });
+            return Ok(Cut { end: offset, partial_batch: None });
         }
         let damaged = |_| ErrorCode::KAFKA_STORAGE_ERROR;
-        let batch = valid(&Bytes::from(fetched.pieces.concat())).map_err(damaged)?;
+        let batch = validate_batch(&Bytes::from(fetched.pieces.concat())).map_err(damaged)?;
         let end = batch.header().base_offset;
-        let rest = (end < offset && offset > marks.log_start)
+        let rest = (end < offset && offset > watermarks.log_start)
             .then(|| before(&batch, offset, DecompressCap::default()));
-        Ok(Cut { end, rest: rest.transpose().map_err(damaged)? })
+        Ok(Cut { end, partial_batch: rest.transpose().map_err(damaged)? })
     }
 
-    /// Appends a batch that no producer sent.
-    pub(crate) async fn append_own(&self, id: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
-        let Some((others, image, leader)) = self.led_elsewhere(id)? else {
-            return self.append_here(id, batch).await;
+    /// Appends a batch that the broker built itself, calling the partition's leader if that is another broker.
+    pub(crate) async fn append_internal_batch(&self, id: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
+        let Some((peers, image, leader)) = self.remote_leader(id)? else {
+            return self.append_locally(id, batch).await;
         };
         let request = (id, batch.bytes().clone());
-        let response = others.call(AppendBatch, &image, leader, &request, CALL_MAX).await;
+        let response = peers.call(AppendBatch, &image, leader, &request, CALL_MAX).await;
         response.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
-    async fn append_here(&self, partition: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
-        let place = self.local_shards.image.load().partition(partition);
-        let place = place.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let shard = self.local_shards.shard(place.shard).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    async fn append_locally(&self, partition: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
+        let location = self.local_shards.image.load().partition(partition);
+        let location = location.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        let shard = self.local_shards.shard(location.shard).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let produce = Command::Produce(Produce {
             partition,
             batch,
@@ -132,17 +133,17 @@ impl Broker {
     }
 
     /// Serves [`FindForkCut`].
-    pub(crate) async fn answer_cut(
+    pub(crate) async fn handle_find_cut(
         &self,
         (id, until): (PartitionId, ForkPoint),
     ) -> Result<(Offset, Bytes), Refusal> {
-        let Cut { end, rest } = self.cut_here(id, until).await.map_err(|code| Refusal::new(code.text()))?;
-        Ok((end, rest.map(|batch| batch.bytes().clone()).unwrap_or_default()))
+        let Cut { end, partial_batch } = self.find_cut_locally(id, until).await.map_err(|code| Refusal::new(code.text()))?;
+        Ok((end, partial_batch.map(|batch| batch.bytes().clone()).unwrap_or_default()))
     }
 
     /// Serves [`AppendBatch`].
-    pub(crate) async fn answer_append(&self, (id, batch): (PartitionId, Bytes)) -> Result<(), Refusal> {
-        let batch = valid(&batch)?;
-        self.append_here(id, batch).await.map_err(|code| Refusal::new(code.text()))
+    pub(crate) async fn handle_append(&self, (id, batch): (PartitionId, Bytes)) -> Result<(), Refusal> {
+        let batch = validate_batch(&batch)?;
+        self.append_locally(id, batch).await.map_err(|code| Refusal::new(code.text()))
     }
 }

@@ -6,13 +6,13 @@ use klamm_model::Offset;
 use klamm_peer::PeerError;
 use klamm_shard::ShardError;
 
-/// Why a partition did not move.
+/// The reason why an attempt to move a partition failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
-    /// The cluster does not want it any more.
+    /// The metadata no longer lists this move.
     #[error("the move was aborted")]
-    GivenUp,
-    /// A step found something else than the one before it left: it has to begin anew.
+    Aborted,
+    /// A step found the partition in a different state than the previous step left it in. The move must restart.
     #[error("the partition changed meanwhile")]
     Changed,
     #[error("no broker serves one of its shards")]
@@ -21,7 +21,7 @@ pub(crate) enum MoveError {
     Full,
     #[error("the other store does not respond")]
     TimedOut,
-    /// The new shard would take the gap for one that compaction has made.
+    /// The source has lost these offsets. The target shard would mistake the gap for the result of compaction.
     #[error("it has lost the offsets {} to {}; put the missing segment back, or delete the records up to there", .0.start, .0.end - 1)]
     Lost(Range<Offset>),
     #[error("its records can't be read: {0}")]

@@ -1,9 +1,10 @@
-//! Moves one partition: copies its batches while it is served, then has its old shard take no more records, copies the rest, and has
-//! the new shard serve it. It may end at any point and begin again; `klamm_partition::MoveStep` has the steps.
+//! Moves one partition. It copies the batches while the source shard still serves the partition, stops writes there, copies the remaining
+//! batches, and then makes the target shard serve it. A move can be interrupted at any point and restarted. `klamm_partition::Step` defines
+//! the steps.
 //!
-//! Invariant: the old shard goes on only while the cluster has not recorded that the new one serves the partition. A step may
-//! arrive late, also from a broker that was the controller. So each try has a number, and its first steps tell it to both shards:
-//! they refuse steps with lower ones.
+//! Invariant: the source shard resumes writes only as long as the metadata has not recorded that the target serves the partition. A step
+//! may arrive late, even from a former controller. So each attempt has a number, which its first steps send to both shards, and they then
+//! reject steps with lower numbers.
 
 use std::time::Duration;
 
@@ -15,90 +16,90 @@ use klamm_shard::ShardError;
 
 use super::{
     error::MoveError,
-    site::{PIECE_BYTES, Site},
+    site::{SMALL_CHUNK_BYTES, MoveShard},
     throttles::Throttles,
 };
 use crate::{LocalShards, cluster::calls::CopyCursor};
 
-/// How long the partition may take no records before its old shard goes on with it.
-const LEAVING_MAX: Duration = Duration::from_secs(10);
+/// The maximum time that writes to the partition are blocked. After that, the attempt fails and the source shard resumes them.
+const WRITE_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Moves a partition. Gives the bytes that were copied.
+/// Moves a partition, and returns the number of bytes that were copied.
 pub(super) async fn move_partition(
-    parts: &LocalShards,
+    local_shards: &LocalShards,
     env: &Env,
     throttles: &Throttles,
     id: PartitionId,
 ) -> Result<u64, MoveError> {
-    let cluster = parts.cluster()?;
+    let cluster = local_shards.cluster()?;
     cluster.ask(Command::StartMoveAttempt(id)).await?;
-    let image = parts.image.load();
-    let (place, one) = image.partition(id).zip(image.move_of(id)).ok_or(MoveError::GivenUp)?;
-    let (from, to) = (Site::find(parts, &image, place.shard)?, Site::find(parts, &image, one.to)?);
-    let in_memory = image.class_of(one.to) == Some(StorageClass::Memory);
-    let mut moving = Moving { id, number: one.number, from, to, in_memory, is_relayed: false, bytes: 0 };
+    let image = local_shards.image.load();
+    let (location, pending) = image.partition(id).zip(image.move_of(id)).ok_or(MoveError::Aborted)?;
+    let (from, to) = (MoveShard::find(local_shards, &image, location.shard)?, MoveShard::find(local_shards, &image, pending.to)?);
+    let in_memory = image.class_of(pending.to) == Some(StorageClass::Memory);
+    let mut attempt = MoveAttempt { id, number: pending.number, from, to, in_memory, is_relayed: false, bytes: 0 };
     let stored = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
-    let result = moving.until_served(stored, one.to, throttles).await;
+    let result = attempt.until_served(stored, pending.to, throttles).await;
     let Ok((reserved_end, served)) = result else {
-        // Producers wait. If this is not heard, the next try says it again.
-        moving.step(&moving.from, MoveStep::Stay).await?;
-        let image = parts.image.load();
-        if image.move_of(id).is_none() && image.partition(id).is_some_and(|now| now.shard == place.shard) {
-            // The cluster gave the move up. The new shard may have begun its copy after it heard of that.
-            moving.step(&moving.to, MoveStep::Forget).await?;
+        // Resume writes at the source, because producers are waiting. If this step is lost, the next attempt repeats it.
+        attempt.step(&attempt.from, MoveStep::Stay).await?;
+        let image = local_shards.image.load();
+        if image.move_of(id).is_none() && image.partition(id).is_some_and(|current| current.shard == location.shard) {
+            // The move was canceled. The target shard may have started its copy after it applied the cancellation, so drop that copy.
+            attempt.step(&attempt.to, MoveStep::Forget).await?;
         }
         return result.map(|_| 0);
     };
     let (leader_epoch, epoch_lead) = (served.leader_epoch, served.partition.epoch_lead);
-    let moved = Command::Moved { partition: id, number: one.number, reserved_end, leader_epoch, epoch_lead };
+    let moved = Command::Moved { partition: id, number: pending.number, reserved_end, leader_epoch, epoch_lead };
     if cluster.ask(moved).await.is_err() {
-        // It may have taken effect: that is seen when the shard has loaded again.
+        // The command may still have taken effect. The image shows whether it did once shard 0 has reloaded.
         cluster.ready().await.map_err(|_| ShardError::NotServing)?;
     }
-    match parts.image.load().partition(id) {
-        Some(place) if place.shard == one.to => Ok(moving.bytes),
+    match local_shards.image.load().partition(id) {
+        Some(location) if location.shard == pending.to => Ok(attempt.bytes),
         _ => Err(MoveError::Changed),
     }
 }
 
-struct Moving {
+struct MoveAttempt {
     id: PartitionId,
     number: u64,
-    from: Site,
-    to: Site,
+    from: MoveShard,
+    to: MoveShard,
     in_memory: bool,
-    /// The two owners can't reach each other, so the batches pass through the controller.
+    /// True if the two owners can't reach each other, so that the batches pass through the controller.
     is_relayed: bool,
     bytes: u64,
 }
 
-impl Moving {
+impl MoveAttempt {
     fn command(&self, step: MoveStep) -> Move {
         Move { partition: self.id, number: self.number, step }
     }
 
-    async fn step(&self, site: &Site, step: MoveStep) -> Result<Option<MoveState>, MoveError> {
-        site.steps(vec![self.command(step)]).await
+    async fn step(&self, site: &MoveShard, step: MoveStep) -> Result<Option<MoveState>, MoveError> {
+        site.apply_steps(vec![self.command(step)]).await
     }
 
-    /// Everything up to the point where the new shard serves the partition. Gives the end of its reserved offsets and its state
-    /// there.
+    /// Runs the move until the target shard serves the partition. Returns the end of the partition's reserved offsets, and its state in the
+    /// target shard.
     async fn until_served(
         &mut self,
         stored: PartitionId,
         shard: ShardId,
         throttles: &Throttles,
     ) -> Result<(Offset, MoveState), MoveError> {
-        // An earlier try may have left the partition without a shard that takes records.
+        // An earlier attempt may have left the partition with no shard that accepts writes.
         self.step(&self.from, MoveStep::Stay).await?;
         let mut next = self.arrive(stored).await?;
         let mut was_small = false;
         loop {
             let (after, bytes) = self.copy(next).await?;
             next = after;
-            // What comes while a small piece is copied is little. A throttle holds back the first of them, which may be the whole
-            // partition; the second is what came meanwhile.
-            let is_small = bytes < PIECE_BYTES;
+            // Few new records arrive while a small chunk is copied, so a small chunk ends the loop. But a throttle delays even the first
+            // small chunk, which may be the whole partition, so one more round copies the records that arrived during that delay.
+            let is_small = bytes < SMALL_CHUNK_BYTES;
             if is_small && was_small {
                 break;
             }
@@ -108,26 +109,27 @@ impl Moving {
             }
             was_small = is_small;
         }
-        let finish = tokio::time::timeout(LEAVING_MAX, async {
-            let left = self.step(&self.from, MoveStep::Leave).await?.ok_or(MoveError::Changed)?;
-            let end = left.partition.next_offset;
+        let finish = tokio::time::timeout(WRITE_PAUSE_MAX, async {
+            let source_state = self.step(&self.from, MoveStep::Leave).await?.ok_or(MoveError::Changed)?;
+            let end = source_state.partition.next_offset;
             while next < end && !planted(Bug::MoveForgetsRest) {
                 let (after, _) = self.copy(next).await?;
                 if after <= next {
-                    // The rest was deleted meanwhile. The next try begins at the log's new start.
+                    // The remaining records have been deleted in the meantime. The next attempt starts at the new log start offset.
                     return Err(MoveError::Changed);
                 }
                 next = after;
             }
             let reserved_end = if self.in_memory { end + OFFSETS_RESERVED } else { Offset::MAX };
-            let serve = MoveStep::Serve { from: left, reserved_end };
+            let serve = MoveStep::Serve { from: source_state, reserved_end };
             let served = self.step(&self.to, serve).await?.ok_or(MoveError::Changed)?;
             Ok((reserved_end, served))
         });
         finish.await.unwrap_or(Err(MoveError::TimedOut))
     }
 
-    /// Has the new shard take the partition in, or go on with the copy of an earlier try. Gives the end of what it has.
+    /// Makes the target shard create the partition, or resume the copy of an earlier attempt. Returns the next offset that the target
+    /// needs.
     async fn arrive(&self, stored_id: PartitionId) -> Result<Offset, MoveError> {
         let offsets = self.from.offset_range(self.id).await?;
         let start = *offsets.start();
@@ -137,13 +139,13 @@ impl Moving {
         {
             return Ok(standing.partition.next_offset);
         }
-        // An earlier move left it, or records went that it lacks.
+        // The target's copy is left over from an earlier move, or the source has deleted records that the copy still lacks. Start over.
         self.step(&self.to, MoveStep::Forget).await?;
-        let begun = self.step(&self.to, arrive()).await?.ok_or(MoveError::Changed)?;
-        Ok(begun.partition.next_offset)
+        let restarted = self.step(&self.to, arrive()).await?.ok_or(MoveError::Changed)?;
+        Ok(restarted.partition.next_offset)
     }
 
-    /// Copies the next batches; gives the offset after them, and their bytes.
+    /// Copies the next batches. Returns the offset after them, and their size in bytes.
     async fn copy(&mut self, from: Offset) -> Result<(Offset, usize), MoveError> {
         let cursor = CopyCursor { id: self.id, number: self.number, offset: from };
         let pulled = if self.is_relayed { None } else { Box::pin(self.to.pull(&self.from, cursor)).await? };

@@ -1,4 +1,4 @@
-//! The two ends of a move: a shard that is served here, or by another broker.
+//! Access to the source or target shard of a move, whether this broker or another one serves it.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -17,122 +17,123 @@ use crate::{
     cluster::calls::{BatchesRequest, CopyCursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
 };
 
-/// How long a call about a partition may take.
+/// The timeout of one call to a shard.
 const CALL_MAX: Duration = Duration::from_secs(8);
 
-/// Twice this is copied at a time, in bytes. A piece below it is small.
-pub(super) const PIECE_BYTES: usize = 2 << 20;
+/// The size in bytes below which a copied chunk counts as small. Each read requests twice this size.
+pub(super) const SMALL_CHUNK_BYTES: usize = 2 << 20;
 
-/// A shard.
-pub(crate) struct Site {
+/// The source or target shard of a move, which may be local or remote.
+pub(crate) struct MoveShard {
     local_shards: LocalShards,
     shard: ShardId,
-    /// The broker that serves it, if another one does.
-    other: Option<(PeerClient, BrokerId)>,
+    /// The peer client and the shard's owner, if another broker serves the shard.
+    remote: Option<(PeerClient, BrokerId)>,
 }
 
-/// Some batches of a partition, and where it begins and ends.
-pub(crate) struct Piece {
+/// Consecutive batches of a partition, with the partition's log start and high watermark.
+pub(crate) struct Chunk {
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) batches: Vec<ValidBatch>,
 }
 
-impl Piece {
-    /// Of the piece at the log's start: the offsets of the whole partition.
+impl Chunk {
+    /// Returns the offset range of the whole partition. Valid only for a chunk that was read from the log start.
     fn offset_range(&self) -> RangeInclusive<Offset> {
-        // The first batch may reach over the log's start, or compaction may have left a gap before it.
+        // The first batch may start below the log start, or compaction may have left a gap before it.
         let first = self.batches.first().map_or(self.log_start, |batch| batch.header().base_offset);
         first.min(self.log_start)..=self.high_watermark
     }
 }
 
-impl Site {
-    /// A shard, wherever it is served now.
-    pub(super) fn find(parts: &LocalShards, image: &Cluster, shard: ShardId) -> Result<Self, MoveError> {
-        let other = match parts.peers() {
-            Some(others) if !parts.serves(shard) => {
-                Some((others, image.owner(shard).ok_or(MoveError::NoOwner)?.0))
+impl MoveShard {
+    /// Locates a shard at its current owner.
+    pub(super) fn find(local_shards: &LocalShards, image: &Cluster, shard: ShardId) -> Result<Self, MoveError> {
+        let remote = match local_shards.peers() {
+            Some(peers) if !local_shards.serves(shard) => {
+                Some((peers, image.owner(shard).ok_or(MoveError::NoOwner)?.0))
             }
             _ => None,
         };
-        Ok(Self { local_shards: parts.clone(), shard, other })
+        Ok(Self { local_shards: local_shards.clone(), shard, remote })
     }
 
-    /// Has the shard take steps, in order. Gives the answer to the last one.
-    pub(super) async fn steps(&self, steps: Vec<Move>) -> Result<Option<MoveState>, MoveError> {
-        let Some((others, owner)) = &self.other else {
-            // A store that is down must not hold up the moves of others.
-            let taken = timeout(CALL_MAX, self.local_shards.steps(self.shard, steps)).await;
-            return taken.unwrap_or(Err(MoveError::TimedOut));
+    /// Applies move steps to the shard, in order. Returns the reply to the last one.
+    pub(super) async fn apply_steps(&self, steps: Vec<Move>) -> Result<Option<MoveState>, MoveError> {
+        let Some((peers, owner)) = &self.remote else {
+            // The timeout keeps an unavailable store from blocking the moves of other partitions.
+            let result = timeout(CALL_MAX, self.local_shards.apply_steps(self.shard, steps)).await;
+            return result.unwrap_or(Err(MoveError::TimedOut));
         };
         let (image, request) = (self.local_shards.image.load(), (self.shard, Repeated(steps)));
-        others.call(TakeMoveSteps, &image, *owner, &request, CALL_MAX).await.map_err(call_error)
+        peers.call(TakeMoveSteps, &image, *owner, &request, CALL_MAX).await.map_err(call_error)
     }
 
-    /// The shard's owner, if that is another broker and knows the calls that keep batches away from the controller.
+    /// Returns the shard's owner if it is another broker, and the format level allows the calls that copy batches without passing through
+    /// the controller.
     fn delegate(&self, image: &Cluster) -> Option<&(PeerClient, BrokerId)> {
-        self.other.as_ref().filter(|_| image.format_level() >= FormatLevel::SCALE_OUT)
+        self.remote.as_ref().filter(|_| image.format_level() >= FormatLevel::SCALE_OUT)
     }
 
-    /// From the offset at which a copy of a partition begins to its high watermark.
+    /// Returns the range from the first offset to copy to the partition's high watermark.
     pub(super) async fn offset_range(&self, id: PartitionId) -> Result<RangeInclusive<Offset>, MoveError> {
         let image = self.local_shards.image.load();
-        let Some((others, owner)) = self.delegate(&image) else {
+        let Some((peers, owner)) = self.delegate(&image) else {
             return Ok(self.read(id, None, 1).await?.offset_range());
         };
         use_format_level(FormatLevel::SCALE_OUT);
-        let response = others.call(GetOffsetRange, &image, *owner, &(self.shard, id), CALL_MAX).await;
+        let response = peers.call(GetOffsetRange, &image, *owner, &(self.shard, id), CALL_MAX).await;
         response.map(|(first, end)| first..=end).map_err(call_error)
     }
 
-    /// Copies a piece from `source` into this shard, through this broker. Returns the offset after it, and its bytes.
+    /// Copies one chunk from `source` into this shard, through this broker. Returns the offset after the chunk, and its size in bytes.
     pub(super) async fn import(&self, source: &Self, cursor: CopyCursor) -> Result<(Offset, usize), MoveError> {
         let CopyCursor { id, number, offset } = cursor;
-        let Piece { batches, .. } = source.read(id, Some(offset), 2 * PIECE_BYTES).await?;
+        let Chunk { batches, .. } = source.read(id, Some(offset), 2 * SMALL_CHUNK_BYTES).await?;
         let Some(last) = batches.last() else { return Ok((offset, 0)) };
         let next = last.header().next_offset();
         let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
         let step = |batch| Move { partition: id, number, step: MoveStep::Import(batch) };
         let steps: Vec<_> = batches.into_iter().map(step).collect();
-        self.steps(steps).await?;
+        self.apply_steps(steps).await?;
         Ok((next, bytes))
     }
 
-    /// As [`Self::import`], but this shard's owner reads from the source itself. None if it can't reach the source's owner.
+    /// Like [`Self::import`], but this shard's owner reads directly from the source. Returns None if it can't reach the source's owner.
     pub(super) async fn pull(
         &self,
         source: &Self,
         cursor: CopyCursor,
     ) -> Result<Option<(Offset, usize)>, MoveError> {
         let image = self.local_shards.image.load();
-        let Some((others, owner)) = self.delegate(&image).filter(|_| source.other.is_some()) else {
+        let Some((peers, owner)) = self.delegate(&image).filter(|_| source.remote.is_some()) else {
             return self.import(source, cursor).await.map(Some);
         };
         use_format_level(FormatLevel::SCALE_OUT);
         let request = (self.shard, source.shard, cursor);
-        others.call(PullBatches, &image, *owner, &request, 2 * CALL_MAX).await.map_err(call_error)
+        peers.call(PullBatches, &image, *owner, &request, 2 * CALL_MAX).await.map_err(call_error)
     }
 
-    /// Reads a partition's batches from an offset on; None for the log's start.
+    /// Reads a partition's batches starting at `from`, or at the log start if `from` is None.
     async fn read(
         &self,
         id: PartitionId,
         from: Option<Offset>,
         bytes_max: usize,
-    ) -> Result<Piece, MoveError> {
-        let Some((others, owner)) = &self.other else {
+    ) -> Result<Chunk, MoveError> {
+        let Some((peers, owner)) = &self.remote else {
             return self.local_shards.read(self.shard, id, from, bytes_max).await;
         };
         let (image, request) =
             (self.local_shards.image.load(), BatchesRequest { shard: self.shard, id, from, bytes_max });
-        let response = others.call(ReadBatches, &image, *owner, &request, CALL_MAX).await;
+        let response = peers.call(ReadBatches, &image, *owner, &request, CALL_MAX).await;
         let (log_start, high_watermark, bytes) = response.map_err(call_error)?;
-        Ok(Piece { log_start, high_watermark, batches: valid(&bytes)? })
+        Ok(Chunk { log_start, high_watermark, batches: validate_batches(&bytes)? })
     }
 }
 
-/// A response that can't be decoded counts as damaged records.
+/// Converts the error of a peer call. A response that can't be decoded counts as corrupt records.
 fn call_error(error: PeerError) -> MoveError {
     match error {
         PeerError::BadResponse(corrupt) => MoveError::Read(ReadError::Storage(corrupt.to_string())),
@@ -140,7 +141,7 @@ fn call_error(error: PeerError) -> MoveError {
     }
 }
 
-fn valid(bytes: &Bytes) -> Result<Vec<ValidBatch>, MoveError> {
+fn validate_batches(bytes: &Bytes) -> Result<Vec<ValidBatch>, MoveError> {
     let damaged = |error: klamm_records::BatchError| ReadError::Storage(error.to_string());
     let valid = |raw| validate(raw, &Limits::broker());
     let all = batches(bytes).map(|raw| raw.and_then(valid).map_err(damaged));
@@ -148,8 +149,8 @@ fn valid(bytes: &Bytes) -> Result<Vec<ValidBatch>, MoveError> {
 }
 
 impl LocalShards {
-    /// Has a shard that is served here take steps of a move.
-    async fn steps(&self, shard: ShardId, steps: Vec<Move>) -> Result<Option<MoveState>, MoveError> {
+    /// Applies move steps to a local shard, and returns the reply to the last one.
+    async fn apply_steps(&self, shard: ShardId, steps: Vec<Move>) -> Result<Option<MoveState>, MoveError> {
         let shard = self.shard(shard).ok_or(ShardError::NotServing)?;
         shard.shard.ready().await.map_err(|_| ShardError::NotServing)?;
         let bytes = steps.iter().map(Move::bytes).sum();
@@ -159,7 +160,7 @@ impl LocalShards {
         for reply in shard.shard.submit_shared(commands, Ack::Durable, bytes).await? {
             last = match reply {
                 Reply::Imported => None,
-                // The partition does not take this batch now.
+                // The partition's current state does not accept this batch.
                 Reply::MoveState(_) if are_imports => return Err(MoveError::Changed),
                 Reply::MoveState(standing) => standing,
                 _ => return Err(MoveError::Full),
@@ -174,30 +175,30 @@ impl LocalShards {
         id: PartitionId,
         from: Option<Offset>,
         bytes_max: usize,
-    ) -> Result<Piece, MoveError> {
+    ) -> Result<Chunk, MoveError> {
         let shard = self.shard(shard).ok_or(ShardError::NotServing)?;
         let view = shard.view.get(id).ok_or(MoveError::Changed)?;
-        let marks = view.watermarks();
-        // The log may start within the batch that is asked for.
-        let from = from.unwrap_or(marks.log_start).max(marks.log_start);
+        let watermarks = view.watermarks();
+        // The log start may be inside the requested batch.
+        let from = from.unwrap_or(watermarks.log_start).max(watermarks.log_start);
         if let Some(lost) = view.lost_offsets(from) {
             return Err(MoveError::Lost(lost));
         }
         let fetched = shard.view.read(&view, from, bytes_max, true).await?;
-        let batches = valid(&Bytes::from(fetched.pieces.concat()))?;
-        Ok(Piece { log_start: marks.log_start, high_watermark: view.watermarks().high_watermark, batches })
+        let batches = validate_batches(&Bytes::from(fetched.pieces.concat()))?;
+        Ok(Chunk { log_start: watermarks.log_start, high_watermark: view.watermarks().high_watermark, batches })
     }
 
     /// Serves [`TakeMoveSteps`].
-    pub(crate) async fn answer_steps(
+    pub(crate) async fn handle_move_steps(
         &self,
         (shard, Repeated(steps)): (ShardId, Repeated<Move>),
     ) -> Result<Option<MoveState>, Refusal> {
-        Ok(self.steps(shard, steps).await?)
+        Ok(self.apply_steps(shard, steps).await?)
     }
 
     /// Serves [`GetOffsetRange`].
-    pub(crate) async fn answer_offset_range(
+    pub(crate) async fn handle_offset_range(
         &self,
         (shard, id): (ShardId, PartitionId),
     ) -> Result<(Offset, Offset), Refusal> {
@@ -205,12 +206,12 @@ impl LocalShards {
     }
 
     /// Serves [`PullBatches`]. A late call is harmless, because its imports carry the number of their attempt.
-    pub(crate) async fn answer_pull(
+    pub(crate) async fn handle_pull(
         &self,
         (shard, source, cursor): (ShardId, ShardId, CopyCursor),
     ) -> Result<Option<(Offset, usize)>, Refusal> {
-        let source = Site::find(self, &self.image.load(), source)?;
-        let target = Site { local_shards: self.clone(), shard, other: None };
+        let source = MoveShard::find(self, &self.image.load(), source)?;
+        let target = MoveShard { local_shards: self.clone(), shard, remote: None };
         match target.import(&source, cursor).await {
             Ok(copied) => Ok(Some(copied)),
             Err(MoveError::Peer(PeerError::NotSent(_) | PeerError::NoResponse(_))) => Ok(None),
@@ -219,12 +220,12 @@ impl LocalShards {
     }
 
     /// Serves [`ReadBatches`].
-    pub(crate) async fn answer_read(
+    pub(crate) async fn handle_read_batches(
         &self,
         request: BatchesRequest,
     ) -> Result<(Offset, Offset, Bytes), Refusal> {
         let BatchesRequest { shard, id, from, bytes_max } = request;
-        let Piece { log_start, high_watermark, batches } = self.read(shard, id, from, bytes_max).await?;
+        let Chunk { log_start, high_watermark, batches } = self.read(shard, id, from, bytes_max).await?;
         let bytes: Vec<&[u8]> = batches.iter().map(|batch| &batch.bytes()[..]).collect();
         Ok((log_start, high_watermark, bytes.concat().into()))
     }
