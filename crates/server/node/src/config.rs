@@ -1,9 +1,8 @@
-//! The configuration. It has layers, and each one overrides those before it: defaults, a file, `KLAMM_…` in the
-//! environment, flags.
+//! The broker's configuration. It has layers, each of which overrides those before it: defaults, a file, `KLAMM_…` environment variables,
+//! and flags.
 //!
-//! Contract: one table ([`KEYS`]) has every key with its default, its range and its line of help. Unknown keys and
-//! values outside their range are refused in every layer. Each value remembers its source. Loading does no I/O: the
-//! caller passes the file's text and the environment.
+//! Contract: one table ([`KEYS`]) has every key with its default, its range and its help text. Unknown keys and values outside their range
+//! are rejected in every layer. Each value records its source. Loading does no I/O: the caller passes the file's text and the environment.
 
 pub(crate) mod access;
 mod address;
@@ -44,34 +43,35 @@ pub use open_files::Fit;
 pub use overrides::{LISTENER_KEYS, Overrides};
 pub use value::{Kind, Value};
 
-/// A `cluster.secret` that is shorter could be guessed: whoever connects can try one after the other at home.
+/// The minimum length of `cluster.secret`. Anyone who can connect to a broker could guess a shorter secret with an offline brute-force
+/// search.
 pub(crate) const SECRET_BYTES_MIN: usize = 20;
 
 /// Where a value came from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
-    /// Nobody said anything.
+    /// The key was not set, so it has its default.
     #[default]
     Default,
-    /// The default gave way to the limit of open files, which is this many.
+    /// The default was lowered to fit this limit on open files.
     OpenFiles(u64),
     /// The configuration file.
     File {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
     /// An environment variable, by its name.
     Environment(String),
-    /// A client, while the broker runs.
+    /// A client changed the value while the broker was running.
     Client,
     /// A flag on the command line, as it is written there (`-c`, `--listen`).
     Flag(&'static str),
 }
 
 impl Source {
-    /// Whether somebody said it.
+    /// Whether the value was set explicitly, and is not a default.
     pub fn is_set(&self) -> bool {
         !matches!(self, Self::Default | Self::OpenFiles(_))
     }
@@ -90,25 +90,25 @@ impl fmt::Display for Source {
     }
 }
 
-/// Where each value came from.
+/// The source of each key's value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sources(BTreeMap<&'static str, Source>);
 
 impl Sources {
-    /// Where the value of `key` came from.
+    /// Returns the source of the value of `key`.
     pub fn of(&self, key: &str) -> &Source {
         self.0.get(key).unwrap_or(&Source::Default)
     }
 }
 
-/// What a configuration is loaded from.
+/// The inputs from which a configuration is loaded.
 #[derive(Debug, Clone, Default)]
 pub struct Inputs {
     /// The configuration file's path and text; see [`decode`] and [`Format::of`].
     pub file: Option<(PathBuf, String)>,
-    /// The environment; names that do not begin with `KLAMM_` do not matter.
+    /// The environment variables. Names that do not start with `KLAMM_` are ignored.
     pub environment: Vec<(String, String)>,
-    /// Flags in order; of two for the same key the later one holds.
+    /// The flags, in order. If a key is set twice, the later flag wins.
     pub flags: Vec<Flag>,
 }
 
@@ -117,13 +117,13 @@ pub struct Inputs {
 pub struct Flag {
     /// The flag as it is written (`-c`, `--listen`).
     pub flag: &'static str,
-    /// The key.
+    /// The configuration key.
     pub key: String,
-    /// Its value.
+    /// The key's value.
     pub value: String,
 }
 
-/// A key and a value somebody wrote.
+/// A key and its unparsed value, with the place where they were set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Setting {
     key: String,
@@ -132,7 +132,7 @@ struct Setting {
 }
 
 impl Inputs {
-    /// The settings of all layers, the weakest first.
+    /// Returns the settings of all layers, in order of increasing precedence.
     fn settings(&self) -> Result<Vec<Setting>, ConfigError> {
         let mut settings = Vec::new();
         if let Some((path, text)) = &self.file {
@@ -149,7 +149,7 @@ impl Inputs {
 }
 
 impl Config {
-    /// Lays the inputs over the defaults.
+    /// Applies the inputs on top of the defaults, and validates the result.
     pub fn load(inputs: &Inputs) -> Result<Self, ConfigError> {
         match &inputs.file {
             Some((path, text)) if Format::of(path, text) == Format::Properties => {
@@ -159,7 +159,7 @@ impl Config {
         }
     }
 
-    /// As [`Self::load`], with a layer of `settings` between the defaults and the file.
+    /// Like [`Self::load`], with an additional layer of `settings` between the defaults and the file.
     fn load_over(mut settings: Vec<Setting>, inputs: &Inputs) -> Result<Self, ConfigError> {
         settings.extend(inputs.settings()?);
         let mut config = Self::default();
@@ -175,7 +175,7 @@ impl Config {
             return self.overrides.set(listener, key, text, source);
         }
         let Some(key) = Key::named(&name) else {
-            return Err(unknown(name, source));
+            return Err(unknown_key_error(name, source));
         };
         let value = key.kind.read(&text);
         if !value.is_some_and(|value| (key.set)(self, value)) {
@@ -187,7 +187,7 @@ impl Config {
         Ok(())
     }
 
-    /// What concerns two keys, and what ranges don't say.
+    /// Validates the rules that involve several keys, and those that a key's range can't express.
     fn check(&self) -> Result<(), ConfigError> {
         let zeros = [
             ("log.retention.ms", self.log_retention_ms == Some(0)),
@@ -202,13 +202,13 @@ impl Config {
         self.check_placeholders()?;
         self.plain_users()?;
         self.initial_users()?;
-        for door in self.listeners()? {
-            let of_listener = self.of_listener(&door.name);
-            of_listener.names()?;
-            of_listener.plain_users()?;
-            of_listener.cipher_suites()?;
+        for listener in self.listeners()? {
+            let listener_config = self.of_listener(&listener.name);
+            listener_config.principal_mapper()?;
+            listener_config.plain_users()?;
+            listener_config.cipher_suites()?;
         }
-        self.names()?;
+        self.principal_mapper()?;
         self.cipher_suites()?;
         self.check_cleaner()?;
         self.check_consumer_groups()?;
@@ -227,7 +227,7 @@ impl Config {
                 other_source: self.sources.of("klamm.format.level.max").clone(),
             });
         }
-        // At a start this is a caveat, because Kafka starts with it. A client would not see one.
+        // At startup this is only a caveat, because Kafka starts with such values. A client would not see a caveat, so it gets an error.
         if self.message_max_bytes > self.socket_request_max_bytes
             && *self.sources.of("message.max.bytes") == Source::Client
         {
@@ -242,35 +242,35 @@ impl Config {
         Ok(())
     }
 
-    /// A key's value, as text that [`Config::load`] would read.
+    /// Returns a key's value as text that [`Config::load`] would accept, or `None` for an unknown key.
     pub fn get(&self, key: &str) -> Option<String> {
         Key::named(key).map(|key| (key.get)(self).to_string())
     }
 }
 
 impl ConfigError {
-    /// The configuration file could not be read.
+    /// Creates the error for a configuration file that could not be read.
     pub fn unreadable(path: &Path, problem: impl fmt::Display) -> Self {
         Self::Unreadable { path: path.to_owned(), problem: problem.to_string() }
     }
 }
 
-/// The error for a key that Klamm does not have. For one of Kafka's, it says why.
-fn unknown(key: String, source: Source) -> ConfigError {
+/// Returns the error for a key that Klamm does not have. For a known Kafka key, it explains why the key has no effect.
+fn unknown_key_error(key: String, source: Source) -> ConfigError {
     let known = KEYS.iter().map(|known| known.name.to_owned());
     let renamed = kafka::renamed(&key).map(str::to_owned);
     let nearest = renamed.or_else(|| overrides::nearest_key(&key)).or_else(|| nearest(&key, known));
     let is_typo = nearest.as_ref().is_some_and(|nearest| strsim::damerau_levenshtein(nearest, &key) <= 2);
-    match kafka::why_ignored(&key) {
-        Some(why) if !is_typo => {
-            let (key, why) = (key.escape_debug().to_string(), format!("{why}; remove it"));
-            ConfigError::WithoutEffect { key, source, why }
+    match kafka::ignore_reason(&key) {
+        Some(reason) if !is_typo => {
+            let (key, reason) = (key.escape_debug().to_string(), format!("{reason}; remove it"));
+            ConfigError::WithoutEffect { key, source, why: reason }
         }
         _ => ConfigError::UnknownKey { key, source, nearest },
     }
 }
 
-/// The known name that is most like `name`, if one is.
+/// Returns the known name with the smallest edit distance to `name`, if it is close enough to be a likely typo.
 fn nearest(name: &str, known: impl Iterator<Item = String>) -> Option<String> {
     let distance = |known: &String| strsim::damerau_levenshtein(known, &name.to_lowercase());
     let (distance, known) = known.map(|known| (distance(&known.to_lowercase()), known)).min()?;

@@ -1,4 +1,4 @@
-//! What the configuration means for tokens' claims, single sign-on and the audit topic.
+//! Derives the settings for token claims, single sign-on and the audit topic from the configuration.
 
 use std::time::Duration;
 
@@ -8,18 +8,18 @@ use url::Url;
 
 use super::{Config, ConfigError, Door, is_loopback};
 
-/// The console's client at an OpenID provider.
+/// The console's settings as a client of an OpenID provider.
 pub(crate) struct OidcSettings {
     pub(crate) issuer: String,
     pub(crate) client_id: String,
     pub(crate) client_secret: Option<String>,
     pub(crate) scopes: Vec<String>,
-    /// It ends with a slash.
+    /// The console's public URL, with a trailing slash.
     pub(crate) console_url: Option<String>,
     pub(crate) session: Duration,
 }
 
-/// Whether secrets may be sent to this URL.
+/// Whether secrets may be sent to this URL: it uses HTTPS, or HTTP to a loopback address.
 pub(crate) fn is_confidential(url: &Url) -> bool {
     url.scheme() == "https"
         || url.scheme() == "http" && is_loopback(&format!("{}:0", url.host_str().unwrap_or_default()))
@@ -30,7 +30,8 @@ fn non_empty(text: &str) -> Option<String> {
 }
 
 impl Config {
-    /// The rules for the tokens of an issuer. OAUTHBEARER and single sign-on read the same claims, so a user has one principal.
+    /// Returns the validation rules for an issuer's tokens. OAUTHBEARER and single sign-on read the same claims, so a user has one
+    /// principal.
     pub(crate) fn token_rules(&self, issuer: Option<String>, audiences: Vec<String>) -> TokenRules {
         TokenRules {
             issuer,
@@ -41,9 +42,9 @@ impl Config {
         }
     }
 
-    /// None without single sign-on.
+    /// Returns the single sign-on settings, or `None` if single sign-on is not configured.
     pub(crate) fn oidc_settings(&self, listeners: &[&Door]) -> Result<Option<OidcSettings>, ConfigError> {
-        let bad_issuer = |expected| self.bad_text("http.oidc.issuer", &self.http_oidc_issuer, expected);
+        let bad_issuer = |expected| self.bad_value_error("http.oidc.issuer", &self.http_oidc_issuer, expected);
         let (issuer, client_id) =
             match (non_empty(&self.http_oidc_issuer), non_empty(&self.http_oidc_client_id)) {
                 (None, None) => return Ok(None),
@@ -51,14 +52,14 @@ impl Config {
                     return Err(bad_issuer("the provider's URL, since http.oidc.client.id is set"));
                 }
                 (Some(_), None) => {
-                    return Err(self.bad_text("http.oidc.client.id", "", "the console's id at the provider"));
+                    return Err(self.bad_value_error("http.oidc.client.id", "", "the console's id at the provider"));
                 }
                 (Some(issuer), Some(client_id)) => (issuer, client_id),
             };
         if !Url::parse(&issuer).is_ok_and(|url| is_confidential(&url) && url.query().is_none()) {
             return Err(bad_issuer("an https:// URL, or http:// on this machine"));
         }
-        if !listeners.iter().any(|listener| self.knows_clients(listener)) {
+        if !listeners.iter().any(|listener| self.authenticates_clients(listener)) {
             return Err(bad_issuer(
                 "no value, since no listener authenticates clients and so the console needs no login",
             ));
@@ -69,7 +70,7 @@ impl Config {
             |url: Url| ["http", "https"].contains(&url.scheme()) && url.query().or(url.fragment()).is_none();
         if console_url.as_ref().is_some_and(|url| !Url::parse(url).is_ok_and(is_plain)) {
             let expected = "a URL such as https://kafka.example.com/console";
-            return Err(self.bad_text("http.oidc.console.url", &self.http_oidc_console_url, expected));
+            return Err(self.bad_value_error("http.oidc.console.url", &self.http_oidc_console_url, expected));
         }
         let scopes =
             self.http_oidc_scopes.split([',', ' ']).filter_map(non_empty).filter(|scope| scope != "openid");
@@ -83,10 +84,10 @@ impl Config {
         }))
     }
 
-    /// None without an audit topic.
+    /// Returns the name of the audit topic, or `None` if there is none.
     pub(crate) fn audit_topic_name(&self) -> Result<Option<TopicName>, ConfigError> {
         let Some(name) = non_empty(&self.audit_topic) else { return Ok(None) };
         let parsed = TopicName::parse(&name).map(Some);
-        parsed.map_err(|_| self.bad_text("audit.topic", &name, "a topic's name, such as _audit"))
+        parsed.map_err(|_| self.bad_value_error("audit.topic", &name, "a topic's name, such as _audit"))
     }
 }

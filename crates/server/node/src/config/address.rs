@@ -2,17 +2,17 @@
 
 use std::net::IpAddr;
 
-/// The listener of an address without a name.
-pub(super) const NAMELESS: &str = "PLAINTEXT";
+/// The listener name of an address that has no `NAME://` prefix.
+pub(super) const DEFAULT_LISTENER_NAME: &str = "PLAINTEXT";
 
-/// The names and addresses in `HOST:PORT` or `NAME://HOST:PORT,…`.
+/// Splits `HOST:PORT` or `NAME://HOST:PORT,…` into pairs of listener name and address.
 pub(super) fn entries(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let all = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
-    all.map(|entry| entry.split_once("://").unwrap_or((NAMELESS, entry)))
+    all.map(|entry| entry.split_once("://").unwrap_or((DEFAULT_LISTENER_NAME, entry)))
 }
 
-/// Whether a text has addresses that are good, under names that are.
-pub(super) fn are_addresses(text: &str, port_min: u16) -> bool {
+/// Whether `text` is a non-empty list of valid addresses with valid listener names.
+pub(super) fn is_listener_list(text: &str, port_min: u16) -> bool {
     let is_name = |name: &str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'))
     };
@@ -22,7 +22,7 @@ pub(super) fn are_addresses(text: &str, port_min: u16) -> bool {
         && !text.split(',').any(|entry| entry.trim().is_empty())
 }
 
-/// Whether only this machine reaches an address.
+/// Whether the address is a loopback address, which only this machine can reach.
 pub(crate) fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
@@ -42,7 +42,7 @@ pub(super) fn is_address(text: &str, port_min: u16) -> bool {
     host_ok && digits && port.parse::<u16>().is_ok_and(|port| port >= port_min)
 }
 
-/// Whether an address names no machine. Resolvers read `0` as `0.0.0.0`.
+/// Whether the address is a wildcard such as `0.0.0.0` or `[::]`. Resolvers read `0` as `0.0.0.0`.
 pub(super) fn is_unspecified(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     match host.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>() {

@@ -1,11 +1,11 @@
-//! What a valid configuration does not give, although it may seem to.
+//! Warnings about valid configurations that may not do what the operator expects.
 
 use super::{Config, is_loopback};
 
-const EVERYONE: &str = "allow.everyone.if.no.acl.found";
+const ALLOW_EVERYONE_KEY: &str = "allow.everyone.if.no.acl.found";
 
 impl Config {
-    /// What an operator should know about this configuration, a sentence each. A broker logs them when it starts.
+    /// Returns warnings for the operator about this configuration, one sentence each. A broker logs them when it starts.
     pub fn caveats(&self) -> Vec<String> {
         let mut all = Vec::new();
         let (message, request) = (self.message_max_bytes, self.socket_request_max_bytes);
@@ -26,7 +26,7 @@ impl Config {
             );
         }
         let for_acls =
-            [("super.users", !self.super_users.is_empty()), (EVERYONE, self.sources.of(EVERYONE).is_set())];
+            [("super.users", !self.super_users.is_empty()), (ALLOW_EVERYONE_KEY, self.sources.of(ALLOW_EVERYONE_KEY).is_set())];
         for (key, _) in for_acls.into_iter().filter(|(_, is_set)| *is_set && self.allows_everything()) {
             all.push(format!(
                 "{key} has no effect, because no ACLs are enforced: every user is an administrator; set authorization=acls"
@@ -37,7 +37,7 @@ impl Config {
 
     fn allows_everything(&self) -> bool {
         match self.authorization.as_str() {
-            "auto" => self.listeners().is_ok_and(|doors| !doors.iter().any(|door| self.knows_clients(door))),
+            "auto" => self.listeners().is_ok_and(|listeners| !listeners.iter().any(|listener| self.authenticates_clients(listener))),
             other => other == "none",
         }
     }

@@ -1,9 +1,9 @@
-//! Which keys can change while the broker runs, and the configuration after such changes.
+//! Dynamic configuration: the keys that can change while the broker runs, and how such changes are applied.
 
 use super::{Config, KEYS, Key, Setting, Source, overrides};
 
-/// The keys that take effect at once when a client sets them or when the configuration is read again. All others need a restart.
-const DYNAMIC: &[&str] = &[
+/// The keys that take effect immediately when a client sets them or the configuration is reloaded. All others need a restart.
+const DYNAMIC_KEYS: &[&str] = &[
     "auto.leader.rebalance.enable",
     "klamm.balance.interval.ms",
     "klamm.balance.min.bytes",
@@ -42,17 +42,17 @@ const DYNAMIC: &[&str] = &[
 ];
 
 impl Key {
-    /// Whether it can change while the broker runs.
+    /// Whether the key can change while the broker runs.
     pub fn is_dynamic(&self) -> bool {
-        DYNAMIC.contains(&self.name)
+        DYNAMIC_KEYS.contains(&self.name)
     }
 }
 
 impl Config {
-    /// Whether a client may set a key while the broker runs.
+    /// Checks that a client may set a key to `value` while the broker runs.
     ///
     /// # Errors
-    /// Why it may not, for a person.
+    /// A human-readable reason why the change is not allowed.
     pub fn check_change(name: &str, value: &str) -> Result<(), String> {
         if Key::named(name).is_some_and(|key| !key.is_dynamic()) || overrides::split(name).is_some() {
             return Err(format!(
@@ -62,29 +62,30 @@ impl Config {
         Self::default().change(name, value).map_err(|error| error.to_string())
     }
 
-    /// Takes over what can change while the broker runs. Gives the other keys that are different.
+    /// Copies the dynamic keys from `new`. Returns the keys that differ but were not applied, because they need a restart or conflict with
+    /// other keys.
     pub(crate) fn reload(&mut self, new: &Self) -> Vec<&'static str> {
-        let mut left_out = Vec::new();
+        let mut not_applied = Vec::new();
         for key in KEYS {
             if (key.get)(self) == (key.get)(new) {
                 continue;
             }
             let before = self.clone();
-            // It must fit what stays as it was.
+            // The new value must be consistent with the keys that keep their old values.
             if key.is_dynamic() && (key.set)(self, (key.get)(new)) && self.check().is_ok() {
                 self.sources.0.insert(key.name, new.sources.of(key.name).clone());
             } else {
                 *self = before;
-                left_out.push(key.name);
+                not_applied.push(key.name);
             }
         }
         if !self.overrides.same_as(&new.overrides) {
-            left_out.push("listener.name.*");
+            not_applied.push("listener.name.*");
         }
-        left_out
+        not_applied
     }
 
-    /// Sets a key, if it has a value that fits the others.
+    /// Sets a key on behalf of a client. Changes nothing if the value is invalid or conflicts with other keys.
     pub(crate) fn change(&mut self, name: &str, value: &str) -> Result<(), super::ConfigError> {
         let mut changed = self.clone();
         changed.set(Setting { key: name.to_owned(), value: value.to_owned(), source: Source::Client })?;

@@ -1,8 +1,8 @@
-//! The rules of the keys `log.cleaner.*` that their kinds don't state.
+//! Validates the rules for the `log.cleaner.*` keys that their `Kind` can't express.
 
 use super::{Config, ConfigError};
 
-/// The only key whose value is a fraction. [`super::Kind`] is released, so it has no variant for that.
+/// The only key whose value is a fraction. [`super::Kind`] is a released enum, so it can't gain a variant for fractions.
 pub(crate) const CLEANABLE_RATIO: &str = "log.cleaner.min.cleanable.ratio";
 
 impl Config {

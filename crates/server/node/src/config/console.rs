@@ -1,4 +1,4 @@
-//! What the configuration means for the web console.
+//! Derives the web console's settings from the configuration.
 
 use std::net::SocketAddr;
 
@@ -12,24 +12,24 @@ impl Config {
             "on" => Ok(ConsoleMode::On),
             "read-only" => Ok(ConsoleMode::ReadOnly),
             "off" => Ok(ConsoleMode::Off),
-            // A program that embeds the broker sets fields, which nothing has checked.
-            other => Err(self.bad_text("http.console", other, "one of on, read-only, off")),
+            // A program that embeds the broker sets the fields directly, so the value may not have been validated.
+            other => Err(self.bad_value_error("http.console", other, "one of on, read-only, off")),
         }
     }
 
     pub(crate) fn path_prefix(&self) -> Result<PathPrefix, ConfigError> {
         let expected = "a path such as /kafka/prod, of letters, digits and -._~, that does not begin as one of the broker's routes";
         PathPrefix::parse(&self.http_path_prefix)
-            .ok_or_else(|| self.bad_text("http.path.prefix", &self.http_path_prefix, expected))
+            .ok_or_else(|| self.bad_value_error("http.path.prefix", &self.http_path_prefix, expected))
     }
 
     pub(crate) fn trusted_proxies(&self) -> Result<TrustedProxies, ConfigError> {
         let (list, expected) =
             (&self.http_trusted_proxies, "IP addresses or CIDR ranges, such as 10.0.0.0/8,::1");
-        TrustedProxies::parse(list).ok_or_else(|| self.bad_text("http.trusted.proxies", list, expected))
+        TrustedProxies::parse(list).ok_or_else(|| self.bad_value_error("http.trusted.proxies", list, expected))
     }
 
-    /// Where a browser on this machine finds the console of the HTTP listener at `address`, unless it is off.
+    /// Returns the console's URL for a browser on this machine, given the HTTP listener's `address`. Returns `None` if the console is off.
     pub(crate) fn console_url(&self, address: SocketAddr) -> Option<String> {
         let scheme = if self.http_ssl { "https" } else { "http" };
         let host = match address.ip().is_unspecified() {
@@ -40,7 +40,7 @@ impl Config {
         (mode != ConsoleMode::Off).then(|| format!("{scheme}://{host}{}/", prefix.as_str()))
     }
 
-    pub(super) fn bad_text(&self, key: &'static str, value: &str, expected: &str) -> ConfigError {
+    pub(super) fn bad_value_error(&self, key: &'static str, value: &str, expected: &str) -> ConfigError {
         let source = self.sources.of(key).clone();
         ConfigError::BadValue { key, value: value.to_owned(), expected: expected.to_owned(), source }
     }

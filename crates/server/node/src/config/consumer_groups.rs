@@ -1,11 +1,11 @@
-//! The rules between the keys `group.consumer.*` (KIP-848) and `group.share.*` (KIP-932). They are Kafka's.
+//! Validates the constraints between the keys `group.consumer.*` (KIP-848) and `group.share.*` (KIP-932). The rules are Kafka's.
 
 use super::{Config, ConfigError};
 
-/// A key and its value.
-type Number = (&'static str, i32);
+/// The name of a numeric key, and its value.
+type NumericSetting = (&'static str, i32);
 
-/// A default for groups, and the least and the most that a group may be given.
+/// Builds the `[default, min, max]` keys and values of a setting that each group can override within bounds.
 macro_rules! bounded {
     ($kind:literal, $name:literal, $values:expr) => {{
         let [value, min, max] = $values;
@@ -116,7 +116,7 @@ impl Config {
         Ok(())
     }
 
-    fn check_within(&self, value: Number, min: Number, max: Number) -> Result<(), ConfigError> {
+    fn check_within(&self, value: NumericSetting, min: NumericSetting, max: NumericSetting) -> Result<(), ConfigError> {
         if min.1 > max.1 {
             return Err(self.conflict(min.0, "it must not be above", max.0));
         }

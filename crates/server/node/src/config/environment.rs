@@ -1,16 +1,16 @@
 //! Reads settings from the environment: `KLAMM_NUM_PARTITIONS` is `num.partitions`, `KLAMM_LOG` is `klamm.log`.
 //!
-//! Some variables with this prefix are no settings, and are ignored here. Kubernetes sets variables for a service
-//! that is named klamm (`KLAMM_SERVICE_HOST`, `KLAMM_PORT_9092_TCP`, …). `KLAMM_CONFIG` names the configuration file
-//! and is read earlier. Others belong to the commands and to this project's scripts and tests.
+//! Some variables with this prefix are not settings, and are ignored here. Kubernetes sets variables for a service that is named klamm
+//! (`KLAMM_SERVICE_HOST`, `KLAMM_PORT_9092_TCP`, …). `KLAMM_CONFIG` names the configuration file and is read earlier. Others belong to the
+//! command line and to this project's scripts and tests.
 
 use super::{ConfigError, KEYS, Setting, Source, nearest, overrides};
 
 const PREFIX: &str = "KLAMM_";
 /// The variable that names the configuration file.
-const CONFIG: &str = "KLAMM_CONFIG";
-/// The variables of the commands, and of this project's scripts and tests; of whole families, how they begin.
-const OF_TOOLS: [&str; 18] = [
+const CONFIG_FILE_VARIABLE: &str = "KLAMM_CONFIG";
+/// Variables that belong to the command line or to this project's scripts and tests. `TOOL_VARIABLE_PREFIXES` has the prefixes of more.
+const TOOL_VARIABLES: [&str; 18] = [
     "KLAMM_BOOTSTRAP",
     "KLAMM_CONTEXT",
     "KLAMM_USER",
@@ -30,9 +30,9 @@ const OF_TOOLS: [&str; 18] = [
     "KLAMM_COMMIT",
     "KLAMM_KAFKA_ENV",
 ];
-const OF_TOOLS_BEGIN: [&str; 2] = ["KLAMM_CONFORMANCE_", "KLAMM_ORACLE_"];
+const TOOL_VARIABLE_PREFIXES: [&str; 2] = ["KLAMM_CONFORMANCE_", "KLAMM_ORACLE_"];
 
-/// The environment variable that sets a key.
+/// Returns the name of the environment variable that sets `key`.
 pub fn variable_of(key: &str) -> String {
     let short = key.strip_prefix("klamm.").unwrap_or(key);
     format!("{PREFIX}{}", short.replace('.', "_").to_ascii_uppercase())
@@ -41,7 +41,7 @@ pub fn variable_of(key: &str) -> String {
 pub(super) fn read(variables: &[(String, String)]) -> Result<Vec<Setting>, ConfigError> {
     let mut settings = Vec::new();
     for (name, value) in variables {
-        if !name.starts_with(PREFIX) || name == CONFIG {
+        if !name.starts_with(PREFIX) || name == CONFIG_FILE_VARIABLE {
             continue;
         }
         let key = KEYS.iter().find(|key| variable_of(key.name) == *name).map(|key| key.name.to_owned());
@@ -51,7 +51,7 @@ pub(super) fn read(variables: &[(String, String)]) -> Result<Vec<Setting>, Confi
                 value: value.clone(),
                 source: Source::Environment(name.clone()),
             }),
-            None if is_of_tools(name) || is_of_kubernetes(name, value) => {}
+            None if is_tool_variable(name) || is_kubernetes_service_variable(name, value) => {}
             None => {
                 let known = KEYS.iter().map(|key| variable_of(key.name));
                 return Err(ConfigError::UnknownVariable {
@@ -64,11 +64,11 @@ pub(super) fn read(variables: &[(String, String)]) -> Result<Vec<Setting>, Confi
     Ok(settings)
 }
 
-fn is_of_tools(name: &str) -> bool {
-    OF_TOOLS.contains(&name) || OF_TOOLS_BEGIN.iter().any(|begin| name.starts_with(begin))
+fn is_tool_variable(name: &str) -> bool {
+    TOOL_VARIABLES.contains(&name) || TOOL_VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-pub(super) fn is_of_kubernetes(name: &str, value: &str) -> bool {
+pub(super) fn is_kubernetes_service_variable(name: &str, value: &str) -> bool {
     let protocol_port = |rest: &str| {
         let rest = rest.trim_start_matches(|c: char| c.is_ascii_digit());
         rest.starts_with("_TCP") || rest.starts_with("_UDP") || rest.starts_with("_SCTP")

@@ -1,96 +1,96 @@
-//! What can be wrong with a configuration. Each message says what, where, and what to do.
+//! Configuration errors. Each message states the problem, where it is, and how to fix it.
 
 use std::{error, fmt, path::PathBuf};
 
 use super::Source;
 
-/// What is wrong with a configuration.
+/// An error in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigError {
     /// There is no such key.
     UnknownKey {
-        /// The key.
+        /// The unknown key.
         key: String,
-        /// Where it stands.
+        /// Where the key was set.
         source: Source,
-        /// The known one that is most like it.
+        /// The most similar known key, if any is close.
         nearest: Option<String>,
     },
-    /// There is no key for this environment variable.
+    /// A `KLAMM_…` environment variable corresponds to no key.
     UnknownVariable {
-        /// The variable.
+        /// The variable's name.
         name: String,
-        /// The known one that is most like it.
+        /// The most similar known variable, if any is close.
         nearest: Option<String>,
     },
-    /// A key of Kafka's that does not apply, or a key for a listener that is not there or can't use it.
+    /// A Kafka key that does not apply to Klamm, or a key for a listener that does not exist or can't use it.
     WithoutEffect {
-        /// The key.
+        /// The key that would have no effect.
         key: String,
-        /// Where it stands.
+        /// Where the key was set.
         source: Source,
-        /// Why, and what to do.
+        /// The reason, and how to fix it.
         why: String,
     },
     /// A value outside what the key allows.
     BadValue {
-        /// The key.
+        /// The key whose value is invalid.
         key: &'static str,
-        /// The value.
+        /// The invalid value.
         value: String,
-        /// What the key allows.
+        /// A description of the allowed values.
         expected: String,
-        /// Where it stands.
+        /// Where the value was set.
         source: Source,
     },
-    /// A value that is neither a text nor a number nor a boolean.
+    /// A value that is not a string, a number or a boolean.
     BadType {
-        /// The key.
+        /// The key whose value has the wrong type.
         key: String,
-        /// What it is.
+        /// The type that the value has.
         found: &'static str,
-        /// Where it stands.
+        /// Where the value was set.
         source: Source,
     },
-    /// A key that stands twice in the file, written in two ways.
+    /// A key is set twice in the file, for example once dotted and once nested.
     Twice {
-        /// The key.
+        /// The duplicate key.
         key: String,
-        /// The first place.
+        /// The first occurrence.
         first: Source,
-        /// The second place.
+        /// The second occurrence.
         second: Source,
     },
-    /// Two values that do not go together.
+    /// The values of two keys conflict.
     Conflict {
-        /// The key.
+        /// The first key.
         key: &'static str,
         /// Where its value came from.
         source: Source,
-        /// What is wrong.
+        /// The violated rule, as a phrase that the other key's name completes.
         problem: &'static str,
         /// The other key.
         other: &'static str,
         /// Where the other value came from.
         other_source: Source,
     },
-    /// Everyone on other machines could do everything.
+    /// An address is reachable from other machines without authentication, and `insecure` is not set.
     Open {
-        /// Where they could come in.
+        /// The unprotected address.
         address: String,
     },
     /// The file breaks the rules of its format or encoding.
     Syntax {
-        /// Where.
+        /// The file and line of the error.
         source: Source,
-        /// What the parser says.
+        /// The parser's message.
         problem: String,
     },
     /// The file could not be read.
     Unreadable {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The cause of the failure.
         problem: String,
     },
 }

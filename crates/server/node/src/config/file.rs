@@ -1,4 +1,4 @@
-//! The configuration file: which format it has, its encoding, and what TOML and YAML have in common.
+//! The configuration file: its format, its encoding, and the rules that TOML and YAML share.
 //!
 //! Invariant: no error quotes the file's text, except for the name of a key.
 
@@ -13,17 +13,17 @@ use std::{collections::BTreeMap, path::Path};
 pub use self::format::{Format, decode};
 use super::{ConfigError, Key, Kind, Setting, Source, overrides};
 
-/// The size of the largest configuration file.
+/// The maximum size of a configuration file.
 const FILE_BYTES_MAX: usize = 4 << 20;
-/// The most settings in a file of TOML or properties.
+/// The maximum number of settings in a TOML or properties file.
 const SETTINGS_MAX: usize = 10_000;
-/// The length of the longest key, with the names of its tables.
+/// The maximum length of a key, including the names of its enclosing tables.
 const KEY_BYTES_MAX: usize = 256;
-/// The remedy for a file with too many bytes or settings.
+/// The advice in the error for a file with too many bytes or settings.
 const SIZE_REMEDY: &str = "check that it is the right file, or shorten it";
 
-/// The keys of any text whose values are lists with commas.
-const TEXT_LISTS: &[&str] = &[
+/// The keys of kind `Kind::Text` whose values are comma-separated lists.
+const TEXT_LIST_KEYS: &[&str] = &[
     "cluster.brokers",
     "cluster.seeds",
     "http.allowed.hosts",
@@ -32,7 +32,7 @@ const TEXT_LISTS: &[&str] = &[
     "ssl.principal.mapping.rules",
 ];
 
-/// The settings of one of Klamm's own files.
+/// Parses a TOML or YAML configuration file into settings.
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let text = text.trim_start_matches('\u{feff}');
     let mut settings = match Format::of(path, text) {
@@ -53,25 +53,25 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError>
     Ok(settings)
 }
 
-/// A list as the text that its key takes. None if the key takes no list.
-fn join(key: &str, items: &[String]) -> Option<String> {
-    // An unknown key is refused later, with a better message.
+/// Joins the items of a list with the separator that `key` uses. Returns `None` if the key takes no list.
+fn join_list(key: &str, items: &[String]) -> Option<String> {
+    // An unknown key is rejected later, with a better message.
     let Some(key) = key_of(key) else { return Some(items.join(",")) };
     let separator = match key.kind {
         Kind::Listeners | Kind::OptionalAddress | Kind::Stores | Kind::Words(_) | Kind::LogFilter => ",",
         _ if key.name == "super.users" => ";",
-        _ if TEXT_LISTS.contains(&key.name) => ",",
+        _ if TEXT_LIST_KEYS.contains(&key.name) => ",",
         _ => return None,
     };
     Some(items.join(separator))
 }
 
-/// The key of this name, which may be a listener's.
+/// Looks up a key by its name, which may have a `listener.name.NAME.` prefix.
 fn key_of(name: &str) -> Option<&'static Key> {
     Key::named(overrides::split(name).map_or(name, |(_, key)| key))
 }
 
-/// The line of a byte.
+/// Returns the file and line of the byte at offset `at`.
 fn source_at(path: &Path, text: &[u8], at: usize) -> Source {
     let line = text.iter().take(at).filter(|byte| **byte == b'\n').count() + 1;
     Source::File { path: path.to_owned(), line }

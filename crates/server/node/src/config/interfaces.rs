@@ -1,4 +1,4 @@
-//! What the configuration means for callers by HTTP, gRPC and PostgreSQL's protocol.
+//! Derives the settings for HTTP, gRPC and PostgreSQL clients from the configuration.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use klamm_http::AllowedHosts;
 use super::{Config, Door, is_loopback};
 
 impl Config {
-    /// How they log in.
+    /// Returns the authentication settings for HTTP, gRPC and PostgreSQL clients.
     pub(crate) fn logins(
         &self,
         listeners: &[&Door],
@@ -26,7 +26,7 @@ impl Config {
         Logins {
             tokens,
             plain_users,
-            are_asked_by_http: listeners.iter().any(|listener| self.knows_clients(listener)),
+            are_asked_by_http: listeners.iter().any(|listener| self.authenticates_clients(listener)),
             mechanisms,
             single_sign_on: [&self.http_oidc_issuer, &self.http_oidc_client_id]
                 .map(|text| text.trim())
@@ -42,7 +42,8 @@ impl Config {
         self.sasl_enabled_mechanisms.split(',').filter_map(|name| Sasl::named(name.trim())).collect()
     }
 
-    /// The names by which the HTTP listener at `address` may be called without a login: the listed ones, and the broker's own.
+    /// Returns the host names that unauthenticated requests to the HTTP listener at `address` may use: those in `http.allowed.hosts`, and
+    /// the broker's own.
     pub(crate) fn allowed_hosts(&self, address: &str) -> AllowedHosts {
         let advertised = self.advertised_address.as_deref().unwrap_or_default();
         let lists: [&str; 5] = [&self.http_allowed_hosts, address, &self.listen, advertised, &self.peer_host];

@@ -1,5 +1,5 @@
-//! Reads the `server.properties` of an Apache Kafka broker, and says what of it applies to Klamm.
-//! Each setting is applied, harmless or blocking. No broker starts with a blocking one; harmless ones are reported.
+//! Translates the `server.properties` of an Apache Kafka broker into Klamm's settings. Each setting is classified as applied, harmless or
+//! blocking. A blocking setting stops the broker from starting; harmless ones are reported.
 
 mod blocking;
 mod client;
@@ -22,41 +22,41 @@ pub use summary::Summary;
 
 use super::{Key, Setting, Source, address::entries, overrides, secrets};
 
-/// What becomes of a setting.
+/// The outcome of translating a Kafka setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// It applies.
+    /// The setting applies, as this key and value.
     Applies {
         /// Klamm's key.
         key: String,
-        /// Its value.
+        /// The value for Klamm's key.
         value: String,
     },
-    /// It blocks: Klamm can't honour it, and without it clients, durability, limits or security would be affected.
+    /// The setting is blocking: Klamm can't honor it, and ignoring it would affect clients, durability, limits or security.
     Unfit {
-        /// What Klamm expects.
+        /// A description of the values that Klamm accepts instead.
         expected: String,
     },
-    /// It is harmless: it has no effect, for a reason.
+    /// The setting is harmless: it has no effect, for the given reason.
     Ignored(&'static str),
 }
 
-/// A setting of Kafka's.
+/// A Kafka setting and its translation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Translated {
     /// Kafka's key.
     pub key: String,
-    /// Its value.
+    /// The value of Kafka's key.
     pub value: String,
-    /// What becomes of it.
+    /// The outcome of the translation.
     pub fate: Fate,
 }
 
-/// The reason for a key that is neither Klamm's nor Kafka's.
+/// The reason reported for a key that neither Klamm nor Kafka defines.
 const UNKNOWN: &str = "Klamm has no such setting";
 
-/// Keys that have another name in Klamm.
-const RENAMED: [(&str, &str); 6] = [
+/// Kafka's keys that have another name in Klamm, as (Kafka's name, Klamm's name).
+const RENAMED_KEYS: [(&str, &str); 6] = [
     ("listeners", "listen"),
     ("advertised.listeners", "advertised.address"),
     ("log.dirs", "data"),
@@ -65,53 +65,53 @@ const RENAMED: [(&str, &str); 6] = [
     ("log4j.root.loglevel", "klamm.log"),
 ];
 
-/// Klamm's name of a key that Kafka calls otherwise.
+/// Returns Klamm's name for a Kafka key, if it differs.
 pub(super) fn renamed(key: &str) -> Option<&'static str> {
-    RENAMED.into_iter().find(|(theirs, _)| *theirs == key).map(|(_, ours)| ours)
+    RENAMED_KEYS.into_iter().find(|(kafka_key, _)| *kafka_key == key).map(|(_, klamm_key)| klamm_key)
 }
 
-/// Why a key of Kafka's has no effect, if that is known.
-pub(super) fn why_ignored(key: &str) -> Option<&'static str> {
+/// Returns the reason why a Kafka key has no effect, if one is known.
+pub(super) fn ignore_reason(key: &str) -> Option<&'static str> {
     let has_key = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
-    ignored::REASONS.iter().find(|(prefixes, _)| has_key(prefixes)).map(|(_, why)| *why)
+    ignored::REASONS.iter().find(|(prefixes, _)| has_key(prefixes)).map(|(_, reason)| *reason)
 }
 
-/// What becomes of each setting of a file.
+/// Translates each setting in the text of a `server.properties` file.
 pub fn translate(text: &str) -> Vec<Translated> {
     let settings = properties::read(Path::new("server.properties"), text);
     translate_settings(&settings, &[]).into_iter().map(|(one, _)| one).collect()
 }
 
-/// `own` has the settings of Klamm's own layers.
-fn translate_settings(all: &[Setting], own: &[Setting]) -> Vec<(Translated, Source)> {
+/// Translates Kafka's settings. `klamm_settings` has the settings from Klamm's own file, variables and flags.
+fn translate_settings(all: &[Setting], klamm_settings: &[Setting]) -> Vec<(Translated, Source)> {
     let mut last = BTreeMap::new();
-    last.extend(all.iter().enumerate().map(|(index, one)| (one.key.as_str(), index)));
+    last.extend(all.iter().enumerate().map(|(index, setting)| (setting.key.as_str(), index)));
     let get = |key: &str| last.get(key).map(|index| all[*index].value.as_str());
     let controllers = get("controller.listener.names").unwrap_or("CONTROLLER");
     let controllers: Vec<_> = controllers.split(',').map(|name| name.trim().to_ascii_lowercase()).collect();
-    let mut of_cluster = cluster::fates(all, own);
+    let mut cluster_fates = cluster::fates(all, klamm_settings);
     let is_seed = get("process.roles") == Some("controller");
-    // A seed has one listener, whose keys for TLS are the seed's.
-    let of_seed = format!("listener.name.{}.", controllers[0]);
-    let is_seeds_tls =
-        |key: &str| is_seed && key.strip_prefix(&of_seed).is_some_and(|key| key.starts_with("ssl."));
+    // A seed has only the controller listener, so that listener's TLS keys become the node-wide ones.
+    let seed_prefix = format!("listener.name.{}.", controllers[0]);
+    let is_seed_tls_key =
+        |key: &str| is_seed && key.strip_prefix(&seed_prefix).is_some_and(|key| key.starts_with("ssl."));
     let sasl = sasl::Sasl::new(all);
     let mut translated = Vec::new();
     for (index, Setting { key, value, source }) in all.iter().enumerate() {
         let is_overridden = last[key.as_str()] != index
-            || is_seed && key.starts_with("ssl.") && get(&format!("{of_seed}{key}")).is_some()
+            || is_seed && key.starts_with("ssl.") && get(&format!("{seed_prefix}{key}")).is_some()
             || key == "log.dir" && get("log.dirs").is_some_and(|folders| !folders.is_empty());
-        // What stands before the location of a key store or trust store that is PEM.
-        let pem = |store: &str| {
+        // If the key is the location of a key store or trust store of type PEM, returns the part of the key before the store's name.
+        let pem_store_prefix = |store: &str| {
             let prefix = key.strip_suffix(&format!("{store}.location"))?;
             let kind = get(&format!("{prefix}{store}.type")).or_else(|| get(&format!("ssl.{store}.type")))?;
             kind.eq_ignore_ascii_case("PEM").then_some(prefix)
         };
         let fates = if is_overridden {
             vec![Fate::Ignored("another setting overrides it")]
-        } else if let Some(fates) = of_cluster.remove(key.as_str()) {
+        } else if let Some(fates) = cluster_fates.remove(key.as_str()) {
             fates
-        } else if !is_seeds_tls(key)
+        } else if !is_seed_tls_key(key)
             && controllers.iter().any(|name| key.starts_with(&format!("listener.name.{name}.")))
         {
             vec![Fate::Ignored("each broker can be the controller")]
@@ -119,53 +119,53 @@ fn translate_settings(all: &[Setting], own: &[Setting]) -> Vec<(Translated, Sour
             vec![fate(key, value)]
         } else if let Some(fates) = sasl.fates(key, value) {
             fates
-        } else if let Some(prefix) = pem("keystore") {
+        } else if let Some(prefix) = pem_store_prefix("keystore") {
             ["certificate", "key"].map(|part| fate(&format!("{prefix}{part}.location"), value)).to_vec()
-        } else if let Some(prefix) = pem("truststore") {
+        } else if let Some(prefix) = pem_store_prefix("truststore") {
             vec![fate(&format!("{prefix}ca.location"), value)]
         } else if matches!(key.as_str(), "listeners" | "advertised.listeners") {
-            vec![fate(key, &addresses(value, &controllers, key != "listeners"))]
-        } else if let Some(offered) = offered_part(key, value) {
-            let why = "Klamm lacks some of its entries; only the others apply: docs/operate/security.md";
-            vec![fate(key, &offered), Fate::Ignored(why)]
+            vec![fate(key, &translate_listeners(value, &controllers, key != "listeners"))]
+        } else if let Some(offered) = supported_subset(key, value) {
+            let reason = "Klamm lacks some of its entries; only the others apply: docs/operate/security.md";
+            vec![fate(key, &offered), Fate::Ignored(reason)]
         } else {
             vec![fate(key, value)]
         };
-        let asks_provider = blocking::asks_provider(value, get("config.providers").unwrap_or_default());
+        let uses_provider = blocking::uses_config_provider(value, get("config.providers").unwrap_or_default());
         let fates = fates.into_iter().map(|fate| match fate {
-            Fate::Applies { .. } | Fate::Unfit { .. } if asks_provider => Fate::Unfit {
+            Fate::Applies { .. } | Fate::Unfit { .. } if uses_provider => Fate::Unfit {
                 expected: "the value itself, because config.providers are not asked".to_owned(),
             },
-            Fate::Applies { key, value } if is_seeds_tls(&key) => {
-                Fate::Applies { key: key[of_seed.len()..].to_owned(), value }
+            Fate::Applies { key, value } if is_seed_tls_key(&key) => {
+                Fate::Applies { key: key[seed_prefix.len()..].to_owned(), value }
             }
-            fate if is_seed => cluster::on_seed(fate),
+            fate if is_seed => cluster::for_seed(fate),
             fate => fate,
         });
-        let of = |fate| (Translated { key: key.clone(), value: value.clone(), fate }, source.clone());
-        translated.extend(fates.map(of));
+        let with_fate = |fate| (Translated { key: key.clone(), value: value.clone(), fate }, source.clone());
+        translated.extend(fates.map(with_fate));
     }
     if !is_seed {
-        translated.extend(sasl.defaults(own));
+        translated.extend(sasl.defaults(klamm_settings));
     }
     translated
 }
 
-/// The versions of TLS or the cipher suites of a list that Klamm has, if it has some and not all. To accept fewer than an operator
-/// allows is safe.
-fn offered_part(key: &str, value: &str) -> Option<String> {
+/// Returns the TLS versions or cipher suites in a list that Klamm supports, if it supports some but not all. Accepting fewer than the
+/// operator allows is safe.
+fn supported_subset(key: &str, value: &str) -> Option<String> {
     let offered = match overrides::split(key).map_or(key, |(_, key)| key) {
         "ssl.enabled.protocols" => CipherSuites::PROTOCOLS,
         "ssl.cipher.suites" => CipherSuites::NAMES,
         _ => return None,
     };
-    let (kept, lacking): (Vec<&str>, Vec<&str>) =
+    let (supported, unsupported): (Vec<&str>, Vec<&str>) =
         value.split(',').map(str::trim).partition(|entry| offered.contains(entry));
-    (!kept.is_empty() && !lacking.is_empty()).then(|| kept.join(","))
+    (!supported.is_empty() && !unsupported.is_empty()).then(|| supported.join(","))
 }
 
 fn fate(name: &str, value: &str) -> Fate {
-    let ours = renamed(name).unwrap_or(name);
+    let klamm_key = renamed(name).unwrap_or(name);
     let value = match name {
         _ if value.contains(properties::MALFORMED) => {
             return Fate::Unfit { expected: properties::WELL_FORMED.to_owned() };
@@ -179,26 +179,26 @@ fn fate(name: &str, value: &str) -> Fate {
             return fate("authorization", "acls");
         }
         "log.dirs" | "log.dir" => value.split(',').next().unwrap_or_default().trim().to_owned(),
-        _ => equivalents::value(name, value),
+        _ => equivalents::convert_value(name, value),
     };
-    if let Some(expected) = blocking::expected(name, &value) {
+    if let Some(expected) = blocking::expected_instead(name, &value) {
         return Fate::Unfit { expected: expected.to_owned() };
     }
-    // Kafka also has `listener.name.NAME.MECHANISM.KEY`.
-    let is_of_listener =
-        |listener: &str| ours.split('.').nth(2).is_some_and(|name| overrides::normal(name) == listener);
-    let overridden = overrides::split(ours).filter(|(listener, _)| is_of_listener(listener));
-    match Key::named(overridden.map_or(ours, |(_, key)| key)) {
-        Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: ours.to_owned(), value },
+    // Kafka also has `listener.name.NAME.MECHANISM.KEY`, which must not be mistaken for a listener named `NAME.MECHANISM`.
+    let is_whole_listener_name =
+        |listener: &str| klamm_key.split('.').nth(2).is_some_and(|name| overrides::normalize_listener_name(name) == listener);
+    let overridden = overrides::split(klamm_key).filter(|(listener, _)| is_whole_listener_name(listener));
+    match Key::named(overridden.map_or(klamm_key, |(_, key)| key)) {
+        Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: klamm_key.to_owned(), value },
         Some(key) => Fate::Unfit { expected: key.kind.to_string() },
         None if security::is_security(name) => security::fate(name, &value),
-        None => Fate::Ignored(why_ignored(name).unwrap_or(UNKNOWN)),
+        None => Fate::Ignored(ignore_reason(name).unwrap_or(UNKNOWN)),
     }
 }
 
-/// Listeners without those of controllers, with Kafka's upper-case names. Without a host, a listener binds all addresses, and advertises
-/// the one that a client reached.
-fn addresses(value: &str, controllers: &[String], are_advertised: bool) -> String {
+/// Translates a listener list: drops the controller listeners, and converts names to upper case, as Kafka does. A listener without a host
+/// binds all addresses, and advertises the one that a client connected to.
+fn translate_listeners(value: &str, controllers: &[String], are_advertised: bool) -> String {
     let address = |(name, address): (&str, &str)| {
         let name = name.to_ascii_uppercase();
         match address.strip_prefix(':') {
@@ -212,7 +212,7 @@ fn addresses(value: &str, controllers: &[String], are_advertised: bool) -> Strin
 }
 
 impl Translated {
-    /// Why no broker may start with this setting, if it is a blocking one. The text never has the value.
+    /// Returns the reason why no broker may start with this setting, if it is blocking. The text never contains the value.
     pub fn refusal(&self) -> Option<String> {
         match &self.fate {
             Fate::Unfit { expected } if security::is_security(&self.key) => {
@@ -224,26 +224,26 @@ impl Translated {
     }
 }
 
-/// A line for a configuration file of Klamm's.
+/// Formats the setting as a line of a Klamm TOML file.
 impl fmt::Display for Translated {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key: theirs, value: given, fate } = self;
-        if let Some(why) = self.refusal() {
-            // No broker starts with an unknown key, so the line can't be overlooked.
-            return write!(f, "{:?} = {why:?}", format!("unsupported.{theirs}"));
+        let Self { key: kafka_key, value: given, fate } = self;
+        if let Some(reason) = self.refusal() {
+            // A broker refuses to start with an unknown key, so this line can't be overlooked.
+            return write!(f, "{:?} = {reason:?}", format!("unsupported.{kafka_key}"));
         }
         // A line break would end the comment.
         let one_line = |text: &str| text.replace(char::is_control, " ");
-        // Nobody knows what the value of an unknown key is.
+        // The value of an unknown key might be a secret.
         let is_unknown =
-            Key::named(renamed(theirs).unwrap_or(theirs)).is_none() && why_ignored(theirs).is_none();
-        let is_hidden = is_unknown || security::is_security(theirs) || secrets::looks_secret(theirs, given);
+            Key::named(renamed(kafka_key).unwrap_or(kafka_key)).is_none() && ignore_reason(kafka_key).is_none();
+        let is_hidden = is_unknown || security::is_security(kafka_key) || secrets::looks_secret(kafka_key, given);
         let given = if is_hidden { "…".to_owned() } else { one_line(given) };
-        let theirs = &one_line(theirs);
+        let kafka_key = &one_line(kafka_key);
         match fate {
             Fate::Applies { key, value } if secrets::is_secret(key, value) => {
                 let (placeholder, variable) = (secrets::PLACEHOLDER, secrets::variable(key));
-                write!(f, "\"{key}\" = \"{placeholder}\" # from {theirs}: fill it in, or set {variable}")
+                write!(f, "\"{key}\" = \"{placeholder}\" # from {kafka_key}: fill it in, or set {variable}")
             }
             Fate::Applies { key, value } => {
                 let is_bare = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value)
@@ -252,10 +252,10 @@ impl fmt::Display for Translated {
                     true => write!(f, "\"{key}\" = {value}")?,
                     false => write!(f, "\"{key}\" = {}", toml::Value::from(value.as_str()))?,
                 }
-                if theirs != key { write!(f, " # {theirs}") } else { Ok(()) }
+                if kafka_key != key { write!(f, " # {kafka_key}") } else { Ok(()) }
             }
-            Fate::Unfit { expected } => write!(f, "# {theirs}={given} does not fit: expected {expected}"),
-            Fate::Ignored(why) => write!(f, "# {theirs}={given} has no effect: {why}"),
+            Fate::Unfit { expected } => write!(f, "# {kafka_key}={given} does not fit: expected {expected}"),
+            Fate::Ignored(reason) => write!(f, "# {kafka_key}={given} has no effect: {reason}"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The table of all keys. A new key is one entry here and nothing else.
+//! The table of all configuration keys. Defining a new key takes one entry here and nothing else.
 
 use std::path::PathBuf;
 
@@ -10,27 +10,27 @@ use super::{
     value::{Field, Kind, Value},
 };
 
-/// A key of the configuration.
+/// The definition of a configuration key.
 pub struct Key {
-    /// Its name; Kafka's where Kafka has it.
+    /// The key's name, which is Kafka's name if Kafka has the key.
     pub name: &'static str,
-    /// Its default, as text.
+    /// The default value, as text.
     pub default: &'static str,
-    /// What its value may be.
+    /// The type and range of the value.
     pub kind: Kind,
     doc: &'static str,
     pub(super) get: fn(&Config) -> Value,
-    /// Whether the value fitted.
+    /// Stores a value in the key's field. Returns false if the value does not fit the field's type.
     pub(super) set: fn(&mut Config, Value) -> bool,
 }
 
 impl Key {
-    /// The key of that name.
+    /// Looks up a key by its name.
     pub fn named(name: &str) -> Option<&'static Self> {
         KEYS.iter().find(|key| key.name == name)
     }
 
-    /// What it is, in a line.
+    /// Returns the key's one-line help text.
     pub fn doc(&self) -> &'static str {
         self.doc.trim_start()
     }
@@ -38,17 +38,17 @@ impl Key {
 
 macro_rules! keys {
     ($($(#[doc = $doc:literal])+ $field:ident: $type:ty, $name:literal = $default:literal, $kind:expr;)*) => {
-        /// The configuration. Each field is the key of [`KEYS`] with dots for underscores.
+        /// The broker's configuration. Each field corresponds to the key in [`KEYS`] whose name has dots in place of underscores.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Config {
             $($(#[doc = $doc])+ pub $field: $type,)*
-            /// What listeners have of their own.
+            /// The per-listener overrides (`listener.name.NAME.KEY`).
             pub overrides: Overrides,
-            /// Where each value came from.
+            /// The source of each value.
             pub sources: Sources,
         }
 
-        /// Every key, in the order of the help.
+        /// Every key, in the order in which the help lists them.
         pub const KEYS: &[Key] = &[$(Key {
             name: $name,
             default: $default,
@@ -76,7 +76,7 @@ const MIB: i64 = 1 << 20;
 const MILLIS_MAX: i64 = 10 * 365 * 86_400_000;
 const FORMAT_LEVELS: Kind = Kind::Int { min: FormatLevel::FIRST.0 as i64, max: FormatLevel::NEWEST.0 as i64 };
 const STORE_TYPES: Kind = Kind::Word(&["JKS", "PKCS12", "PEM"]);
-/// Kafka takes the names of its assignors, and those of their classes.
+/// Kafka accepts the short names of its assignors, and their class names.
 const ASSIGNORS: Kind = Kind::Words(&[
     "uniform",
     "range",

@@ -1,4 +1,4 @@
-//! Where clients come in, as `listen` and the keys beside it say.
+//! The Kafka listeners, as configured by `listen` and related keys.
 
 use std::{collections::BTreeMap, iter};
 
@@ -7,20 +7,20 @@ use klamm_tls::CipherSuites;
 
 use super::{
     Config, ConfigError,
-    address::{NAMELESS, entries, is_loopback},
-    overrides::normal,
+    address::{DEFAULT_LISTENER_NAME, entries, is_loopback},
+    overrides::normalize_listener_name,
 };
 
-/// How the clients of a listener speak: Kafka's security protocols.
+/// A listener's security protocol, as in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// As it is; everyone may come in.
+    /// No encryption and no authentication.
     Plaintext,
-    /// With TLS.
+    /// TLS, without SASL.
     Ssl,
-    /// As it is, after a login.
+    /// SASL authentication, without encryption.
     SaslPlaintext,
-    /// With TLS, after a login.
+    /// SASL authentication over TLS.
     SaslSsl,
 }
 
@@ -41,33 +41,33 @@ impl Protocol {
         matches!(self, Self::Ssl | Self::SaslSsl)
     }
 
-    /// Whether clients log in.
+    /// Whether clients authenticate with SASL.
     pub fn has_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 }
 
-/// A listener.
+/// The configuration of a Kafka listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Door {
-    /// Its name.
+    /// The listener's name.
     pub name: String,
-    /// How its clients speak.
+    /// The listener's security protocol.
     pub protocol: Protocol,
-    /// Where it listens (`host:port`).
+    /// The address to bind (`host:port`).
     pub address: String,
-    /// Where its clients are told to connect (`host:port`); None for the address that they reached.
+    /// The address advertised to clients (`host:port`). `None` advertises the address that a client connected to.
     pub advertised: Option<String>,
 }
 
 impl Config {
-    /// The listeners, in the order of `listen`.
+    /// Returns the listeners, in the order of `listen`.
     ///
     /// # Errors
-    /// If a name has no protocol, or comes twice; if a listener with TLS has no certificate; if everyone could come in from other machines,
-    /// and nobody said that this is so on purpose.
+    /// If a listener's name has no protocol or is repeated, if a TLS listener has no certificate, or if other machines could connect
+    /// without authentication and `insecure` is not set.
     pub fn listeners(&self) -> Result<Vec<Door>, ConfigError> {
-        let of = |key: &'static str, value: &str, expected: String| ConfigError::BadValue {
+        let bad_value = |key: &'static str, value: &str, expected: String| ConfigError::BadValue {
             key,
             value: value.to_owned(),
             expected,
@@ -81,36 +81,36 @@ impl Config {
             let known =
                 entry.split_once(':').and_then(|(name, protocol)| Some((name, Protocol::named(protocol)?)));
             let expected = || "NAME:PROTOCOL,… with PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".to_owned();
-            let (name, protocol) = known.ok_or_else(|| of(MAP, entry, expected()))?;
+            let (name, protocol) = known.ok_or_else(|| bad_value(MAP, entry, expected()))?;
             protocols.insert(name, protocol);
         }
         let mut advertised: BTreeMap<_, _> =
             entries(self.advertised_address.as_deref().unwrap_or_default()).collect();
-        let mut doors = Vec::<Door>::new();
+        let mut listeners = Vec::<Door>::new();
         for (name, address) in entries(&self.listen) {
             let protocol = protocols.get(name).copied().or_else(|| Protocol::named(name));
             let protocol = protocol.ok_or_else(|| {
-                of("listen", name, format!("PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL, or a name of {MAP}"))
+                bad_value("listen", name, format!("PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL, or a name of {MAP}"))
             })?;
-            if doors.iter().any(|door| normal(&door.name) == normal(name)) {
-                return Err(of("listen", name, "each name once".to_owned()));
+            if listeners.iter().any(|listener| normalize_listener_name(&listener.name) == normalize_listener_name(name)) {
+                return Err(bad_value("listen", name, "each name once".to_owned()));
             }
-            // An address without a name is for the only listener there is, whatever its name.
-            let advertised = advertised.remove(name).or_else(|| match doors.is_empty() {
-                true if !self.listen.contains(',') => advertised.remove(NAMELESS),
+            // If there is only one listener, an advertised address without a name belongs to it, whatever the listener's name.
+            let advertised = advertised.remove(name).or_else(|| match listeners.is_empty() {
+                true if !self.listen.contains(',') => advertised.remove(DEFAULT_LISTENER_NAME),
                 _ => None,
             });
             let (name, address, advertised) =
                 (name.to_owned(), address.to_owned(), advertised.map(str::to_owned));
-            doors.push(Door { name, protocol, address, advertised });
+            listeners.push(Door { name, protocol, address, advertised });
         }
         if let Some((name, _)) = advertised.pop_first() {
-            return Err(of("advertised.address", name, "the names of listen".to_owned()));
+            return Err(bad_value("advertised.address", name, "the names of listen".to_owned()));
         }
-        self.check_overrides(&doors)?;
-        for door in doors.iter().filter(|door| door.protocol.has_tls()) {
-            self.of_listener(&door.name)
-                .check_tls_sources(&format!("the listener {} uses TLS", door.name), false)?;
+        self.check_overrides(&listeners)?;
+        for listener in listeners.iter().filter(|listener| listener.protocol.has_tls()) {
+            self.of_listener(&listener.name)
+                .check_tls_sources(&format!("the listener {} uses TLS", listener.name), false)?;
         }
         if self.http_ssl {
             self.check_tls_sources("http.ssl is true", false)?;
@@ -119,43 +119,43 @@ impl Config {
             self.check_tls_sources("peer.ssl is true", true)?;
         }
         if !(self.postgres.is_empty() || cfg!(feature = "sql") && self.sql_enable) {
-            return Err(of(
+            return Err(bad_value(
                 "postgres",
                 &self.postgres,
                 "an empty value: it needs sql.enable, and a klamm built with --features sql".to_owned(),
             ));
         }
-        match self.open_addresses(&doors).into_iter().next() {
+        match self.unauthenticated_addresses(&listeners).into_iter().next() {
             Some(address) if !self.insecure => Err(ConfigError::Open { address }),
-            _ => Ok(doors),
+            _ => Ok(listeners),
         }
     }
 
-    /// The broker's configuration, and then that of each listener.
+    /// Returns the broker-wide configuration, followed by the effective configuration of each listener.
     pub fn and_of_listeners(&self) -> impl Iterator<Item = Self> {
         iter::once(self.clone()).chain(entries(&self.listen).map(|(name, _)| self.of_listener(name)))
     }
 
-    /// The addresses beyond loopback at which nobody is asked who they are.
-    pub(crate) fn open_addresses(&self, doors: &[Door]) -> Vec<String> {
-        let open = doors.iter().filter(|door| !self.knows_clients(door)).map(|door| &door.address);
-        // Whoever comes by another protocol is asked if any clients are.
-        let asks = doors.iter().any(|door| self.knows_clients(door));
-        let others = [&self.http, &self.registry, &self.grpc, &self.postgres].into_iter().filter(|_| !asks);
-        open.chain(others).filter(|address| !address.is_empty() && !is_loopback(address)).cloned().collect()
+    /// Returns the non-loopback addresses that accept clients without authentication.
+    pub(crate) fn unauthenticated_addresses(&self, listeners: &[Door]) -> Vec<String> {
+        let open = listeners.iter().filter(|listener| !self.authenticates_clients(listener)).map(|listener| &listener.address);
+        // HTTP, gRPC and PostgreSQL clients must authenticate if any Kafka listener authenticates its clients.
+        let authenticates = listeners.iter().any(|listener| self.authenticates_clients(listener));
+        let other_protocols = [&self.http, &self.registry, &self.grpc, &self.postgres].into_iter().filter(|_| !authenticates);
+        open.chain(other_protocols).filter(|address| !address.is_empty() && !is_loopback(address)).cloned().collect()
     }
 
-    /// Whether it is known who the clients of a listener are.
-    pub(crate) fn knows_clients(&self, door: &Door) -> bool {
-        door.protocol.has_sasl()
-            || door.protocol.has_tls() && self.of_listener(&door.name).ssl_client_auth == "required"
+    /// Whether a listener authenticates all its clients, with SASL or with required client certificates.
+    pub(crate) fn authenticates_clients(&self, listener: &Door) -> bool {
+        listener.protocol.has_sasl()
+            || listener.protocol.has_tls() && self.of_listener(&listener.name).ssl_client_auth == "required"
     }
 
-    /// What users with certificates are called.
+    /// Returns the rules that map certificate subjects to principals.
     ///
     /// # Errors
-    /// If a rule is none.
-    pub(crate) fn names(&self) -> Result<PrincipalMapper, ConfigError> {
+    /// If a rule is invalid.
+    pub(crate) fn principal_mapper(&self) -> Result<PrincipalMapper, ConfigError> {
         const KEY: &str = "ssl.principal.mapping.rules";
         PrincipalMapper::read(&self.ssl_principal_mapping_rules).map_err(|error| ConfigError::BadValue {
             key: KEY,
@@ -165,10 +165,10 @@ impl Config {
         })
     }
 
-    /// The cipher suites that the broker accepts.
+    /// Returns the cipher suites that the broker accepts.
     ///
     /// # Errors
-    /// If none of them is of an enabled version of TLS.
+    /// If none of them belongs to an enabled TLS version.
     pub(crate) fn cipher_suites(&self) -> Result<CipherSuites, ConfigError> {
         CipherSuites::select(&self.ssl_enabled_protocols, &self.ssl_cipher_suites).ok_or_else(|| {
             let problem = "no client could connect: it needs a suite of a version in";
@@ -176,12 +176,12 @@ impl Config {
         })
     }
 
-    /// Where the first listener listens.
+    /// Returns the bind address of the first listener.
     pub(crate) fn first_address(&self) -> &str {
         entries(&self.listen).next().map_or("", |(_, address)| address)
     }
 
-    /// Where clients of the first listener are told to connect, if the configuration says so.
+    /// Returns the first advertised address, if one is configured.
     pub(crate) fn first_advertised(&self) -> Option<&str> {
         entries(self.advertised_address.as_deref()?).next().map(|(_, address)| address)
     }

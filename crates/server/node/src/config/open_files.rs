@@ -1,47 +1,48 @@
-//! Fits the number of connections to the limit of open files. Contract: the default of `max.connections` is lowered
-//! to what the limit allows. A value that somebody set is kept, and the operator is told what may happen.
+//! Fits the connection limit to the process's limit on open files. Contract: the default of `max.connections` is lowered to what the limit
+//! allows. An explicit value is kept, and the operator gets a warning.
 
 use super::{Config, Source};
 
-/// Open files beside connections, about: those of the shards' journals and segments.
-const FILES_BESIDE: u64 = 1000;
+/// The approximate number of file descriptors reserved for the shards' journals and segments.
+const RESERVED_FILES: u64 = 1000;
 
-/// Fewer connections than this are a surprise to who did not ask for it.
-const CONNECTIONS_FEW: usize = 1000;
+/// A connection limit below this would surprise an operator who did not set it, so it causes a warning.
+const CONNECTIONS_WARNING_THRESHOLD: usize = 1000;
 
 const KEY: &str = "max.connections";
 
-/// How many connections the limit of open files allows.
+/// The result of fitting `max.connections` to the limit on open files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fit {
-    /// As many as the configuration says.
+    /// The limit allows the configured number of connections.
     Enough,
-    /// Fewer than the default, which gave way: what happened.
+    /// The default was lowered. The message describes the change.
     GaveWay(String),
-    /// Few, or fewer than somebody asked for: what to do.
+    /// The limit allows very few connections, or fewer than were set explicitly. The message says how to fix it.
     Short(String),
 }
 
 impl Config {
-    /// Leaves files for the journal, of as many as this process may have open.
+    /// Lowers the default of `max.connections` so that the journals still have file descriptors within `limit`, the process's limit on open
+    /// files.
     pub fn fit_open_files(&mut self, limit: u64) -> Fit {
-        let room = usize::try_from(limit.saturating_sub(FILES_BESIDE).max(1)).unwrap_or(usize::MAX);
-        let wanted = self.max_connections;
-        if wanted <= room {
+        let available = usize::try_from(limit.saturating_sub(RESERVED_FILES).max(1)).unwrap_or(usize::MAX);
+        let configured = self.max_connections;
+        if configured <= available {
             return Fit::Enough;
         }
         if self.sources.of(KEY).is_set() {
             return Fit::Short(format!(
-                "this process may have {limit} files open, which {KEY} ({wanted}) and the journal may use up: \
+                "this process may have {limit} files open, which {KEY} ({configured}) and the journal may use up: \
                  raise the limit (ulimit -n, LimitNOFILE=) or lower {KEY}"
             ));
         }
-        self.max_connections = room;
+        self.max_connections = available;
         self.sources.0.insert(KEY, Source::OpenFiles(limit));
-        let told = format!("this process may have {limit} files open, which leaves {room} for connections");
-        match room < CONNECTIONS_FEW {
-            true => Fit::Short(format!("{told}: raise the limit (ulimit -n, LimitNOFILE=) for more")),
-            false => Fit::GaveWay(told),
+        let message = format!("this process may have {limit} files open, which leaves {available} for connections");
+        match available < CONNECTIONS_WARNING_THRESHOLD {
+            true => Fit::Short(format!("{message}: raise the limit (ulimit -n, LimitNOFILE=) for more")),
+            false => Fit::GaveWay(message),
         }
     }
 }
@@ -64,17 +65,17 @@ mod tests {
             (connections, source.as_str()),
             (19_000, "default, fitted to the limit of 20000 open files")
         );
-        assert!(matches!(fit, Fit::GaveWay(told) if told.ends_with("leaves 19000 for connections")));
+        assert!(matches!(fit, Fit::GaveWay(message) if message.ends_with("leaves 19000 for connections")));
         let (connections, _, fit) = fitted(Config::default(), 1024);
         assert!(
             connections == 24
-                && matches!(fit, Fit::Short(told) if told.contains("leaves 24 for connections: raise"))
+                && matches!(fit, Fit::Short(message) if message.contains("leaves 24 for connections: raise"))
         );
         assert_eq!(fitted(Config::default(), 100).0, 1);
         let flag = Flag { flag: "-c", key: KEY.to_owned(), value: "20000".to_owned() };
         let set = Config::load(&Inputs { flags: vec![flag], ..Inputs::default() }).unwrap();
         let (connections, source, fit) = fitted(set, 20_000);
         assert_eq!((connections, source.as_str()), (20_000, "flag -c"));
-        assert!(matches!(fit, Fit::Short(told) if told.contains("20000 files")));
+        assert!(matches!(fit, Fit::Short(message) if message.contains("20000 files")));
     }
 }

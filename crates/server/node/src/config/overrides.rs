@@ -1,4 +1,4 @@
-//! What a listener has of its own: `listener.name.NAME.KEY` overrides `KEY` for the listener `NAME` (KIP-103).
+//! Per-listener overrides: `listener.name.NAME.KEY` overrides `KEY` for the listener `NAME` (KIP-103).
 
 use std::collections::BTreeMap;
 
@@ -37,17 +37,17 @@ pub const LISTENER_KEYS: [&str; 27] = [
     "connections.max.reauth.ms",
 ];
 
-/// The values that listeners have of their own, by listener and key.
+/// The per-listener values, by listener and key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Overrides(BTreeMap<(String, &'static str), Setting>);
 
 impl Overrides {
-    /// Each whole key, its value, and where that came from.
+    /// Returns each override's full key, value and source.
     pub fn iter(&self) -> impl Iterator<Item = (String, &str, &Source)> {
         self.0.iter().map(|((listener, key), set)| (join(listener, key), set.value.as_str(), &set.source))
     }
 
-    /// As [`Self::iter`], with `(hidden)` in place of secrets.
+    /// Like [`Self::iter`], with `(hidden)` in place of secrets.
     pub fn shown(&self) -> impl Iterator<Item = (String, &str, &Source)> {
         self.iter().map(|(key, value, source)| {
             let value = if secrets::is_secret(&key, value) { secrets::HIDDEN } else { value };
@@ -55,13 +55,13 @@ impl Overrides {
         })
     }
 
-    /// Whether the values are the same, wherever they came from.
+    /// Whether both have the same keys and values, regardless of their sources.
     pub(super) fn same_as(&self, other: &Self) -> bool {
         let value = |(key, value, _)| (key, value);
         self.iter().map(value).eq(other.iter().map(value))
     }
 
-    /// Keeps a value, if the key allows it.
+    /// Validates a value and stores it as a listener's override.
     pub(super) fn set(
         &mut self,
         listener: String,
@@ -76,8 +76,8 @@ impl Overrides {
     }
 }
 
-/// A listener's name in one spelling: the environment has neither small letters, nor dots, nor dashes.
-pub(super) fn normal(listener: &str) -> String {
+/// Normalizes a listener's name, because environment variables can't express lower case, dots or dashes.
+pub(super) fn normalize_listener_name(listener: &str) -> String {
     listener.to_ascii_lowercase().replace(['.', '-'], "_")
 }
 
@@ -85,59 +85,59 @@ pub(super) fn join(listener: &str, key: &str) -> String {
     format!("{PREFIX}{listener}.{key}")
 }
 
-/// The listener and the key in `listener.name.NAME.KEY`.
+/// Splits `listener.name.NAME.KEY` into the normalized listener name and the key. Returns `None` for any other key.
 pub(super) fn split(name: &str) -> Option<(String, &'static str)> {
     let rest = name.strip_prefix(PREFIX)?;
-    LISTENER_KEYS.into_iter().find_map(|key| Some((normal(rest.strip_suffix(key)?.strip_suffix('.')?), key)))
+    LISTENER_KEYS.into_iter().find_map(|key| Some((normalize_listener_name(rest.strip_suffix(key)?.strip_suffix('.')?), key)))
 }
 
-/// The key that `KLAMM_LISTENER_NAME_…` sets.
+/// Returns the key that a `KLAMM_LISTENER_NAME_…` variable sets.
 pub(super) fn key_of_variable(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix(&variable_of(PREFIX))?;
     let name = format!("{PREFIX}{}", rest.to_ascii_lowercase().replace('_', "."));
     split(&name).map(|(listener, key)| join(&listener, key))
 }
 
-/// The key of a listener that is most like an unknown one. Only what follows the listener's name is compared.
+/// Returns the listener key that is most similar to an unknown one. Only the part after the listener's name is compared.
 pub(super) fn nearest_key(name: &str) -> Option<String> {
     let (listener, key) = name.strip_prefix(PREFIX)?.split_once('.')?;
     nearest(key, LISTENER_KEYS.into_iter().map(str::to_owned)).map(|key| join(listener, &key))
 }
 
 impl Config {
-    /// The configuration as a listener has it.
+    /// Returns the effective configuration of a listener, with its overrides applied.
     pub fn of_listener(&self, name: &str) -> Self {
-        let (mut config, name) = (self.clone(), normal(name));
-        let own = self.overrides.0.iter().filter(|((listener, _), _)| *listener == name);
-        for ((_, key), _) in own.clone().filter(|(_, setting)| !setting.value.is_empty()) {
+        let (mut config, name) = (self.clone(), normalize_listener_name(name));
+        let overrides = self.overrides.0.iter().filter(|((listener, _), _)| *listener == name);
+        for ((_, key), _) in overrides.clone().filter(|(_, setting)| !setting.value.is_empty()) {
             config.clear_tls_sources_beside(key);
         }
-        for (_, setting) in own {
-            config.set(setting.clone()).expect("it was checked when it was kept");
+        for (_, setting) in overrides {
+            config.set(setting.clone()).expect("the override was validated when it was stored");
         }
         config
     }
 
-    /// Refuses values that can have no effect: a listener would ask less of its clients than was meant.
-    pub(super) fn check_overrides(&self, doors: &[Door]) -> Result<(), ConfigError> {
+    /// Rejects overrides that can have no effect, because a listener would then be less secure than the operator intended.
+    pub(super) fn check_overrides(&self, listeners: &[Door]) -> Result<(), ConfigError> {
         for ((listener, key), setting) in &self.overrides.0 {
-            let refuse = |why| ConfigError::WithoutEffect {
+            let refuse = |reason| ConfigError::WithoutEffect {
                 key: join(listener, key),
                 source: setting.source.clone(),
-                why,
+                why: reason,
             };
-            let Some(door) = doors.iter().find(|door| normal(&door.name) == *listener) else {
-                let known: Vec<_> = doors.iter().map(|door| door.name.as_str()).collect();
+            let Some(configured) = listeners.iter().find(|configured| normalize_listener_name(&configured.name) == *listener) else {
+                let known: Vec<_> = listeners.iter().map(|configured| configured.name.as_str()).collect();
                 return Err(refuse(format!("there is no such listener; name one of {}", known.join(", "))));
             };
             let (needs, has) = match key.starts_with("ssl.") {
-                true => ("TLS", door.protocol.has_tls()),
-                false => ("SASL", door.protocol.has_sasl()),
+                true => ("TLS", configured.protocol.has_tls()),
+                false => ("SASL", configured.protocol.has_sasl()),
             };
             if !has {
                 return Err(refuse(format!(
                     "{} has no {needs}; change its protocol, or remove the key",
-                    door.name
+                    configured.name
                 )));
             }
         }

@@ -1,4 +1,4 @@
-//! The schema registry that REST and SQL use in place of the cluster's own.
+//! The external schema registry that REST and SQL use in place of the cluster's own.
 
 use std::path::Path;
 
@@ -16,17 +16,17 @@ impl Config {
                 Err(self.bad_ca("it needs registry.url"))
             };
         }
-        check_url(&self.registry_url).map_err(|why| ConfigError::BadValue {
+        check_url(&self.registry_url).map_err(|reason| ConfigError::BadValue {
             key: "registry.url",
             value: "(hidden)".to_owned(),
-            expected: format!("http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH] ({why})"),
+            expected: format!("http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH] ({reason})"),
             source: self.sources.of("registry.url").clone(),
         })
     }
 
-    /// A client of `registry.url`, if that is set; nothing is connected yet.
+    /// Creates a client for `registry.url`, if that is set. It does not connect yet.
     pub(crate) async fn external_registry(&self, env: &Env) -> Result<Option<RegistryClient>, ConfigError> {
-        // A program that embeds the broker sets fields, which nothing has checked.
+        // A program that embeds the broker sets the fields directly, so they may not have been validated.
         self.check_registry()?;
         if self.registry_url.is_empty() {
             return Ok(None);
@@ -44,11 +44,11 @@ impl Config {
         client.map(Some).map_err(|error| self.bad_ca(&error.to_string()))
     }
 
-    fn bad_ca(&self, why: &str) -> ConfigError {
+    fn bad_ca(&self, reason: &str) -> ConfigError {
         ConfigError::BadValue {
             key: "registry.ca",
             value: self.registry_ca.clone(),
-            expected: format!("a PEM file with the CA certificates of an https:// registry ({why})"),
+            expected: format!("a PEM file with the CA certificates of an https:// registry ({reason})"),
             source: self.sources.of("registry.ca").clone(),
         }
     }

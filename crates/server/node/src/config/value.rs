@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf};
 
 use klamm_model::StorageClass;
 
-use super::address::{are_addresses, entries, is_address, is_unspecified};
+use super::address::{is_listener_list, entries, is_address, is_unspecified};
 
 /// What a key's value may be. `Display` says what is expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,10 +85,10 @@ impl Kind {
             Self::Bytes { min, max } => within(scaled(text, bytes_in)?, min, max),
             Self::Millis { min, max } => within(scaled(text, millis_in)?, min, max),
             Self::Address => keep(is_address(text, 0)),
-            Self::Listeners => keep(are_addresses(text, 0)),
+            Self::Listeners => keep(is_listener_list(text, 0)),
             Self::OptionalAddress => {
                 let is_reachable = || entries(text).all(|(_, address)| !is_unspecified(address));
-                keep(text.is_empty() || are_addresses(text, 1) && is_reachable())
+                keep(text.is_empty() || is_listener_list(text, 1) && is_reachable())
             }
             Self::Folder => keep(!text.is_empty() && !text.contains('\0')),
             Self::Text | Self::Stores | Self::Secret => keep(!text.contains('\0')),

@@ -100,7 +100,7 @@ impl Starting<'_> {
         parts: &LocalShards,
     ) -> Arc<dyn Authorizer> {
         let config = self.config;
-        let knows_clients = listeners.iter().any(|(door, _)| config.knows_clients(door));
+        let knows_clients = listeners.iter().any(|(door, _)| config.authenticates_clients(door));
         if config.authorization == "none" || config.authorization == "auto" && !knows_clients {
             if parts.image.load().acls().iter().next().is_some() {
                 tracing::warn!(

@@ -70,7 +70,7 @@ impl Klamm {
         for why in config.caveats() {
             tracing::warn!(why, "the configuration may not do what is meant");
         }
-        for address in config.open_addresses(&doors) {
+        for address in config.unauthenticated_addresses(&doors) {
             tracing::warn!(address, "INSECURE: whoever reaches this address is served without a login");
         }
         let certificates = Certificates::load(&env, &config, &doors).await?;

@@ -43,7 +43,7 @@ impl Replication {
         }
         // Logins would protect nothing: another broker has all records.
         let has_logins =
-            config.listeners().is_ok_and(|doors| doors.iter().any(|door| config.knows_clients(door)));
+            config.listeners().is_ok_and(|doors| doors.iter().any(|door| config.authenticates_clients(door)));
         if config.insecure && !has_logins {
             return Ok(());
         }

@@ -20,46 +20,48 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that the extension names, else the one that the text has. Klamm's TOML is TOML in a `.properties` file, too.
+    /// Detects the format from the file's extension, or else from its text. A `.properties` file that contains Klamm's TOML is read as
+    /// TOML.
     pub fn of(path: &Path, text: &str) -> Self {
         match path.extension().and_then(OsStr::to_str).map(str::to_ascii_lowercase).as_deref() {
             Some("toml") => Self::Toml,
             Some("yaml" | "yml") => Self::Yaml,
-            Some("properties") if is_own_toml(path, text.trim_start_matches('\u{feff}')) => Self::Toml,
+            Some("properties") if is_klamm_toml(path, text.trim_start_matches('\u{feff}')) => Self::Toml,
             Some("properties") => Self::Properties,
             _ => Self::of_text(path, text.trim_start_matches('\u{feff}')),
         }
     }
 
-    /// Any text is valid as properties, so a file with the marks of another format has that one, and gets its errors.
+    /// Detects the format from the text alone. Any text is valid as properties, so a file that looks like TOML or YAML is treated as such
+    /// even if it is malformed, and gets that parser's errors.
     fn of_text(path: &Path, text: &str) -> Self {
         let mut lines = text.split(['\n', '\r']).map(str::trim);
         let first = lines.find(|line| !line.is_empty() && !line.starts_with('#')).unwrap_or_default();
         let is_yaml = first.starts_with(['-', '%', '{'])
             || first.split_whitespace().next().is_some_and(|word| word.ends_with(':') && !word.contains('='));
-        let is_of_toml = |Setting { key, value, .. }: &Setting| {
-            // A line of a JAAS configuration that lacks its continuation has quotes too, but no dot.
-            let is_klamms = key.contains('.') || crate::config::Key::named(key).is_some();
-            key.starts_with(['[', '"', '\'']) || is_klamms && value.starts_with(['"', '\''])
+        let looks_like_toml = |Setting { key, value, .. }: &Setting| {
+            // A JAAS line whose continuation backslash is missing has quotes too, but its key has no dot.
+            let is_klamm_key = key.contains('.') || crate::config::Key::named(key).is_some();
+            key.starts_with(['[', '"', '\'']) || is_klamm_key && value.starts_with(['"', '\''])
         };
         match () {
             () if toml::de::DeTable::parse(text).is_ok() => Self::Toml,
             () if is_yaml => Self::Yaml,
-            () if properties::read(path, text).iter().any(is_of_toml) => Self::Toml,
+            () if properties::read(path, text).iter().any(looks_like_toml) => Self::Toml,
             () => Self::Properties,
         }
     }
 }
 
-/// Whether a text is TOML with Klamm's keys, whose quotes or tables properties would take literally.
-fn is_own_toml(path: &Path, text: &str) -> bool {
+/// Whether the text is TOML with Klamm's keys, and has quotes or tables that a properties parser would take literally.
+fn is_klamm_toml(path: &Path, text: &str) -> bool {
     let Ok(settings) = super::toml::read(path, text) else { return false };
-    let has_marks =
-        |one: &Setting| one.key.starts_with(['[', '"', '\'']) || one.value.starts_with(['"', '\'']);
-    // With `data`, a misspelt key must not lead to another folder.
-    let is_own =
-        settings.iter().all(|one| key_of(&one.key).is_some()) || settings.iter().any(|one| one.key == "data");
-    is_own && properties::read(path, text).iter().any(has_marks)
+    let has_toml_syntax =
+        |setting: &Setting| setting.key.starts_with(['[', '"', '\'']) || setting.value.starts_with(['"', '\'']);
+    // If `data` is set, a misspelled key must not cause a fallback to properties, which would select another data directory.
+    let has_klamm_keys =
+        settings.iter().all(|setting| key_of(&setting.key).is_some()) || settings.iter().any(|setting| setting.key == "data");
+    has_klamm_keys && properties::read(path, text).iter().any(has_toml_syntax)
 }
 
 fn too_large(path: &Path) -> ConfigError {
@@ -68,34 +70,36 @@ fn too_large(path: &Path) -> ConfigError {
 }
 
 impl ConfigError {
-    /// The error for a failed read of a configuration file. Not a stable interface.
+    /// Creates the error for a failed read of a configuration file. Not a stable interface.
     #[doc(hidden)]
     pub fn from_io(path: &Path, error: &io::Error) -> Self {
         match error.kind() {
-            // The disk's limit for all input files is higher than that for configuration files.
+            // The general size limit for input files is higher than that for configuration files, so report the lower one.
             io::ErrorKind::FileTooLarge => too_large(path),
             _ => Self::unreadable(path, error),
         }
     }
 }
 
-/// The text of a configuration file: UTF-8, or UTF-16 with a byte order mark. Properties that are neither are Latin-1, as for Kafka.
+/// Decodes a configuration file: UTF-8, or UTF-16 with a byte order mark. A properties file that is neither is read as Latin-1, as in
+/// Kafka.
 ///
 /// # Errors
-/// If it is no such text, if it exceeds 4 MiB or 10,000 properties, or if a security setting in properties would mean something else to Kafka.
+/// If the bytes are not such text, if they exceed 4 MiB or 10,000 properties, or if Kafka would decode a security setting in a properties
+/// file differently.
 pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(too_large(path));
     }
-    let (encoding, mark_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
-    let bytes = &bytes[mark_bytes..];
-    let refuse = |text: &[u8], at, problem: &str| ConfigError::Syntax {
+    let (encoding, bom_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let bytes = &bytes[bom_bytes..];
+    let syntax_error = |text: &[u8], at, problem: &str| ConfigError::Syntax {
         source: source_at(path, text, at),
         problem: format!("{problem}; save the file as UTF-8"),
     };
     let (text, is_damaged) = encoding.decode_without_bom_handling(bytes);
     if let Some(at) = text.find('\0') {
-        return Err(refuse(
+        return Err(syntax_error(
             text.as_bytes(),
             at,
             "it has a zero byte: it is no text, or UTF-16 without a byte order mark",
@@ -114,7 +118,7 @@ pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
         }
         (false, true) => {
             let at = text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
-            return Err(refuse(text.as_bytes(), at, &format!("not valid {}", encoding.name())));
+            return Err(syntax_error(text.as_bytes(), at, &format!("not valid {}", encoding.name())));
         }
         (false, false) => {}
     }

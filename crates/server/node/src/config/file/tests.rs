@@ -1,4 +1,4 @@
-//! The three formats, their encodings, and what is refused.
+//! Tests of the three file formats, their encodings and their errors.
 
 use super::*;
 use crate::{Config, config::Inputs};
@@ -13,7 +13,7 @@ fn value(name: &str, bytes: impl AsRef<[u8]>, key: &str) -> String {
     load(name, bytes).unwrap().get(key).unwrap()
 }
 
-const SAME: [(&str, &str); 3] = [
+const EQUIVALENT_FILES: [(&str, &str); 3] = [
     (
         "toml",
         "# ä\nlisten = ['PLAINTEXT://127.0.0.1:1']\nsuper.users = ['User:a,b', 'User:c']\nbroker.rack = 'Köln'\n\
@@ -32,8 +32,8 @@ const SAME: [(&str, &str); 3] = [
 ];
 
 #[test]
-fn formats_and_encodings_mean_the_same() {
-    for (extension, text) in SAME {
+fn all_formats_and_encodings_load_the_same_config() {
+    for (extension, text) in EQUIVALENT_FILES {
         let marked = format!("\u{feff}{text}");
         let encodings: [Vec<u8>; 5] = [
             text.into(),
@@ -60,7 +60,7 @@ fn formats_and_encodings_mean_the_same() {
 }
 
 #[test]
-fn broken_files_keep_their_format() {
+fn detects_the_format_of_malformed_files() {
     for (text, format) in [
         ("listen = \"a:1\nnum.partitions = 3", Format::Toml),
         ("[log\nretention.hours = 3", Format::Toml),
@@ -76,7 +76,7 @@ fn broken_files_keep_their_format() {
 }
 
 #[test]
-fn properties_have_klamms_keys_and_kafkas_refusals() {
+fn properties_accept_klamm_keys_and_reject_blocking_settings() {
     assert_eq!(value("a.properties", "klamm.log=debug\nklamm.log=warn", "klamm.log"), "warn");
     let error = load("a.properties", "\nauthorizer.class.name=com.example.Own").unwrap_err();
     assert!(error.contains("authorizer.class.name (a.properties, line 2)"), "{error}");
@@ -91,7 +91,7 @@ fn toml_named_like_properties_stays_toml() {
 }
 
 #[test]
-fn passwords_mean_what_they_mean_to_kafka() {
+fn properties_passwords_decode_as_in_kafka() {
     const KEY: &str = "ssl.keystore.password";
     assert_eq!(value("a.properties", b"ssl.keystore.password=p\xe4\x80ss", KEY), "pä\u{80}ss");
     assert_eq!(value("a.properties", r"ssl.keystore.password=p\u00e4ss", KEY), "päss");
@@ -137,9 +137,9 @@ listener.name:
 }
 
 #[test]
-fn refusals_name_line_and_cause_but_no_secret() {
+fn errors_name_line_and_cause_but_no_secret() {
     let doubling: String = (1..40).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
-    for (name, text, told) in [
+    for (name, text, expected) in [
         ("a.yaml", "data: a\ndata: b", "set twice (a.yaml, line 1; a.yaml, line 2)"),
         (
             "a.yaml",
@@ -169,7 +169,7 @@ fn refusals_name_line_and_cause_but_no_secret() {
         ("a.properties", "\nd\0a\0t\0a\0", "line 2: it has a zero byte"),
     ] {
         let error = load(name, text).unwrap_err();
-        assert!(error.contains(told) && !error.contains("hunter2"), "{text}: {error}");
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
     }
     for name in ["a.toml", "a.yaml"] {
         assert!(load(name, b"\n# \xe4").unwrap_err().contains("line 2: not valid UTF-8"));

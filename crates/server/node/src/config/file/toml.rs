@@ -1,10 +1,10 @@
-//! TOML. `num.partitions = 3`, `"num.partitions" = 3` and `[num] partitions = 3` are the same.
+//! Reads TOML files. `num.partitions = 3`, `"num.partitions" = 3` and `[num] partitions = 3` are equivalent.
 
 use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::{KEY_BYTES_MAX, SETTINGS_MAX, SIZE_REMEDY, join};
+use super::{KEY_BYTES_MAX, SETTINGS_MAX, SIZE_REMEDY, join_list};
 use crate::config::{ConfigError, Setting, Source};
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
@@ -15,17 +15,18 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError>
     };
     let table = DeTable::parse(text).map_err(|error| ConfigError::Syntax {
         source: source(error.span().map_or(0, |span| span.start)),
-        problem: format!("not valid TOML: {}", explained(error.message())),
+        problem: format!("not valid TOML: {}", with_hint(error.message())),
     })?;
     let mut settings = Vec::new();
     flatten("", table.get_ref(), &source, &mut settings)?;
     Ok(settings)
 }
 
-/// TOML takes `max.connections` for a table where `max.connections.per.ip` is set too.
+/// Adds a hint to a TOML error that can come from setting both `max.connections` and `max.connections.per.ip`, where TOML treats the
+/// shorter key as a table.
 ///
 /// The `toml` crate's errors have no kind, so this function matches their text.
-fn explained(problem: &str) -> String {
+fn with_hint(problem: &str) -> String {
     let hint = match problem {
         _ if problem.contains("dotted key") => "",
         "duplicate key" => "keep one of them; ",
@@ -58,7 +59,7 @@ fn flatten(
             }
             DeValue::Array(items) => {
                 let items: Option<Vec<_>> = items.iter().map(|item| scalar(item.get_ref())).collect();
-                items.and_then(|items| join(&key, &items))
+                items.and_then(|items| join_list(&key, &items))
             }
             other => scalar(other),
         };

@@ -1,44 +1,45 @@
-//! YAML. Keys are nested or dotted, as in TOML. A scalar is the text that was written, so `no`, `010` and `1e3` are not converted.
+//! Reads YAML files. Keys are nested or dotted, as in TOML. A scalar keeps the text that was written, so `no`, `010` and `1e3` are not
+//! converted.
 //!
-//! Aliases and merge keys are resolved, within a bound. Left out: tags, null, and more than one document.
+//! Aliases and merge keys are resolved, up to a size limit. Not supported: tags, null, and more than one document.
 
 use std::{collections::BTreeMap, path::Path};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use super::{KEY_BYTES_MAX, join, key_of};
+use super::{KEY_BYTES_MAX, join_list, key_of};
 use crate::config::{ConfigError, Kind, Setting, Source};
 
 const DEPTH_MAX: usize = 16;
-/// Of all nodes and all their copies.
-const WEIGHT_MAX: usize = 4 << 20;
-/// What a node weighs besides its text.
-const NODE_WEIGHT: usize = 256;
+/// The limit on the estimated size of all nodes, including the copies that aliases expand to.
+const EXPANDED_BYTES_MAX: usize = 4 << 20;
+/// The estimated size of a node, excluding its text.
+const NODE_OVERHEAD_BYTES: usize = 256;
 
-const MERGE: &str = "<<";
+const MERGE_KEY: &str = "<<";
 
 #[derive(Clone)]
 enum Node {
     Null,
     Text(String),
     List(Vec<Node>),
-    /// Each name with its line.
+    /// A mapping. Each entry has the line number of its key.
     Map(BTreeMap<String, (usize, Node)>),
 }
 
 struct Reader<'a> {
     path: &'a Path,
     parser: Parser<'a, StrInput<'a>>,
-    /// That of the last event.
+    /// The line of the most recent parser event.
     line: usize,
-    /// Each with its weight.
+    /// The anchored nodes by anchor id, each with its estimated size.
     anchors: BTreeMap<usize, (Node, usize)>,
-    weight: usize,
+    expanded_bytes: usize,
 }
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let parser = Parser::new_from_str(text);
-    let mut reader = Reader { path, parser, line: 1, anchors: BTreeMap::new(), weight: 0 };
+    let mut reader = Reader { path, parser, line: 1, anchors: BTreeMap::new(), expanded_bytes: 0 };
     let mut settings = None;
     loop {
         match reader.next()? {
@@ -47,11 +48,11 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError>
             event => match (reader.line, reader.node(event, 0)?) {
                 (_, Node::Null) => {}
                 (line, _) if settings.is_some() => {
-                    return Err(reader.refuse(line, "a second YAML document begins; remove the --- above it"));
+                    return Err(reader.syntax_error(line, "a second YAML document begins; remove the --- above it"));
                 }
                 (line, node @ Node::Map(_)) => reader.flatten("", line, node, settings.insert(Vec::new()))?,
                 (line, _) => {
-                    return Err(reader.refuse(line, "expected KEY: VALUE, with a space after the colon"));
+                    return Err(reader.syntax_error(line, "expected KEY: VALUE, with a space after the colon"));
                 }
             },
         }
@@ -68,23 +69,23 @@ impl<'a> Reader<'a> {
                 }
                 _ => "check the indentation, and quote values with special characters",
             };
-            self.refuse(error.marker().line(), &format!("not valid YAML: {}; {hint}", error.info()))
+            self.syntax_error(error.marker().line(), &format!("not valid YAML: {}; {hint}", error.info()))
         })?;
         self.line = span.start.line();
         Ok(event)
     }
 
-    /// The node that begins with this event.
+    /// Parses the node that starts with `event`.
     fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node, ConfigError> {
         if depth > DEPTH_MAX {
-            return Err(self.refuse(self.line, &format!("it is nested more than {DEPTH_MAX} levels deep")));
+            return Err(self.syntax_error(self.line, &format!("it is nested more than {DEPTH_MAX} levels deep")));
         }
-        let before = self.weight;
-        self.weigh(NODE_WEIGHT)?;
+        let before = self.expanded_bytes;
+        self.charge_bytes(NODE_OVERHEAD_BYTES)?;
         let (anchor, node) = match event {
             Event::Scalar(text, style, anchor, tag) => {
                 self.check_tag(tag.as_deref())?;
-                self.weigh(text.len())?;
+                self.charge_bytes(text.len())?;
                 let is_null = matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 match is_null && style == ScalarStyle::Plain && tag.is_none() {
                     true => (anchor, Node::Null),
@@ -101,15 +102,15 @@ impl<'a> Reader<'a> {
             }
             Event::Alias(anchor) => {
                 let known = self.anchors.get(&anchor).cloned();
-                let (node, weight) =
-                    known.ok_or_else(|| self.refuse(self.line, "an alias is inside its own anchor"))?;
-                self.weigh(weight)?;
+                let (node, size) =
+                    known.ok_or_else(|| self.syntax_error(self.line, "an alias is inside its own anchor"))?;
+                self.charge_bytes(size)?;
                 (0, node)
             }
-            _ => return Err(self.refuse(self.line, "not valid YAML: expected a value")),
+            _ => return Err(self.syntax_error(self.line, "not valid YAML: expected a value")),
         };
         if anchor != 0 {
-            self.anchors.insert(anchor, (node.clone(), self.weight - before));
+            self.anchors.insert(anchor, (node.clone(), self.expanded_bytes - before));
         }
         Ok(node)
     }
@@ -131,13 +132,13 @@ impl<'a> Reader<'a> {
                 Event::MappingEnd => return self.merge(entries),
                 event => (event, self.line),
             };
-            // What is no name may be a value that lost its place, and so a secret.
-            let is_of_names = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+            // Text that is not a valid key may be a misplaced value, and so a secret. The error must not quote it.
+            let is_key_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
             let name = match self.node(event, depth + 1)? {
-                Node::Text(name) if name == MERGE || name.chars().all(is_of_names) => name,
+                Node::Text(name) if name == MERGE_KEY || name.chars().all(is_key_char) => name,
                 _ => {
                     return Err(
-                        self.refuse(line, "expected KEY: VALUE, with a key of letters, digits and dots")
+                        self.syntax_error(line, "expected KEY: VALUE, with a key of letters, digits and dots")
                     );
                 }
             };
@@ -152,15 +153,15 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A mapping's own entries override those that it merges, and earlier ones later ones.
+    /// Resolves the merge key. A mapping's own entries override merged ones, and earlier merged mappings override later ones.
     fn merge(&self, mut entries: BTreeMap<String, (usize, Node)>) -> Result<Node, ConfigError> {
-        let (line, merged) = match entries.remove(MERGE) {
+        let (line, merged) = match entries.remove(MERGE_KEY) {
             None => return Ok(Node::Map(entries)),
             Some((line, Node::List(several))) => (line, several),
             Some((line, one)) => (line, vec![one]),
         };
         for node in merged {
-            let Node::Map(more) = node else { return Err(self.refuse(line, "<< takes mappings")) };
+            let Node::Map(more) = node else { return Err(self.syntax_error(line, "<< takes mappings")) };
             for (name, entry) in more {
                 entries.entry(name).or_insert(entry);
             }
@@ -176,27 +177,27 @@ impl<'a> Reader<'a> {
         settings: &mut Vec<Setting>,
     ) -> Result<(), ConfigError> {
         if key.len() > KEY_BYTES_MAX {
-            return Err(self.refuse(line, &format!("a key is longer than {KEY_BYTES_MAX} bytes")));
+            return Err(self.syntax_error(line, &format!("a key is longer than {KEY_BYTES_MAX} bytes")));
         }
         let value = match node {
             Node::Text(text) => text,
-            // A password that begins with # or & would be empty.
+            // Reject null, because an unquoted password that starts with `#` or `&` would otherwise become empty.
             Node::Null => {
                 let problem = format!(
                     "{key} has no value; put its value in quotes, \"\" for an empty one, or remove it"
                 );
-                return Err(self.refuse(line, &problem));
+                return Err(self.syntax_error(line, &problem));
             }
             Node::List(items) => {
                 let text = |item| if let Node::Text(text) = item { Some(text) } else { None };
                 let items: Option<Vec<_>> = items.into_iter().map(text).collect();
-                items.and_then(|items| join(key, &items)).ok_or_else(|| ConfigError::BadType {
+                items.and_then(|items| join_list(key, &items)).ok_or_else(|| ConfigError::BadType {
                     key: key.to_owned(),
                     found: "list",
                     source: self.source(line),
                 })?
             }
-            // A secret in braces is a mapping, whose keys must not be shown.
+            // A secret in braces parses as a mapping, whose keys must not be shown.
             Node::Map(_) if key_of(key).is_some_and(|key| key.kind == Kind::Secret) => {
                 return Err(ConfigError::BadType {
                     key: key.to_owned(),
@@ -219,16 +220,16 @@ impl<'a> Reader<'a> {
         match tag.is_none_or(|tag| tag.is_yaml_core_schema() && tag.suffix == "str") {
             true => Ok(()),
             false => {
-                Err(self.refuse(self.line, "YAML's tags are not read; quote a value that begins with !"))
+                Err(self.syntax_error(self.line, "YAML's tags are not read; quote a value that begins with !"))
             }
         }
     }
 
-    fn weigh(&mut self, more: usize) -> Result<(), ConfigError> {
-        self.weight += more;
-        match self.weight > WEIGHT_MAX {
+    fn charge_bytes(&mut self, more: usize) -> Result<(), ConfigError> {
+        self.expanded_bytes += more;
+        match self.expanded_bytes > EXPANDED_BYTES_MAX {
             true => Err(self
-                .refuse(self.line, "the file is too large, with what its aliases repeat; use fewer aliases")),
+                .syntax_error(self.line, "the file is too large, with what its aliases repeat; use fewer aliases")),
             false => Ok(()),
         }
     }
@@ -237,7 +238,7 @@ impl<'a> Reader<'a> {
         Source::File { path: self.path.to_owned(), line }
     }
 
-    fn refuse(&self, line: usize, problem: &str) -> ConfigError {
+    fn syntax_error(&self, line: usize, problem: &str) -> ConfigError {
         ConfigError::Syntax { source: self.source(line), problem: problem.to_owned() }
     }
 }

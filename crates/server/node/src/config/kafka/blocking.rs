@@ -1,16 +1,16 @@
-//! Values of Kafka's keys that Klamm can't honour, and whose loss would change what clients see, durability or limits.
-//! `security.rs` has those about security, and `cluster.rs` those that depend on the cluster.
+//! Values of Kafka's keys that Klamm can't honor, and that would change client-visible behavior, durability or limits if ignored.
+//! `security.rs` handles security settings, and `cluster.rs` the settings that depend on the cluster.
 
 use crate::config::overrides;
 
-/// What is expected instead of a value that blocks; None if the value is harmless.
-pub(super) fn expected(key: &str, value: &str) -> Option<&'static str> {
+/// If the value is blocking, returns a description of the accepted values. Returns `None` if the value is harmless.
+pub(super) fn expected_instead(key: &str, value: &str) -> Option<&'static str> {
     let is = |word: &str| value.eq_ignore_ascii_case(word);
     let is_above = |max: i64| value.parse::<i64>().is_ok_and(|number| number > max);
     let is_below = |min: i64| value.parse::<i64>().is_ok_and(|number| number < min);
     let is_limit = is_below(i32::MAX.into());
     let is_foreign_class = !value.is_empty() && !value.starts_with("org.apache.kafka.");
-    let is_of_listener = key.starts_with("listener.name.") && overrides::split(key).is_none();
+    let is_listener_key = key.starts_with("listener.name.") && overrides::split(key).is_none();
     let (blocks, expected) = match key {
         "client.quota.callback.class" => {
             (!value.is_empty(), "no Java class, which Klamm can't load; set quotas with `klamm quota`")
@@ -27,7 +27,7 @@ pub(super) fn expected(key: &str, value: &str) -> Option<&'static str> {
         _ if key.ends_with("max.connection.creation.rate") => {
             (is_limit, "no value; limit connections with max.connections and max.connections.per.ip")
         }
-        _ if is_of_listener && key.ends_with(".max.connections") => {
+        _ if is_listener_key && key.ends_with(".max.connections") => {
             (is_limit, "no value; max.connections is one limit for all listeners")
         }
         "telemetry.max.bytes" => (!is("1048576"), "1048576, the fixed limit of a push of client metrics"),
@@ -70,7 +70,7 @@ pub(super) fn expected(key: &str, value: &str) -> Option<&'static str> {
     blocks.then_some(expected)
 }
 
-/// Whether Kafka would replace a part of the value by asking one of `config.providers`.
-pub(super) fn asks_provider(value: &str, providers: &str) -> bool {
+/// Whether Kafka would substitute part of the value from one of the `config.providers`.
+pub(super) fn uses_config_provider(value: &str, providers: &str) -> bool {
     providers.split(',').map(str::trim).any(|name| !name.is_empty() && value.contains(&format!("${{{name}:")))
 }

@@ -1,7 +1,7 @@
-//! Reads the `client.properties` of Kafka's tools: where a cluster is, and how to connect and log in. Pure.
+//! Reads the `client.properties` of Kafka's tools: the cluster's address, and the TLS and SASL settings. This module does no I/O.
 //!
-//! Contract: a security setting applies, or is refused, or is named in [`ClientFile::notes`]. No error and no note quotes a value, or
-//! a key that may be a stray password.
+//! Contract: a security setting is applied, rejected, or named in [`ClientFile::notes`]. No error or note quotes a value, or a key that may
+//! be a stray password.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -15,7 +15,7 @@ use crate::config::{Setting, Source};
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
-/// The keys that [`ClientFile::get`] is asked for. The type of a store is recognized by its content.
+/// The key store and trust store keys, which callers read with [`ClientFile::get`]. A store's type is detected from its content.
 const STORE_KEYS: [&str; 10] = [
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
@@ -66,7 +66,7 @@ enum Rejection {
     InvalidJaas(BadJaas),
 }
 
-/// A client's configuration. It has passwords, and so no `Debug`.
+/// A client's configuration. It has no `Debug`, because it contains passwords.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct ClientFile {
@@ -74,16 +74,16 @@ pub struct ClientFile {
     pub has_tls: bool,
     /// The SASL mechanism, the user and the password.
     pub login: Option<(String, String, String)>,
-    /// What does not apply, and does no harm.
+    /// Notes for the user about settings that are ignored but harmless.
     pub notes: Vec<String>,
     settings: BTreeMap<String, Setting>,
 }
 
 impl ClientFile {
-    /// Reads the text of a file.
+    /// Parses the text of a `client.properties` file.
     ///
     /// # Errors
-    /// The line of a security setting that can't be honoured, and what to do.
+    /// If a security setting can't be honored. The message names its line and how to fix it.
     pub fn read(path: &Path, text: &str) -> Result<Self, String> {
         Self::parse(path, text).map_err(|error| error.to_string())
     }
@@ -161,7 +161,7 @@ impl ClientFile {
         Ok(file)
     }
 
-    /// The value of `bootstrap.servers`, or of a key about key stores and trust stores. An empty one is none.
+    /// Returns the value of `bootstrap.servers`, or of a key store or trust store key. An empty value counts as unset.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(|one| one.value.as_str()).filter(|value| !value.is_empty())
     }
@@ -180,7 +180,7 @@ impl ClientFile {
         Ok((mechanism, user, password))
     }
 
-    /// The error for `key`, which must be in the file.
+    /// Creates the error for `key`, which must be in the file.
     fn refuse(&self, key: &str, reason: Rejection) -> ClientFileError {
         let is_plain = key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'.');
         let location = self.settings[key].source.clone();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_it_cannot_honour_without_its_value() {
+    fn rejects_unsupported_settings_without_quoting_values() {
         for (more, expected) in [
             ("sasl.login.class=hunter2", "line 5: sasl.login.class is a security setting"),
             ("ssl.cipher.suites=hunter2", "not supported"),

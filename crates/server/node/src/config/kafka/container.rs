@@ -1,4 +1,5 @@
-//! The settings of a Kafka container: a mounted `server.properties`, and over it `KAFKA_…` or Bitnami's `KAFKA_CFG_…` in the environment.
+//! The settings of a Kafka container: a mounted `server.properties`, overridden by `KAFKA_…` or Bitnami's `KAFKA_CFG_…` environment
+//! variables.
 //!
 //! Klamm's own file, variables and flags override them, but never replace listeners that have TLS or SASL.
 
@@ -6,16 +7,16 @@ use std::path::Path;
 
 use super::{Fate, Translated, properties, translate_settings};
 use crate::config::{
-    Config, ConfigError, Inputs, Setting, Source, address::entries, environment::is_of_kubernetes,
+    Config, ConfigError, Inputs, Setting, Source, address::entries, environment::is_kubernetes_service_variable,
 };
 
 /// The system property that names a JAAS file.
 const JAAS_FILE: &str = "java.security.auth.login.config";
 
-/// What Bitnami's variables for Kafka's keys begin with.
-const BITNAMI: &str = "KAFKA_CFG_";
+/// The prefix of Bitnami's variables for Kafka's keys.
+const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
-/// What a container of Apache Kafka would be configured with.
+/// The settings that an Apache Kafka container would start with, and their translation.
 #[derive(Debug, Clone)]
 pub struct Container {
     given: Vec<Setting>,
@@ -23,19 +24,19 @@ pub struct Container {
 }
 
 impl Container {
-    /// Reads the path and text of a mounted properties file, and the environment.
+    /// Translates a mounted properties file, given as its path and text, and the environment.
     pub fn new(mounted: Option<(&Path, &str)>, environment: &[(String, String)]) -> Self {
         let mut all = mounted.map(|(path, text)| properties::read(path, text)).unwrap_or_default();
         let mut variables: Vec<_> = environment.iter().collect();
-        // Bitnami takes `KAFKA_BROKER_ID` and some others only in the absence of their `KAFKA_CFG_…`.
-        variables.sort_by_key(|&(name, _)| (name.starts_with(BITNAMI), name));
-        all.extend(variables.into_iter().filter_map(|(name, value)| setting(name, value)));
+        // Bitnami uses `KAFKA_BROKER_ID` and some others only if their `KAFKA_CFG_…` form is absent, so those sort last and win.
+        variables.sort_by_key(|&(name, _)| (name.starts_with(BITNAMI_PREFIX), name));
+        all.extend(variables.into_iter().filter_map(|(name, value)| setting_of_variable(name, value)));
         // Kafka's images listen on the advertised ports by default, and Bitnami's on 9092.
-        if !all.iter().any(|one| one.key == "listeners")
-            && let Some(advertised) = all.iter().rfind(|one| one.key == "advertised.listeners").cloned()
+        if !all.iter().any(|setting| setting.key == "listeners")
+            && let Some(advertised) = all.iter().rfind(|setting| setting.key == "advertised.listeners").cloned()
         {
             let is_bitnami =
-                matches!(&advertised.source, Source::Environment(name) if name.starts_with(BITNAMI));
+                matches!(&advertised.source, Source::Environment(name) if name.starts_with(BITNAMI_PREFIX));
             let ports: Vec<_> = entries(&advertised.value)
                 .map(|(name, address)| match name {
                     "PLAINTEXT" if is_bitnami && !advertised.value.contains(',') => {
@@ -53,7 +54,7 @@ impl Container {
         Self { translated: translate_settings(&all, &[]), given: all }
     }
 
-    /// What becomes of the settings under Klamm's own, which may say how the cluster is formed, or have its secret.
+    /// Translates the settings again, taking into account Klamm's own `inputs`, which may define the cluster or its secret.
     ///
     /// # Errors
     /// If the inputs can't be read.
@@ -64,35 +65,35 @@ impl Container {
         })
     }
 
-    /// Each setting, and where it stands.
+    /// Returns each translated setting with its source.
     pub fn settings(&self) -> &[(Translated, Source)] {
         &self.translated
     }
 
-    /// The value that these settings give to a key of Klamm's.
+    /// Returns the value that these settings give to one of Klamm's keys.
     pub fn get(&self, key: &str) -> Option<String> {
-        self.applied().into_iter().find(|one| one.key == key).map(|one| one.value)
+        self.applied().into_iter().find(|setting| setting.key == key).map(|setting| setting.value)
     }
 
-    /// Lays the inputs over these settings.
+    /// Loads a configuration from these settings, overridden by `inputs`.
     ///
     /// # Errors
-    /// As [`Config::load`], and if a setting blocks.
+    /// As [`Config::load`], and if a setting is blocking.
     pub fn load(&self, inputs: &Inputs) -> Result<Config, ConfigError> {
         self.under(inputs)?.load_translated(inputs)
     }
 
     fn load_translated(&self, inputs: &Inputs) -> Result<Config, ConfigError> {
         let mut refused =
-            self.translated.iter().filter_map(|(one, source)| Some((&one.key, source, one.refusal()?)));
-        if let Some((key, source, mut why)) = refused.next() {
-            // All at once, because each start of a container takes its time.
-            why.extend(refused.map(|(key, source, why)| format!("\n{key} ({source}): {why}")));
-            return Err(ConfigError::WithoutEffect { key: key.clone(), source: source.clone(), why });
+            self.translated.iter().filter_map(|(setting, source)| Some((&setting.key, source, setting.refusal()?)));
+        if let Some((key, source, mut reason)) = refused.next() {
+            // Report all blocking settings at once, because each restart of a container is slow.
+            reason.extend(refused.map(|(key, source, reason)| format!("\n{key} ({source}): {reason}")));
+            return Err(ConfigError::WithoutEffect { key: key.clone(), source: source.clone(), why: reason });
         }
         let config = Config::load_over(self.applied(), inputs)?;
         let map = self.get("listener.security.protocol.map").unwrap_or_default();
-        let Some(listen) = self.applied().into_iter().find(|one| one.key == "listen") else {
+        let Some(listen) = self.applied().into_iter().find(|setting| setting.key == "listen") else {
             return Ok(config);
         };
         let is_secured = entries(&listen.value).any(|(name, _)| {
@@ -101,19 +102,19 @@ impl Container {
         });
         if is_secured && config.listen != listen.value {
             let other = config.sources.of("listen");
-            let why =
+            let reason =
                 format!("it asks for TLS or SASL, and listen ({other}) replaces it; keep one of the two");
             return Err(ConfigError::WithoutEffect {
                 key: "listeners".to_owned(),
                 source: listen.source,
-                why,
+                why: reason,
             });
         }
         Ok(config)
     }
 
     fn applied(&self) -> Vec<Setting> {
-        let applied = self.translated.iter().filter_map(|(one, source)| match &one.fate {
+        let applied = self.translated.iter().filter_map(|(setting, source)| match &setting.fate {
             Fate::Applies { key, value } => {
                 Some(Setting { key: key.clone(), value: value.clone(), source: source.clone() })
             }
@@ -123,17 +124,17 @@ impl Container {
     }
 }
 
-/// The setting in a variable, if it is one.
-fn setting(name: &str, value: &str) -> Option<Setting> {
+/// Converts an environment variable into a Kafka setting. Returns `None` if it is not one.
+fn setting_of_variable(name: &str, value: &str) -> Option<Setting> {
     let value = value.trim();
     let (rest, value) = match name {
         "CLUSTER_ID" => (name, value),
         "ALLOW_PLAINTEXT_LISTENER" if ["yes", "true", "1"].contains(&&*value.to_ascii_lowercase()) => {
             ("INSECURE", "true")
         }
-        _ => (name.strip_prefix(BITNAMI).or_else(|| name.strip_prefix("KAFKA_"))?, value),
+        _ => (name.strip_prefix(BITNAMI_PREFIX).or_else(|| name.strip_prefix("KAFKA_"))?, value),
     };
-    if value.is_empty() || is_of_kubernetes(name, value) {
+    if value.is_empty() || is_kubernetes_service_variable(name, value) {
         return None;
     }
     let key = if rest.ends_with("OPTS") && value.contains(JAAS_FILE) {
@@ -145,6 +146,6 @@ fn setting(name: &str, value: &str) -> Option<Setting> {
             .collect::<Vec<_>>()
             .join("-")
     };
-    let value = properties::of_variable(&key, value);
+    let value = properties::unescape_variable(&key, value);
     Some(Setting { key, value, source: Source::Environment(name.to_owned()) })
 }

@@ -1,9 +1,9 @@
-//! Values that Kafka writes otherwise than Klamm, with the same meaning.
+//! Values that Kafka and Klamm write differently, with the same meaning.
 
 use crate::config::{Key, Kind};
 
-/// Keys for which the ends of Klamm's range mean what Kafka's values beyond them mean: at once, never, or no limit.
-const CLAMPED: &[&str] = &[
+/// Keys whose values are clamped to Klamm's range. Its bounds mean the same as Kafka's values beyond them: immediately, never, or no limit.
+const CLAMPED_KEYS: &[&str] = &[
     "connections.max.reauth.ms",
     "group.min.session.timeout.ms",
     "log.cleaner.backoff.ms",
@@ -16,20 +16,20 @@ const CLAMPED: &[&str] = &[
     "offsets.retention.check.interval.ms",
 ];
 
-/// Klamm's way to write the value of a key of Kafka's.
-pub(super) fn value(key: &str, value: &str) -> String {
+/// Converts the value of a Kafka key to Klamm's notation.
+pub(super) fn convert_value(key: &str, value: &str) -> String {
     match (key, value.parse::<i64>(), range(key)) {
         ("listener.security.protocol.map", ..) => value.to_ascii_uppercase().replace(char::is_whitespace, ""),
         ("group.consumer.migration.policy", ..) => value.to_ascii_lowercase(),
         _ if key.ends_with("store.type") => value.to_ascii_uppercase(),
         _ if key.ends_with("ssl.client.auth") => value.to_ascii_lowercase(),
-        // Kafka chooses an id.
+        // In Kafka, -1 means that an id is generated.
         ("broker.id" | "node.id", Ok(-1), _) => String::new(),
         ("log4j.root.loglevel", ..) => value.to_ascii_lowercase().replace("fatal", "error"),
         ("connections.max.idle.ms", Ok(number), Some((_, max))) if number < 0 || number > max => {
             max.to_string()
         }
-        (_, Ok(number), Some((min, max))) if CLAMPED.contains(&key) => number.clamp(min, max).to_string(),
+        (_, Ok(number), Some((min, max))) if CLAMPED_KEYS.contains(&key) => number.clamp(min, max).to_string(),
         _ => value.to_owned(),
     }
 }

@@ -1,8 +1,8 @@
-//! Why keys of Kafka's have no effect. `security.rs` has those about security, and `blocking.rs` the values that are not harmless.
+//! The reasons why some Kafka keys have no effect. `security.rs` handles security keys, and `blocking.rs` the values that are not harmless.
 //!
-//! Invariant: each broker key of Kafka's that Klamm lacks has a reason here. A test compares the table with `keys.txt`.
+//! Invariant: each Kafka broker key that Klamm lacks has a reason here. A test compares the table with `keys.txt`.
 
-/// What keys begin with, and why they have no effect. The first match holds.
+/// Key prefixes, and the reason why those keys have no effect. The first match wins.
 pub(super) const REASONS: &[(&[&str], &str)] = &[
     (&["process.roles"], "each broker can be the controller"),
     (

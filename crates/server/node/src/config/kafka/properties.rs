@@ -1,7 +1,8 @@
-//! The syntax of `java.util.Properties`. Kafka's images paste their variables into such a file, so their values have its escapes too.
+//! The syntax of `java.util.Properties`. Kafka's images paste their variables into such a file, so the variables' values have its escapes
+//! too.
 //!
-//! The crate `java-properties` reads it. That crate refuses pairs of surrogates, and trims more kinds of white space
-//! than Java. So these are masked before it reads, and resolved afterwards.
+//! The crate `java-properties` does the parsing. It rejects surrogate pairs, and trims more kinds of white space than Java. So these are
+//! masked before it parses, and restored afterwards.
 
 use std::{fmt::Write as _, path::Path};
 
@@ -11,43 +12,45 @@ use java_properties::{LineContent, PropertiesIter};
 use super::security::is_security;
 use crate::config::{Setting, Source};
 
-/// Stands for a `\u` without a character's number, for which Java refuses the whole file. No value may have it.
+/// Marks an invalid `\u` escape, for which Java rejects the whole file. No valid value may contain this character.
 pub(super) const MALFORMED: char = '\0';
-/// What is expected instead.
+/// The description of the expected syntax, for errors about a `MALFORMED` value.
 pub(super) const WELL_FORMED: &str = "four hexadecimal digits of a character after \\u, which is also how a security setting has characters beyond ASCII";
-/// Stands for `\u` while the library reads.
+/// The placeholder for `\u` while the library parses the text.
 const MASK: char = '\0';
 
-/// The keys and values of a file, in order. Of a key that is repeated, the last one counts.
+/// Parses the keys and values of a file, in order. If a key is repeated, the last one wins.
 pub(in crate::config) fn read(path: &Path, text: &str) -> Vec<Setting> {
-    let masked = mask(&plain_lines(text.trim_start_matches('\u{feff}')), &[' ', '\t', '\x0c', '\n']);
+    let masked = mask(&normalize_lines(text.trim_start_matches('\u{feff}')), &[' ', '\t', '\x0c', '\n']);
     let setting = |(line, key, value): (usize, String, String)| Setting {
         key,
         // Kafka trims its values.
         value: value.trim_matches(|c| c <= ' ' && c != MALFORMED).to_owned(),
         source: Source::File { path: path.to_owned(), line },
     };
-    pairs(masked).into_iter().map(setting).collect()
+    parse_pairs(masked).into_iter().map(setting).collect()
 }
 
-/// The value of a variable. The images write it in UTF-8, so it is [`MALFORMED`] where [`check_utf8`] would refuse their file.
-pub(super) fn of_variable(key: &str, value: &str) -> String {
+/// Unescapes the value of an environment variable. The images write it in UTF-8, so it gets a [`MALFORMED`] marker where [`check_utf8`]
+/// would reject their file.
+pub(super) fn unescape_variable(key: &str, value: &str) -> String {
     let mut read = unescape(value);
     read.extend((!value.is_ascii() && must_be_exact(key)).then_some(MALFORMED));
     read
 }
 
-/// Whether a value is compared with what clients send. A path is not, and it would not have been found.
+/// Whether the key's value is compared with data from clients, so that its encoding matters. Paths are exempt: Kafka would not have found a
+/// file with a wrongly decoded path.
 fn must_be_exact(key: &str) -> bool {
     is_security(key) && !key.ends_with(".location")
 }
 
 /// Resolves `\t`, `\n`, `\r`, `\f` and `\uXXXX`, and drops the backslash before any other character.
 fn unescape(text: &str) -> String {
-    pairs(format!("key={}", mask(text, &[]))).pop().map(|(_, _, value)| value).unwrap_or_default()
+    parse_pairs(format!("key={}", mask(text, &[]))).pop().map(|(_, _, value)| value).unwrap_or_default()
 }
 
-/// Refuses a file in UTF-8 if a security setting means something else in Latin-1, which is how Kafka reads every file.
+/// Rejects a UTF-8 file if a security setting has a different value in Latin-1, which is how Kafka reads every file.
 pub(in crate::config) fn check_utf8(path: &Path, text: &str) -> Result<(), (Source, String)> {
     let text = text.trim_start_matches('\u{feff}');
     let for_kafka = read(path, &decode_latin1(text.as_bytes()));
@@ -66,8 +69,9 @@ pub(in crate::config) fn check_utf8(path: &Path, text: &str) -> Result<(), (Sour
     }
 }
 
-/// The text with `\n` as its line end. Comments become empty, and so does a lone backslash, after which Java still takes a comment.
-fn plain_lines(text: &str) -> String {
+/// Normalizes line ends to `\n` and blanks out comments. A line with only a backslash is blanked too, because Java still recognizes a
+/// comment after it.
+fn normalize_lines(text: &str) -> String {
     let (mut plain, mut is_continued) = (String::with_capacity(text.len()), false);
     for line in text.replace("\r\n", "\n").split(['\n', '\r']) {
         let content = line.trim_start_matches([' ', '\t', '\x0c']);
@@ -80,9 +84,9 @@ fn plain_lines(text: &str) -> String {
     plain
 }
 
-/// Each pair with its first line.
-fn pairs(mut masked: String) -> Vec<(usize, String, String)> {
-    // The library drops a last line that is continued.
+/// Parses masked text into (first line, key, value) triples.
+fn parse_pairs(mut masked: String) -> Vec<(usize, String, String)> {
+    // The library drops a last line that ends with a continuation.
     masked.push_str("\n\n");
     let pair = |line: Result<java_properties::Line, _>| {
         let line = line.expect("it refuses only \\u, which is masked");
@@ -94,7 +98,7 @@ fn pairs(mut masked: String) -> Vec<(usize, String, String)> {
     PropertiesIter::new_with_encoding(masked.as_bytes(), UTF_8).filter_map(pair).collect()
 }
 
-/// Masks `\u`, and all white space but `syntax`.
+/// Replaces `\u`, and all white space except the characters in `syntax`, with `MASK` sequences.
 fn mask(text: &str, syntax: &[char]) -> String {
     let (mut masked, mut is_escaped) = (String::with_capacity(text.len()), false);
     for c in text.chars() {
@@ -114,7 +118,7 @@ fn mask(text: &str, syntax: &[char]) -> String {
 }
 
 fn unmask(text: &str) -> String {
-    // `\u` numbers UTF-16 units, so two of them may make one character.
+    // A `\u` escape is a UTF-16 code unit, so two of them may form one character.
     let (mut units, mut chars) = (Vec::with_capacity(text.len()), text.chars());
     while let Some(c) = chars.next() {
         if c == MASK {

@@ -1,6 +1,7 @@
-//! Kafka's settings for logins, whose meaning depends on the listeners and on each other.
+//! Translates Kafka's SASL settings, whose meaning depends on the listeners and on each other.
 //!
-//! Invariant: nobody logs in who could not log in to Kafka with the same settings. Where Kafka's default is not Klamm's, it is written out.
+//! Invariant: nobody can authenticate who could not authenticate to Kafka with the same settings. Where Kafka's default differs from
+//! Klamm's, the translation sets it explicitly.
 
 mod bitnami;
 
@@ -8,7 +9,7 @@ use super::{Fate, Translated, fate, jaas};
 use crate::config::{
     LISTENER_KEYS, Setting, Source,
     address::entries,
-    overrides::{join, normal},
+    overrides::{join, normalize_listener_name},
     users,
 };
 
@@ -18,19 +19,19 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 const JAAS: &str = "sasl.jaas.config";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const REAUTH: &str = "connections.max.reauth.ms";
-/// What may follow a listener's name in a key, as [`normal`] spells it.
-const PREFIXES: [&str; 5] = ["plain", "scram_sha_256", "scram_sha_512", "oauthbearer", "gssapi"];
+/// The mechanism names that may follow a listener's name in a key, in the spelling of [`normalize_listener_name`].
+const MECHANISM_PREFIXES: [&str; 5] = ["plain", "scram_sha_256", "scram_sha_512", "oauthbearer", "gssapi"];
 
-/// The settings of one broker, and its listeners for clients.
+/// The Kafka settings of one broker, and its client listeners.
 pub(super) struct Sasl<'a> {
     all: &'a [Setting],
-    /// Names as [`normal`] spells them, and protocols. None if Kafka's settings have no `listeners`.
+    /// Each listener's name, in the spelling of [`normalize_listener_name`], and its protocol. `None` if Kafka's settings have no `listeners`.
     listeners: Option<Vec<(String, String)>>,
 }
 
-/// `listener.name.LISTENER.KEY` or `listener.name.LISTENER.MECHANISM.KEY`.
+/// The parts of a key `listener.name.LISTENER.KEY` or `listener.name.LISTENER.MECHANISM.KEY`.
 #[derive(PartialEq)]
-struct Scoped {
+struct ScopedKey {
     listener: String,
     mechanism: Option<String>,
     key: &'static str,
@@ -51,36 +52,36 @@ impl<'a> Sasl<'a> {
         };
         let listeners = this.get("listeners").map(|text| {
             let names = entries(text).map(|(name, _)| name).filter(is_for_clients);
-            names.map(|name| (normal(name), protocol(name))).collect()
+            names.map(|name| (normalize_listener_name(name), protocol(name))).collect()
         });
         this.listeners = listeners;
         this
     }
 
-    /// What becomes of a setting, if it is one of these.
+    /// Translates a SASL setting. Returns `None` if this module does not handle the key.
     pub(super) fn fates(&self, key: &str, value: &str) -> Option<Vec<Fate>> {
         let fate = match key {
-            JAAS_FILE => jaas_file(value),
+            JAAS_FILE => translate_jaas_file(value),
             JAAS => Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM"),
             MECHANISMS if value.contains("GSSAPI") && self.all_have_own_mechanisms() => {
                 Fate::Ignored("each listener with SASL has its own")
             }
-            MECHANISMS => mechanisms(key, value),
-            "sasl.oauthbearer.expected.audience" => audience(key, value),
-            _ if key.contains("sasl.kerberos.") && self.without_mechanisms().next().is_none() => {
+            MECHANISMS => translate_mechanisms(key, value),
+            "sasl.oauthbearer.expected.audience" => translate_audience(key, value),
+            _ if key.contains("sasl.kerberos.") && self.listeners_without_mechanisms().next().is_none() => {
                 Fate::Ignored("it is for GSSAPI, which sasl.enabled.mechanisms must not have")
             }
-            _ => match self.scoped(key) {
-                Some(scoped) => self.of_listener(&scoped, value),
-                None => return self.of_bitnami(key),
+            _ => match self.parse_scoped_key(key) {
+                Some(scoped) => self.translate_scoped(&scoped, value),
+                None => return self.translate_bitnami(key),
             },
         };
         Some(vec![fate])
     }
 
-    /// Kafka's defaults that are not Klamm's. They hold only for listeners of Kafka's that have TLS or SASL.
-    /// `own` has the settings of Klamm's own layers, which are stronger.
-    pub(super) fn defaults(&self, own: &[Setting]) -> Vec<(Translated, Source)> {
+    /// Returns explicit settings for Kafka's defaults that differ from Klamm's. They apply only if Kafka's listeners use TLS or SASL.
+    /// `klamm_settings` has the settings from Klamm's own layers, which take precedence.
+    pub(super) fn defaults(&self, klamm_settings: &[Setting]) -> Vec<(Translated, Source)> {
         let (Some(listeners), Some(Setting { source, .. })) = (&self.listeners, self.setting("listeners"))
         else {
             return Vec::new();
@@ -93,28 +94,29 @@ impl<'a> Sasl<'a> {
         if !has_authorizer && listeners.iter().any(|(_, protocol)| protocol != "PLAINTEXT") {
             add("authorizer.class.name", "", fate("authorization", "none"));
         }
-        // With SASL, only the listener's own key asks for certificates (KIP-684).
-        if let Some(asked) = self.get(CLIENT_AUTH).filter(|value| !value.eq_ignore_ascii_case("none"))
-            && !own.iter().any(|one| one.key == CLIENT_AUTH)
+        // On a SASL listener, only the listener's own key requests client certificates (KIP-684).
+        if let Some(client_auth) = self.get(CLIENT_AUTH).filter(|value| !value.eq_ignore_ascii_case("none"))
+            && !klamm_settings.iter().any(|one| one.key == CLIENT_AUTH)
         {
             let with_tls = listeners.iter().filter(|(_, protocol)| protocol == "SASL_SSL");
             let mut keys: Vec<_> = with_tls.map(|(name, _)| join(name, CLIENT_AUTH)).collect();
-            keys.retain(|key| !self.all.iter().chain(own).any(|one| normal(&one.key) == normal(key)));
+            keys.retain(|key| !self.all.iter().chain(klamm_settings).any(|one| normalize_listener_name(&one.key) == normalize_listener_name(key)));
             if !keys.is_empty() {
-                let why = "as in Kafka, a SASL_SSL listener asks for certificates only by its listener.name.NAME.ssl.client.auth; \
+                let reason = "as in Kafka, a SASL_SSL listener asks for certificates only by its listener.name.NAME.ssl.client.auth; \
                            the other listeners obey it";
-                add(CLIENT_AUTH, asked, Fate::Ignored(why));
+                add(CLIENT_AUTH, client_auth, Fate::Ignored(reason));
             }
             for key in keys {
                 add(&key, "none", fate(&key, "none"));
             }
         }
-        if self.is_bitnami() && self.get(MECHANISMS).is_none() && self.with_sasl().next().is_some() {
+        if self.is_bitnami() && self.get(MECHANISMS).is_none() && self.sasl_listeners().next().is_some() {
             add(MECHANISMS, bitnami::MECHANISMS, fate(MECHANISMS, bitnami::MECHANISMS));
-        } else if self.without_mechanisms().next().is_some() {
-            // A container with Kerberos is refused for its JAAS, but a file does not tell which JAAS goes with it.
+        } else if self.listeners_without_mechanisms().next().is_some() {
+            // A container that uses Kerberos is rejected because of its JAAS settings, but a file does not show which JAAS configuration
+            // goes with it.
             let fate = match source {
-                Source::File { .. } => unfit("a list of mechanisms, because Kafka's default is Kerberos"),
+                Source::File { .. } => blocking("a list of mechanisms, because Kafka's default is Kerberos"),
                 _ => Fate::Ignored("Kafka's default is Kerberos; Klamm offers its own mechanisms"),
             };
             add(MECHANISMS, "GSSAPI", fate);
@@ -122,94 +124,95 @@ impl<'a> Sasl<'a> {
         all
     }
 
-    fn of_listener(&self, scoped: &Scoped, value: &str) -> Fate {
-        let Scoped { listener, mechanism, key } = scoped;
-        let (ours, enabled) = (join(listener, key), self.enabled(listener));
+    fn translate_scoped(&self, scoped: &ScopedKey, value: &str) -> Fate {
+        let ScopedKey { listener, mechanism, key } = scoped;
+        let (klamm_key, enabled) = (join(listener, key), self.enabled_mechanisms(listener));
         let is_enabled = |mechanism| enabled.as_ref().is_none_or(|enabled| enabled.contains(mechanism));
         let is_only = |mechanism: &str| enabled.as_ref().is_some_and(|enabled| *enabled == [mechanism]);
         let is_overridden = || {
-            let mut stronger = self.of_scope(listener, key).filter_map(|(mechanism, _)| mechanism);
+            let mut stronger = self.scoped_values(listener, key).filter_map(|(mechanism, _)| mechanism);
             stronger.any(|of| if *key == REAUTH { is_only(&of) } else { of == "oauthbearer" })
         };
         match (mechanism, *key) {
-            _ if self.listeners.is_some() && !self.with_sasl().any(|name| name == listener) => {
+            _ if self.listeners.is_some() && !self.sasl_listeners().any(|name| name == listener) => {
                 Fate::Ignored("there is no such listener with SASL")
             }
             (Some(mechanism), _) if !is_enabled(mechanism) => {
                 Fate::Ignored("the listener does not have this mechanism")
             }
             (None, JAAS) => Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM"),
-            (Some(mechanism), JAAS) => self.of_jaas(listener, mechanism, value),
-            (None, MECHANISMS) => mechanisms(&ours, value),
+            (Some(mechanism), JAAS) => self.translate_jaas(listener, mechanism, value),
+            (None, MECHANISMS) => translate_mechanisms(&klamm_key, value),
             (None, _) if is_overridden() => Fate::Ignored("the mechanism's own setting overrides it"),
             (Some(mechanism), REAUTH) if !is_only(mechanism) => {
-                unfit("one limit for all mechanisms, in listener.name.NAME.connections.max.reauth.ms")
+                blocking("one limit for all mechanisms, in listener.name.NAME.connections.max.reauth.ms")
             }
             (Some(mechanism), _) if *key != REAUTH && (mechanism != "oauthbearer" || *key == MECHANISMS) => {
-                unfit("this key without the name of a mechanism")
+                blocking("this key without the name of a mechanism")
             }
-            (_, "sasl.oauthbearer.expected.audience") => audience(&ours, value),
-            _ => fate(&ours, value),
+            (_, "sasl.oauthbearer.expected.audience") => translate_audience(&klamm_key, value),
+            _ => fate(&klamm_key, value),
         }
     }
 
-    fn of_jaas(&self, listener: &str, mechanism: &str, value: &str) -> Fate {
+    fn translate_jaas(&self, listener: &str, mechanism: &str, value: &str) -> Fate {
         let expands = self.get("config.providers").is_some();
         match jaas::entry(value).and_then(|entry| jaas::plain_users(&[entry], expands)) {
-            Err(error) => unfit(&error.to_string()),
+            Err(error) => blocking(&error.to_string()),
             Ok(all) if mechanism == "plain" => fate(&join(listener, "sasl.plain.users"), &users::write(&all)),
             Ok(_) => Fate::Ignored("Klamm needs no login module for this mechanism"),
         }
     }
 
-    /// The parts of a listener's key about SASL. From the environment, a listener's name may have dots for underscores.
-    fn scoped(&self, name: &str) -> Option<Scoped> {
+    /// Splits a listener-specific SASL key into its parts. In a key from the environment, the listener's name may have dots in place of
+    /// underscores.
+    fn parse_scoped_key(&self, name: &str) -> Option<ScopedKey> {
         let rest = name.strip_prefix("listener.name.")?;
         let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.") || *key == REAUTH);
         let (scope, key) =
             keys.chain([JAAS]).find_map(|key| Some((rest.strip_suffix(key)?.strip_suffix('.')?, key)))?;
-        let is_listener = self.listeners.iter().flatten().any(|(name, _)| *name == normal(scope));
-        let mut split = scope.match_indices('.').map(|(at, _)| (&scope[..at], normal(&scope[at + 1..])));
-        Some(match split.find(|(_, mechanism)| PREFIXES.contains(&mechanism.as_str())) {
-            Some((name, of)) if !is_listener => Scoped { listener: normal(name), mechanism: Some(of), key },
-            _ => Scoped { listener: normal(scope), mechanism: None, key },
+        let is_listener = self.listeners.iter().flatten().any(|(name, _)| *name == normalize_listener_name(scope));
+        let mut split = scope.match_indices('.').map(|(at, _)| (&scope[..at], normalize_listener_name(&scope[at + 1..])));
+        Some(match split.find(|(_, mechanism)| MECHANISM_PREFIXES.contains(&mechanism.as_str())) {
+            Some((name, of)) if !is_listener => ScopedKey { listener: normalize_listener_name(name), mechanism: Some(of), key },
+            _ => ScopedKey { listener: normalize_listener_name(scope), mechanism: None, key },
         })
     }
 
-    /// The values that a listener has for a key, each with the mechanism that it is for.
-    fn of_scope(&self, listener: &str, key: &str) -> impl Iterator<Item = (Option<String>, &'a str)> {
+    /// Returns a listener's values for `key`, each with the mechanism that it is scoped to, if any.
+    fn scoped_values(&self, listener: &str, key: &str) -> impl Iterator<Item = (Option<String>, &'a str)> {
         self.all.iter().filter_map(move |one| {
-            let scoped = self.scoped(&one.key).filter(|of| of.listener == listener && of.key == key)?;
+            let scoped = self.parse_scoped_key(&one.key).filter(|of| of.listener == listener && of.key == key)?;
             Some((scoped.mechanism, one.value.as_str()))
         })
     }
 
-    /// The mechanisms of a listener as [`normal`] spells them, if a setting names them.
-    fn enabled(&self, listener: &str) -> Option<Vec<String>> {
-        let of_image = self.is_bitnami().then_some(bitnami::MECHANISMS);
-        let list = self.own_mechanisms(listener).or(self.get(MECHANISMS)).or(of_image)?;
-        Some(list.split(',').map(|name| normal(name.trim())).collect())
+    /// Returns a listener's mechanisms in the spelling of [`normalize_listener_name`], or `None` if no setting lists them.
+    fn enabled_mechanisms(&self, listener: &str) -> Option<Vec<String>> {
+        let image_default = self.is_bitnami().then_some(bitnami::MECHANISMS);
+        let list = self.own_mechanisms(listener).or(self.get(MECHANISMS)).or(image_default)?;
+        Some(list.split(',').map(|name| normalize_listener_name(name.trim())).collect())
     }
 
     fn own_mechanisms(&self, listener: &str) -> Option<&'a str> {
-        self.of_scope(listener, MECHANISMS)
+        self.scoped_values(listener, MECHANISMS)
             .filter(|(mechanism, _)| mechanism.is_none())
             .last()
             .map(|(_, list)| list)
     }
 
     fn all_have_own_mechanisms(&self) -> bool {
-        self.with_sasl().next().is_some() && self.with_sasl().all(|name| self.own_mechanisms(name).is_some())
+        self.sasl_listeners().next().is_some() && self.sasl_listeners().all(|name| self.own_mechanisms(name).is_some())
     }
 
-    fn with_sasl(&self) -> impl Iterator<Item = &str> {
+    fn sasl_listeners(&self) -> impl Iterator<Item = &str> {
         let all = self.listeners.iter().flatten();
         all.filter(|(_, protocol)| protocol.starts_with("SASL_")).map(|(name, _)| name.as_str())
     }
 
-    /// The listeners that have Kafka's default mechanism, GSSAPI.
-    fn without_mechanisms(&self) -> impl Iterator<Item = &str> {
-        self.with_sasl().filter(|name| self.enabled(name).is_none())
+    /// Returns the SASL listeners that fall back to Kafka's default mechanism, GSSAPI.
+    fn listeners_without_mechanisms(&self) -> impl Iterator<Item = &str> {
+        self.sasl_listeners().filter(|name| self.enabled_mechanisms(name).is_none())
     }
 
     fn setting(&self, key: &str) -> Option<&'a Setting> {
@@ -221,34 +224,34 @@ impl<'a> Sasl<'a> {
     }
 }
 
-fn unfit(expected: &str) -> Fate {
+fn blocking(expected: &str) -> Fate {
     Fate::Unfit { expected: expected.to_owned() }
 }
 
-/// To leave a mechanism out would lock its clients out.
-fn mechanisms(key: &str, value: &str) -> Fate {
+/// Translates a list of mechanisms. GSSAPI is blocking, because dropping a mechanism would lock its clients out.
+fn translate_mechanisms(key: &str, value: &str) -> Fate {
     match value.contains("GSSAPI") {
-        true => unfit(
+        true => blocking(
             "a list without GSSAPI, because Klamm has no Kerberos; move its clients to another mechanism",
         ),
         false => fate(key, value),
     }
 }
 
-fn audience(key: &str, value: &str) -> Fate {
+fn translate_audience(key: &str, value: &str) -> Fate {
     match value.split(',').any(|name| name.trim() == klamm_bearer::ANY_AUDIENCE) {
-        true => unfit("the names of audiences, because * is a name in Kafka and stands for any in Klamm"),
+        true => blocking("the names of audiences, because * is a name in Kafka and stands for any in Klamm"),
         false => fate(key, value),
     }
 }
 
-/// The file that options of Java name. As in Java, the last one holds, and it may be `=PATH` or a URL.
-fn jaas_file(options: &str) -> Fate {
+/// Translates the JAAS file named in JVM options. As in Java, the last occurrence wins, and the value may be `=PATH` or a URL.
+fn translate_jaas_file(options: &str) -> Fate {
     let named = options.rsplit_once(&format!("{JAAS_FILE}=")).map_or(options, |(_, rest)| rest);
     let path = named.split(char::is_whitespace).next().unwrap_or_default().trim_matches(['=', '"', '\'']);
     match path.strip_prefix("file://").or(path.strip_prefix("file:")).unwrap_or(path) {
         path if path.is_empty() || path.starts_with('-') || path.contains("://") => {
-            unfit("the path of a JAAS file")
+            blocking("the path of a JAAS file")
         }
         path => fate("sasl.jaas.location", path),
     }

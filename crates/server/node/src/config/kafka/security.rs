@@ -1,9 +1,10 @@
-//! Kafka's security settings. Invariant: one that Klamm does not know is refused, unless it is known to ask nothing of clients.
+//! Classifies Kafka's security settings. Invariant: one that Klamm does not support is blocking, unless it is known to place no requirement
+//! on clients.
 
 use super::Fate;
 
-/// A key with one of these words is about security.
-const WORDS: &[&str] = &[
+/// A key that contains one of these words is a security setting.
+const SECURITY_WORDS: &[&str] = &[
     "acl",
     "acls",
     "authentication",
@@ -25,15 +26,15 @@ const WORDS: &[&str] = &[
     "users",
 ];
 
-/// Authorizers that go by access control lists, as Klamm's does.
-const AUTHORIZERS: &[&str] = &[
+/// Kafka's authorizers that use access control lists, as Klamm's does.
+const ACL_AUTHORIZERS: &[&str] = &[
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
     "kafka.security.auth.SimpleAclAuthorizer",
 ];
 
-/// Classes of Kafka whose behaviour is built in.
-const BUILT_IN: &[&str] = &[
+/// Kafka's classes whose behavior is built into Klamm.
+const BUILT_IN_CLASSES: &[&str] = &[
     "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
     "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
     "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
@@ -42,8 +43,8 @@ const BUILT_IN: &[&str] = &[
     "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
 ];
 
-/// Prefixes of keys for connections that Kafka's broker opens itself.
-const OUTGOING: &[&str] = &[
+/// Prefixes of the keys for connections that a Kafka broker opens itself.
+const OUTGOING_KEY_PREFIXES: &[&str] = &[
     "confluent.license.",
     "confluent.metrics.",
     "controller.",
@@ -62,30 +63,30 @@ const OUTGOING: &[&str] = &[
     "zookeeper.",
 ];
 
-/// What is expected instead of a setting of which nothing is known.
+/// The advice in the error for an unrecognized security setting.
 pub(super) const UNKNOWN: &str = "one of the settings of docs/operate/security.md instead";
 
-/// Whether a key decides who may connect, or what they may do.
+/// Whether a key controls who may connect, or what they may do.
 pub(super) fn is_security(key: &str) -> bool {
     matches!(key, "listeners" | "max.connections.per.ip")
         || key.ends_with(".policy.class.name")
-        || key.split('.').any(|word| WORDS.contains(&word))
+        || key.split('.').any(|word| SECURITY_WORDS.contains(&word))
 }
 
 pub(super) fn is_acl_authorizer(class: &str) -> bool {
-    AUTHORIZERS.contains(&class)
+    ACL_AUTHORIZERS.contains(&class)
 }
 
-/// What becomes of a security setting for which Klamm has no key.
+/// Translates a security setting for which Klamm has no key.
 pub(super) fn fate(key: &str, value: &str) -> Fate {
-    // A listener's key has the listener's name, and perhaps a mechanism, in front.
+    // A listener-specific key has the listener's name, and perhaps a mechanism, before the prefix.
     let is_outgoing = |prefix: &&str| {
         key.starts_with(prefix)
             || key.starts_with("listener.name.")
                 && key.contains(prefix)
                 && (prefix.starts_with("ssl.") || prefix.starts_with("sasl."))
     };
-    if OUTGOING.iter().any(is_outgoing) {
+    if OUTGOING_KEY_PREFIXES.iter().any(is_outgoing) {
         return Fate::Ignored(
             "it is not about clients; cluster.secret and peer.ssl protect connections between brokers",
         );
@@ -124,9 +125,9 @@ pub(super) fn fate(key: &str, value: &str) -> Fate {
     Fate::Unfit { expected: instead.to_owned() }
 }
 
-/// Whether Klamm does what the setting asks for anyway.
+/// Whether Klamm already behaves as the setting requests.
 fn is_built_in(key: &str, value: &str) -> bool {
-    BUILT_IN.contains(&value)
+    BUILT_IN_CLASSES.contains(&value)
         || key.contains("sasl.oauthbearer.jwks.endpoint.retry.")
         // Kafka does not authorize by scopes either.
         || key.ends_with("sasl.oauthbearer.scope.claim.name")

@@ -1,29 +1,29 @@
-//! How many of Kafka's settings are applied, harmless and blocking.
+//! Counts how many of Kafka's settings are applied, harmless and blocking.
 
 use std::{collections::BTreeMap, fmt};
 
 use super::{Fate, Translated};
 use crate::config::{Config, Setting, Source};
 
-/// The settings of each class. A key counts once: as blocking if any part of it blocks, else as applied if any part applies.
+/// The number of settings in each class. A key counts once: as blocking if any part of it blocks, else as applied if any part applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
-    /// Those that take effect.
+    /// The number of settings that take effect.
     pub applied: usize,
-    /// Those without effect, whose loss changes nothing that clients rely on.
+    /// The number of settings that have no effect, and on which no client relies.
     pub harmless: usize,
-    /// Those with which no broker starts.
+    /// The number of settings that stop a broker from starting.
     pub blocking: usize,
-    /// The [`Config::caveats`] of what applies.
+    /// The [`Config::caveats`] of the applied settings.
     pub caveats: Vec<String>,
 }
 
 impl Summary {
-    /// Counts a translation.
+    /// Summarizes translated settings.
     pub fn of(all: &[Translated]) -> Self {
         let mut classes = BTreeMap::<&str, (bool, bool)>::new();
-        // Kafka needs no `insecure`.
+        // Kafka has no equivalent of `insecure`, so do not require it here.
         let mut config = Config { insecure: true, ..Config::default() };
         for one in all {
             let (blocks, applies) = classes.entry(&one.key).or_default();
@@ -51,7 +51,7 @@ impl Summary {
     }
 }
 
-/// A line with the counts, and one for each caveat.
+/// Formats one line with the counts, and one for each caveat.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { applied, harmless, blocking, caveats } = self;

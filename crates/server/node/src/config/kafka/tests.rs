@@ -1,11 +1,11 @@
-//! Kafka's settings, from files and from the environment.
+//! Tests of the translation of Kafka's settings, from files and from the environment.
 
 mod classes;
 
 use super::*;
 use crate::{Config, config::Inputs};
 
-const KAFKA: &str = "\
+const SERVER_PROPERTIES: &str = "\
 # The file that comes with Kafka
 process.roles=broker,controller
 node.id=1
@@ -20,9 +20,9 @@ my.own=x
 
 #[test]
 fn keys_of_listeners_apply() {
-    let applies = |whose| {
+    let applies = |scope| {
         matches!(
-            translate(&format!("listener.name.{whose}.connections.max.reauth.ms=1000"))[0].fate,
+            translate(&format!("listener.name.{scope}.connections.max.reauth.ms=1000"))[0].fate,
             Fate::Applies { .. }
         )
     };
@@ -30,8 +30,8 @@ fn keys_of_listeners_apply() {
 }
 
 #[test]
-fn the_result_is_a_configuration() {
-    let lines: Vec<_> = translate(KAFKA).iter().map(ToString::to_string).collect();
+fn translation_loads_as_a_configuration() {
+    let lines: Vec<_> = translate(SERVER_PROPERTIES).iter().map(ToString::to_string).collect();
     assert_eq!(
         lines,
         [
@@ -52,7 +52,7 @@ fn the_result_is_a_configuration() {
     assert_eq!((config.num_partitions, config.listen.as_str()), (3, "PLAINTEXT://0.0.0.0:9092"));
 }
 
-/// Loads variables that have spaces between them.
+/// Loads a configuration from space-separated environment variables.
 fn load(variables: &str) -> Result<Config, String> {
     let pairs = variables.split(' ').chain(["KLAMM_INSECURE=true"]).filter_map(|pair| pair.split_once('='));
     let environment: Vec<_> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -93,17 +93,17 @@ fn each_key_of_kafka_applies_or_has_a_reason() {
             Fate::Applies { .. } => {}
             Fate::Unfit { expected } => assert_ne!(expected, security::UNKNOWN, "{key}"),
             Fate::Ignored(_) if security::is_security(key) => {}
-            Fate::Ignored(why) => {
-                assert_ne!(why, UNKNOWN, "{key}");
+            Fate::Ignored(reason) => {
+                assert_ne!(reason, UNKNOWN, "{key}");
                 let refusal = Config::check_change(key, "1").expect_err(key);
-                assert!(refusal.contains(why), "Klamm's own layers give the reason too: {refusal}");
+                assert!(refusal.contains(reason), "Klamm's own layers give the reason too: {refusal}");
             }
         }
     }
 }
 
 #[test]
-fn lists_of_tls_apply_as_far_as_klamm_has_their_entries() {
+fn tls_lists_keep_only_supported_entries() {
     let suites = "TLS_RSA_WITH_AES_128_CBC_SHA, TLS_AES_128_GCM_SHA256";
     for (key, given, applied, is_reported) in [
         ("ssl.enabled.protocols", "TLSv1.3", "TLSv1.3", false),
@@ -172,10 +172,10 @@ fn escapes_are_read_as_java_reads_them() {
 }
 
 #[test]
-fn escapes_neither_break_silently_nor_add_lines() {
+fn malformed_escapes_block_and_newlines_stay_escaped() {
     for bad in [r"\u12", r"\u12xy", r"\uD83D"] {
         let refusal = translate(&format!("super.users=User:{bad}"))[0].refusal();
-        assert!(refusal.is_some_and(|why| why.contains("hexadecimal")), "{bad}");
+        assert!(refusal.is_some_and(|reason| reason.contains("hexadecimal")), "{bad}");
     }
     assert_eq!(translate(r"my\nown=x\ninsecure\=true")[0].to_string().lines().count(), 1);
 }

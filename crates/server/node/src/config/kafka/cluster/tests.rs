@@ -1,4 +1,4 @@
-//! Clusters from the environments of Kafka's images, and from files.
+//! Tests of the clusters that result from the environments of Kafka's container images, and from files.
 
 use crate::{
     Config,
@@ -16,7 +16,7 @@ const COMBINED: &str = "KAFKA_PROCESS_ROLES=broker,controller KAFKA_CONTROLLER_L
 const VOTERS: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093,2@b:9093,3@c:9093";
 const SECRET: &str = "KLAMM_CLUSTER_SECRET=0123456789abcdefghij";
 
-/// Loads variables that have spaces between them. Of two with one name the later holds.
+/// Loads a configuration from space-separated environment variables. If a name is repeated, the later value wins.
 fn load(parts: &[&str]) -> Result<Config, String> {
     let pairs = parts.iter().flat_map(|part| part.split(' ')).chain(["KLAMM_INSECURE=true"]);
     let pairs = pairs
@@ -27,7 +27,7 @@ fn load(parts: &[&str]) -> Result<Config, String> {
     container.load(&Inputs { environment, ..Inputs::default() }).map_err(|error| error.to_string())
 }
 
-/// Where the node listens for its peers, where they reach it, whom it asks, and for how many it waits.
+/// Returns the node's peer listen address, its advertised peer address, its seeds and the number of brokers it waits for, or "alone".
 fn cluster(parts: &[&str]) -> String {
     match Plan::of(&load(parts).unwrap()).unwrap().cluster {
         Some(it) => format!("{} {} {} {}", it.listen, it.address, it.seeds.join(","), it.expects),
@@ -36,7 +36,7 @@ fn cluster(parts: &[&str]) -> String {
 }
 
 #[track_caller]
-fn refused(parts: &[&str], reason: &str) {
+fn assert_refused(parts: &[&str], reason: &str) {
     let error = load(parts).unwrap_err();
     assert!(error.contains(reason), "{error}");
 }
@@ -51,11 +51,11 @@ fn voters_become_seeds() {
 
 #[test]
 fn a_translated_file_has_the_same_cluster() {
-    let theirs = "process.roles=broker,controller\nnode.id=2\nlisteners=PLAINTEXT://b:9092,CONTROLLER://b:9093\n\
+    let kafka_settings = "process.roles=broker,controller\nnode.id=2\nlisteners=PLAINTEXT://b:9092,CONTROLLER://b:9093\n\
                   controller.quorum.voters=1@a:9093, 2@b:9093, 3@c:9093\ninsecure=true";
-    let ours: String = translate(theirs).iter().map(|one| format!("{one}\n")).collect();
+    let translated: String = translate(kafka_settings).iter().map(|one| format!("{one}\n")).collect();
     let config =
-        Config::load(&Inputs { file: Some(("klamm.toml".into(), ours)), ..Inputs::default() }).unwrap();
+        Config::load(&Inputs { file: Some(("klamm.toml".into(), translated)), ..Inputs::default() }).unwrap();
     let cluster = Plan::of(&config).unwrap().cluster.unwrap();
     assert_eq!(
         (&*cluster.address, cluster.seeds.len(), cluster.expects, cluster.number),
@@ -77,15 +77,15 @@ fn bootstrap_servers_become_seeds() {
 }
 
 #[test]
-fn a_single_bootstrap_server_splits_no_cluster() {
+fn single_bootstrap_server_does_not_split_the_cluster() {
     let node = "KAFKA_PROCESS_ROLES=broker,controller KAFKA_NODE_ID=1 KAFKA_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093 \
         KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093";
     let at = |host: &str| format!("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://{host}:9092");
     let factor = "KAFKA_DEFAULT_REPLICATION_FACTOR=3";
     assert_eq!(cluster(&[node, &at("b"), factor]), "0.0.0.0:9093 b:9093 a:9093 0");
-    refused(&[node, &at("b")], "if it names another");
-    refused(&[node, &at("")], "if it names another");
-    refused(&[node, &at("a"), factor], "cluster.bootstrap.expect=1");
+    assert_refused(&[node, &at("b")], "if it names another");
+    assert_refused(&[node, &at("")], "if it names another");
+    assert_refused(&[node, &at("a"), factor], "cluster.bootstrap.expect=1");
     let first = cluster(&[node, &at("a"), factor, "KLAMM_CLUSTER_BOOTSTRAP_EXPECT=1"]);
     assert_eq!(first, "0.0.0.0:9093 a:9093 a:9093 1");
     for (host, more) in [("a", ""), ("localhost", ""), ("", "KAFKA_NODE_ID=0")] {
@@ -96,10 +96,10 @@ fn a_single_bootstrap_server_splits_no_cluster() {
 #[test]
 fn klamms_own_seeds_keep_tls_between_nodes() {
     let node = "KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL KAFKA_SSL_KEYSTORE_LOCATION=a KAFKA_SSL_TRUSTSTORE_LOCATION=b";
-    for theirs in ["KAFKA_ZOOKEEPER_CONNECT=z:2181", VOTERS] {
-        refused(&[node, theirs, "KLAMM_CLUSTER_SEEDS=a:9093"], "cluster.secret");
-        assert!(load(&[node, theirs, "KLAMM_CLUSTER_SEEDS=a:9093", SECRET]).unwrap().peer_ssl);
-        assert!(!load(&[node, theirs, "KLAMM_CLUSTER_SEEDS="]).unwrap().peer_ssl);
+    for kafka_settings in ["KAFKA_ZOOKEEPER_CONNECT=z:2181", VOTERS] {
+        assert_refused(&[node, kafka_settings, "KLAMM_CLUSTER_SEEDS=a:9093"], "cluster.secret");
+        assert!(load(&[node, kafka_settings, "KLAMM_CLUSTER_SEEDS=a:9093", SECRET]).unwrap().peer_ssl);
+        assert!(!load(&[node, kafka_settings, "KLAMM_CLUSTER_SEEDS="]).unwrap().peer_ssl);
     }
 }
 
@@ -149,19 +149,19 @@ fn brokers_join_and_dedicated_controllers_are_seeds() {
 
 #[test]
 fn contradictory_quorums_are_refused() {
-    refused(&[COMBINED, VOTERS, "KAFKA_NODE_ID=4"], "an entry for this node");
-    refused(&[COMBINED, VOTERS, "KAFKA_NODE_ID="], "an entry for this node");
-    refused(&[COMBINED, VOTERS, "KAFKA_PROCESS_ROLES=broker"], "no entry for this node");
-    refused(&[COMBINED, "KAFKA_CONTROLLER_QUORUM_VOTERS=a:9093,2@b:9093"], "ID@HOST:PORT");
-    refused(
+    assert_refused(&[COMBINED, VOTERS, "KAFKA_NODE_ID=4"], "an entry for this node");
+    assert_refused(&[COMBINED, VOTERS, "KAFKA_NODE_ID="], "an entry for this node");
+    assert_refused(&[COMBINED, VOTERS, "KAFKA_PROCESS_ROLES=broker"], "no entry for this node");
+    assert_refused(&[COMBINED, "KAFKA_CONTROLLER_QUORUM_VOTERS=a:9093,2@b:9093"], "ID@HOST:PORT");
+    assert_refused(
         &[COMBINED, "KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093,2@b:19093"],
         "the port of its listener CONTROLLER",
     );
-    refused(&[COMBINED, VOTERS, "KAFKA_UNCLEAN_LEADER_ELECTION_ENABLE=true"], "waits for a majority");
+    assert_refused(&[COMBINED, VOTERS, "KAFKA_UNCLEAN_LEADER_ELECTION_ENABLE=true"], "waits for a majority");
 }
 
 #[test]
-fn klamms_own_keys_decide_about_the_cluster() {
+fn klamm_keys_override_the_quorum() {
     assert_eq!(cluster(&[COMBINED, VOTERS, "KLAMM_CLUSTER_SEEDS="]), "alone");
     assert_eq!(cluster(&[COMBINED, VOTERS, "KLAMM_CLUSTER_BROKERS=x:1,y:1"]), "y:1 y:1 x:1,y:1 2");
     assert_eq!(load(&[COMBINED, VOTERS, "KLAMM_STORE=s3://bucket/prefix"]).unwrap().cluster_seeds, "");
@@ -179,31 +179,31 @@ fn protection_between_nodes_is_never_lost() {
         ("CONTROLLER:PLAINTEXT,HOST:SSL", "KAFKA_INTER_BROKER_LISTENER_NAME=HOST", true),
     ] {
         let map = format!("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP={map}");
-        refused(&[COMBINED, VOTERS, &map, more, pem], "cluster.secret");
-        refused(&[COMBINED, VOTERS, &map, more, pem, "KLAMM_CLUSTER_SECRET=short"], "cluster.secret");
+        assert_refused(&[COMBINED, VOTERS, &map, more, pem], "cluster.secret");
+        assert_refused(&[COMBINED, VOTERS, &map, more, pem, "KLAMM_CLUSTER_SECRET=short"], "cluster.secret");
         assert_eq!(load(&[COMBINED, VOTERS, &map, more, pem, SECRET]).unwrap().peer_ssl, has_tls, "{map}");
     }
 }
 
 #[test]
-fn several_brokers_of_a_zookeeper_are_refused() {
+fn zookeeper_with_several_brokers_is_refused() {
     let zookeeper =
         "KAFKA_ZOOKEEPER_CONNECT=z:2181 KAFKA_BROKER_ID=1 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1";
     for alone in ["", "KAFKA_BROKER_ID=0", "KAFKA_BROKER_ID=1001"] {
         assert_eq!(cluster(&[zookeeper, alone]), "alone");
     }
     for hint in ["KAFKA_BROKER_ID=2", "KAFKA_BROKER_ID=103", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3"] {
-        refused(&[zookeeper, hint], "suggests several brokers");
+        assert_refused(&[zookeeper, hint], "suggests several brokers");
         assert_ne!(cluster(&[zookeeper, hint, "KLAMM_CLUSTER_SEEDS=a:9093"]), "alone");
     }
 }
 
 #[test]
-fn no_entry_of_log_dirs_vanishes() {
+fn no_entry_of_log_dirs_is_silently_dropped() {
     let folders = |parts: &[&str]| Plan::of(&load(parts).unwrap()).unwrap().log_folders();
     assert_eq!(folders(&["KAFKA_LOG_DIRS=/a,/b,"]), ["/a", "/b"].map(std::path::PathBuf::from));
     assert_eq!(folders(&["KAFKA_LOG_DIRS=/a,/b KLAMM_DATA=/c"]), [std::path::PathBuf::from("/c")]);
-    refused(&[COMBINED, VOTERS, "KAFKA_LOG_DIRS=/a,/b"], "one directory");
+    assert_refused(&[COMBINED, VOTERS, "KAFKA_LOG_DIRS=/a,/b"], "one directory");
 }
 
 #[test]
@@ -220,9 +220,9 @@ fn bitnamis_variables_apply() {
     assert_eq!((allowed("yes").as_deref(), allowed("no")), (Some("true"), None));
 }
 
-/// Shapes of the files that people attach to bug reports about Bitnami's image.
+/// Configurations modeled on the Compose files in bug reports about Bitnami's image.
 #[test]
-fn unusual_compose_files_mean_the_same() {
+fn unusual_compose_files_form_the_expected_cluster() {
     let check = |variables: &str, expected: &str| {
         let variables: Vec<_> =
             variables.split_whitespace().map(|variable| format!("KAFKA_CFG_{variable}")).collect();
@@ -234,7 +234,7 @@ fn unusual_compose_files_mean_the_same() {
          ADVERTISED_LISTENERS=IN://b:9092 LISTENER_SECURITY_PROTOCOL_MAP=IN:PLAINTEXT,CONTROLLER:PLAINTEXT",
         "0.0.0.0:9093 b:9093 c:9093 0",
     );
-    // Two voters with ports of their own, and both ids.
+    // Two voters with different ports, and both `broker.id` and `node.id`.
     check(
         "PROCESS_ROLES=broker,controller BROKER_ID=2 NODE_ID=2 CONTROLLER_QUORUM_VOTERS=1@a:7001,2@b:7002
          LISTENERS=PLAINTEXT://0.0.0.0:8002,CONTROLLER://0.0.0.0:7002",
@@ -246,7 +246,7 @@ fn unusual_compose_files_mean_the_same() {
          LISTENERS=CONTROLLER://:9094,IN://:9092,OUT://:9093 LISTENER_SECURITY_PROTOCOL_MAP=IN:PLAINTEXT,OUT:PLAINTEXT",
         "alone",
     );
-    // A combined node whose fellow voter is a dedicated controller, and nothing is advertised.
+    // A combined node whose other voter is a dedicated controller, without advertised listeners.
     check(
         "PROCESS_ROLES=controller,broker NODE_ID=0 CONTROLLER_QUORUM_VOTERS=0@a:9093,1@c:9093 LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093",
         "0.0.0.0:9093 a:9093 a:9093,c:9093 2",

@@ -1,15 +1,15 @@
-//! JAAS texts, and the users that they name.
+//! Tests of JAAS parsing, and of the users that JAAS text defines.
 
 use super::*;
 
-fn shown(users: Result<Users, BadJaas>) -> String {
+fn format_users(users: Result<Users, BadJaas>) -> String {
     let user = |(user, password)| format!("{user}={password}");
     users
         .map_or_else(|error| error.to_string(), |all| all.into_iter().map(user).collect::<Vec<_>>().join("|"))
 }
 
-fn of_file(text: &str) -> String {
-    shown(sections(text).and_then(|sections| plain_users(&sections["KafkaServer"], true)))
+fn users_in_file(text: &str) -> String {
+    format_users(sections(text).and_then(|sections| plain_users(&sections["KafkaServer"], true)))
 }
 
 #[test]
@@ -25,13 +25,13 @@ fn options_are_read_as_java_reads_them() {
         (r#"user_a="1" user_a="2" user_b="" user_="3""#, "a=2"),
     ] {
         let text = format!("{PLAIN} REQUIRED {options};");
-        assert_eq!(shown(entry(&text).and_then(|entry| plain_users(&[entry], false))), users);
-        assert_eq!(of_file(&format!("KafkaServer{{{text}}};")), users);
+        assert_eq!(format_users(entry(&text).and_then(|entry| plain_users(&[entry], false))), users);
+        assert_eq!(users_in_file(&format!("KafkaServer{{{text}}};")), users);
     }
 }
 
 #[test]
-fn the_first_entry_with_a_user_holds() {
+fn first_entry_with_a_user_wins() {
     let text = format!(
         r#"Client {{ com.example.Other required; }};
         "KafkaServer" {{
@@ -41,12 +41,12 @@ fn the_first_entry_with_a_user_holds() {
             {OAUTHBEARER} required unsecuredLoginStringClaim_sub="own";
         }};"#
     );
-    assert_eq!(of_file(&text), "a=1|b=3");
+    assert_eq!(users_in_file(&text), "a=1|b=3");
 }
 
 #[test]
 fn errors_name_the_line_and_no_token() {
-    for (rest, line, said) in [
+    for (rest, line, expected) in [
         ("password=\"x\";\nuser_a=\"hunter2\"; };", 3, "only after the last option"),
         ("user_a=\"hunter2\n; };", 2, "closing quote"),
         ("user_a=\"x\"hunter2\"\"; };", 2, "= after"),
@@ -58,8 +58,8 @@ fn errors_name_the_line_and_no_token() {
         (";\nhunter2.Krb5LoginModule required; };", 3, "PlainLoginModule"),
         (&format!(";\n{OAUTHBEARER} required unsecuredValidatorRequiredScope=hunter2; }};"), 3, "validate"),
     ] {
-        let error = of_file(&format!("KafkaServer {{\n{PLAIN} required {rest}"));
-        assert!(error.contains(said) && error.contains(&format!("line {line} ")), "{rest}: {error}");
+        let error = users_in_file(&format!("KafkaServer {{\n{PLAIN} required {rest}"));
+        assert!(error.contains(expected) && error.contains(&format!("line {line} ")), "{rest}: {error}");
         assert!(!error.contains("hunter2"), "{error}");
     }
     assert!(entry(&format!("{PLAIN} required; {SCRAM} required;")).is_err());

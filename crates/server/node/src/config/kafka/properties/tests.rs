@@ -1,4 +1,4 @@
-//! What `java.util.Properties` of Java 17 reads, after Kafka's trimming.
+//! Tests that parsing matches Java 17's `java.util.Properties`, followed by Kafka's trimming.
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn files_are_read_as_by_java() {
 }
 
 #[test]
-fn settings_have_their_first_line() {
+fn settings_record_their_first_line() {
     let all = read(Path::new("f"), "\u{feff}a=1\r\n\r\n#\rb=2\\\n 3\nc");
     let got: Vec<_> = all.iter().map(|one| format!("{} {}", one.key, one.source)).collect();
     assert_eq!(got, ["a f, line 1", "b f, line 4", "c f, line 6"]);
@@ -47,13 +47,13 @@ fn malformed_escapes_are_marked() {
 }
 
 #[test]
-fn variables_have_escapes_but_no_lines() {
+fn variables_resolve_escapes_but_not_line_syntax() {
     assert_eq!(unescape(" #a\n  b\\\nc\\u00e4\\\\\\"), " #a\n  b\ncä\\");
 }
 
 #[test]
 fn security_variables_beyond_ascii_need_escapes() {
-    assert!(of_variable("super.users", "User:ä").contains(MALFORMED));
-    assert_eq!(of_variable("super.users", r"User:\u00e4"), "User:ä");
-    assert_eq!(of_variable("ssl.keystore.location", "/ä"), "/ä");
+    assert!(unescape_variable("super.users", "User:ä").contains(MALFORMED));
+    assert_eq!(unescape_variable("super.users", r"User:\u00e4"), "User:ä");
+    assert_eq!(unescape_variable("ssl.keystore.location", "/ä"), "/ä");
 }

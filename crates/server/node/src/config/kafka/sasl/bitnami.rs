@@ -1,8 +1,9 @@
-//! The users of Bitnami's image. Its script writes them into each listener's JAAS for PLAIN, and stores them for SCRAM at the first start.
+//! Translates the user variables of Bitnami's image. Its script writes the users into each listener's JAAS configuration for PLAIN, and
+//! stores them for SCRAM at the first start.
 //!
-//! Left out: the image's default password. A user without a password of its own does not exist.
+//! Left out: the image's default password. A user without an explicit password is not created.
 
-use super::{Fate, JAAS, JAAS_FILE, Sasl, Source, fate, join, normal, unfit, users};
+use super::{Fate, JAAS, JAAS_FILE, Sasl, Source, fate, join, normalize_listener_name, blocking, users};
 
 /// The image's default of `sasl.enabled.mechanisms`.
 pub(super) const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
@@ -19,8 +20,9 @@ impl Sasl<'_> {
         self.all.iter().any(|one| is_theirs(&one.source) || one.key == PASSWORDS)
     }
 
-    /// What becomes of a variable with users or passwords. The first of [`USERS`], [`PASSWORDS`] and [`BROKER_PASSWORD`] stands for all.
-    pub(super) fn of_bitnami(&self, key: &str) -> Option<Vec<Fate>> {
+    /// Translates a variable with users or passwords. The first of [`USERS`], [`PASSWORDS`] and [`BROKER_PASSWORD`] that is set carries the
+    /// outcome for all three.
+    pub(super) fn translate_bitnami(&self, key: &str) -> Option<Vec<Fate>> {
         let keys = [USERS, PASSWORDS, BROKER_PASSWORD];
         if !keys.contains(&key) {
             return None;
@@ -28,18 +30,18 @@ impl Sasl<'_> {
         if keys.into_iter().find(|key| self.get(key).is_some()) != Some(key) {
             return Some(Vec::new());
         }
-        if self.with_sasl().next().is_none() {
+        if self.sasl_listeners().next().is_none() {
             return Some(vec![Fate::Ignored("no listener has SASL")]);
         }
-        let Some(clients) = self.clients() else {
-            return Some(vec![unfit("a password in KAFKA_CLIENT_PASSWORDS for each of KAFKA_CLIENT_USERS")]);
+        let Some(clients) = self.client_users() else {
+            return Some(vec![blocking("a password in KAFKA_CLIENT_PASSWORDS for each of KAFKA_CLIENT_USERS")]);
         };
-        let fates: Vec<_> = self.for_plain(&clients).into_iter().chain(self.for_scram(clients)).collect();
+        let fates: Vec<_> = self.plain_user_settings(&clients).into_iter().chain(self.scram_user_setting(clients)).collect();
         Some(if fates.is_empty() { vec![Fate::Ignored("no listener takes these users")] } else { fates })
     }
 
-    /// None if users and passwords differ in number.
-    fn clients(&self) -> Option<users::Users> {
+    /// Returns the client users with their passwords, or `None` if the two lists differ in length.
+    fn client_users(&self) -> Option<users::Users> {
         let words = |list: Option<&str>| -> Vec<String> {
             let words = list.unwrap_or_default().split([',', ';', ' ', '\t']);
             words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
@@ -50,19 +52,19 @@ impl Sasl<'_> {
         (names.len() == passwords.len()).then(|| names.into_iter().zip(passwords).collect())
     }
 
-    /// The brokers' own user, which operators also log in as.
+    /// Returns the name and password of the inter-broker user, which operators also log in as.
     fn broker_user(&self) -> Option<(String, String)> {
         let name = self.get("inter.broker.user").unwrap_or(DEFAULT_USER);
         Some((name.to_owned(), self.get(BROKER_PASSWORD)?.to_owned()))
     }
 
-    fn for_plain(&self, clients: &[(String, String)]) -> Vec<Fate> {
+    fn plain_user_settings(&self, clients: &[(String, String)]) -> Vec<Fate> {
         if self.get(JAAS_FILE).is_some_and(|options| options.contains("/kafka_jaas.conf")) {
             return Vec::new();
         }
-        let between_brokers = normal(self.get("inter.broker.listener.name").unwrap_or("INTERNAL"));
-        let has_jaas = |name: &str| self.of_scope(name, JAAS).any(|(of, _)| of.as_deref() == Some("plain"));
-        let listeners = self.with_sasl().filter(|name| self.offers(name, "plain") && !has_jaas(name));
+        let between_brokers = normalize_listener_name(self.get("inter.broker.listener.name").unwrap_or("INTERNAL"));
+        let has_jaas = |name: &str| self.scoped_values(name, JAAS).any(|(of, _)| of.as_deref() == Some("plain"));
+        let listeners = self.sasl_listeners().filter(|name| self.offers(name, "plain") && !has_jaas(name));
         let of_listener = |name: &str| {
             let own = self.broker_user().filter(|_| name == between_brokers);
             let all: Vec<_> = clients.iter().cloned().chain(own).collect();
@@ -71,14 +73,14 @@ impl Sasl<'_> {
         listeners.map(of_listener).collect()
     }
 
-    fn for_scram(&self, mut all: users::Users) -> Option<Fate> {
+    fn scram_user_setting(&self, mut all: users::Users) -> Option<Fate> {
         let between_brokers = self.get("sasl.mechanism.inter.broker.protocol").unwrap_or_default();
         all.extend(self.broker_user().filter(|_| between_brokers.starts_with("SCRAM")));
-        let is_offered = self.with_sasl().any(|name| self.offers(name, "scram"));
+        let is_offered = self.sasl_listeners().any(|name| self.offers(name, "scram"));
         (is_offered && !all.is_empty()).then(|| fate("sasl.initial.users", &users::write(&all)))
     }
 
     fn offers(&self, listener: &str, mechanism: &str) -> bool {
-        self.enabled(listener).unwrap_or_default().iter().any(|name| name.starts_with(mechanism))
+        self.enabled_mechanisms(listener).unwrap_or_default().iter().any(|name| name.starts_with(mechanism))
     }
 }

@@ -1,4 +1,4 @@
-//! What Kafka's settings for logins become.
+//! Tests of the translation of Kafka's SASL settings.
 
 use crate::{
     Config,
@@ -17,7 +17,7 @@ listener.security.protocol.map=IN:SASL_PLAINTEXT,OPEN:PLAINTEXT
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512,OAUTHBEARER
 ";
 
-/// Loads a file of Kafka's, and variables with bars between them.
+/// Loads a configuration from a Kafka properties file and environment variables separated by `|`.
 fn load(file: &str, variables: &str) -> Result<Config, String> {
     let pairs = variables.split('|').filter_map(|pair| pair.trim().split_once('='));
     let environment: Vec<_> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -25,8 +25,8 @@ fn load(file: &str, variables: &str) -> Result<Config, String> {
     container.load(&Inputs { environment, ..Inputs::default() }).map_err(|error| error.to_string())
 }
 
-/// The values of a key for the two listeners with SASL.
-fn of_both(config: &Config, key: &str) -> [String; 2] {
+/// Returns the values of `key` for the two SASL listeners.
+fn sasl_listener_values(config: &Config, key: &str) -> [String; 2] {
     ["IN", "SASL_PLAINTEXT"].map(|name| config.of_listener(name).get(key).unwrap())
 }
 
@@ -49,17 +49,17 @@ fn keys_of_a_listener_apply_to_it_alone() {
         for (scope, after) in [("in", ""), ("in.oauthbearer", ""), ("in.oauthbearer", weaker.as_str())] {
             let config =
                 load(&format!("{LISTENERS}listener.name.{scope}.{key}={value}\n{after}"), "").unwrap();
-            assert_eq!(of_both(&config, key), expected, "{scope}.{key}");
+            assert_eq!(sasl_listener_values(&config, key), expected, "{scope}.{key}");
         }
     }
     let own =
         "listener.name.in.sasl.enabled.mechanisms=PLAIN\nlistener.name.in.plain.connections.max.reauth.ms=9";
     let config = load(&format!("{LISTENERS}{own}"), "").unwrap();
-    assert_eq!(of_both(&config, "connections.max.reauth.ms"), ["9", "0"]);
+    assert_eq!(sasl_listener_values(&config, "connections.max.reauth.ms"), ["9", "0"]);
 }
 
 #[test]
-fn what_klamm_lacks_is_refused() {
+fn unsupported_sasl_settings_are_refused() {
     for line in [
         "sasl.enabled.mechanisms=SCRAM-SHA-512,GSSAPI",
         "sasl.enabled.mechanisms=SCRAM-SHA-512,AWS_MSK_IAM",
@@ -85,7 +85,7 @@ fn what_klamm_lacks_is_refused() {
 }
 
 #[test]
-fn what_kafka_does_not_use_is_harmless() {
+fn settings_that_kafka_ignores_are_harmless() {
     for line in [
         "sasl.kerberos.service.name=kafka".to_owned(),
         "sasl.mechanism=PLAIN".to_owned(),
@@ -98,12 +98,12 @@ fn what_kafka_does_not_use_is_harmless() {
         format!("listener.name.in.scram-sha-512.sasl.jaas.config={SCRAM} username=\"a\" password=\"1\";"),
     ] {
         let config = load(&format!("{LISTENERS}{line}"), "").expect(&line);
-        assert_eq!(of_both(&config, "sasl.plain.users"), ["", ""], "{line}");
+        assert_eq!(sasl_listener_values(&config, "sasl.plain.users"), ["", ""], "{line}");
     }
     let own =
         ["in", "sasl_plaintext"].map(|name| format!("listener.name.{name}.sasl.enabled.mechanisms=PLAIN\n"));
     let config = load(&format!("{LISTENERS}sasl.enabled.mechanisms=GSSAPI\n{}", own.concat()), "").unwrap();
-    assert_eq!(of_both(&config, "sasl.enabled.mechanisms"), ["PLAIN", "PLAIN"]);
+    assert_eq!(sasl_listener_values(&config, "sasl.enabled.mechanisms"), ["PLAIN", "PLAIN"]);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn jaas_names_the_users_of_one_listener() {
     for name in ["SASL_PLAINTEXT", "SASL__PLAINTEXT"] {
         let variable =
             format!("KAFKA_LISTENER_NAME_{name}_PLAIN_SASL_JAAS_CONFIG={PLAIN} user_a=\"1,2\" user_b=c;");
-        assert_eq!(of_both(&load(&file, &variable).unwrap(), "sasl.plain.users"), ["none", r"a:1\,2,b:c"]);
+        assert_eq!(sasl_listener_values(&load(&file, &variable).unwrap(), "sasl.plain.users"), ["none", r"a:1\,2,b:c"]);
     }
     for named in ["/a.conf", "=/a.conf", "file:/a.conf", "file:///a.conf", "\"/a.conf\""] {
         let variable = format!("KAFKA_OPTS=-Xmx1g -Djava.security.auth.login.config={named} -Da=b");
@@ -127,7 +127,7 @@ fn users_of_bitnami_apply() {
         | KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=IN:SASL_PLAINTEXT";
     let check = |variables: &str, plain: [&str; 2], stored: &str| {
         let config = load("", &format!("{listeners} | {variables}")).unwrap();
-        assert_eq!(of_both(&config, "sasl.plain.users"), plain, "{variables}");
+        assert_eq!(sasl_listener_values(&config, "sasl.plain.users"), plain, "{variables}");
         assert_eq!(config.sasl_initial_users, stored, "{variables}");
         assert!(!config.sasl_enabled_mechanisms.contains("OAUTHBEARER"));
     };
@@ -188,16 +188,16 @@ fn with_sasl_only_a_listeners_own_key_asks_for_certificates() {
     let config =
         load(file, "KLAMM_SSL_CERTIFICATE_LOCATION=a | KLAMM_SSL_KEY_LOCATION=a | KLAMM_SSL_CA_LOCATION=a")
             .unwrap();
-    let asked = ["SSL", "SASL_SSL", "BOTH"].map(|name| config.of_listener(name).ssl_client_auth);
-    assert_eq!(asked, ["required", "none", "requested"]);
+    let client_auth = ["SSL", "SASL_SSL", "BOTH"].map(|name| config.of_listener(name).ssl_client_auth);
+    assert_eq!(client_auth, ["required", "none", "requested"]);
     assert!(translated(file).contains("a SASL_SSL listener asks for certificates only by"));
     let own = "KLAMM_SSL_KEYSTORE_LOCATION=a | KLAMM_SSL_CA_LOCATION=a | KLAMM_SSL_CLIENT_AUTH=required";
     assert_eq!(load(file, own).unwrap().of_listener("SASL_SSL").ssl_client_auth, "required");
 }
 
 #[test]
-fn no_secret_is_translated() {
-    let of_kafka = include_str!("../keys.txt").lines().filter(|key| {
+fn translation_contains_no_secrets() {
+    let kafka_keys = include_str!("../keys.txt").lines().filter(|key| {
         ["password", "passphrase", ".secret", "secret.key", "jaas.config", "keystore.key"]
             .iter()
             .any(|end| key.ends_with(end))
@@ -210,7 +210,7 @@ fn no_secret_is_translated() {
         "zookeeper.digest.pwd",
         "metric.api.key",
     ];
-    let lines = of_kafka.chain(others).flat_map(|key| [key.to_owned(), format!("listener.name.in.{key}")]);
+    let lines = kafka_keys.chain(others).flat_map(|key| [key.to_owned(), format!("listener.name.in.{key}")]);
     for line in lines.map(|key| format!("{key}=hunter2")).chain([
         format!("listener.name.in.plain.sasl.jaas.config={PLAIN} user_a=\"hunter2\";"),
         format!("listener.name.controller.plain.sasl.jaas.config={PLAIN} user_a=\"hunter2\";"),
@@ -221,7 +221,7 @@ fn no_secret_is_translated() {
         "zookeeper.connect=zk://a:hunter2@example.com".to_owned(),
         "metric.reporters=-Dpassword=hunter2".to_owned(),
     ]) {
-        // The first of two is overridden.
+        // Write the line twice, so that the first one is reported as overridden.
         let file = translated(&format!("{LISTENERS}{line}\n{line}"));
         assert!(!file.contains("hunter2"), "{file}");
     }
@@ -240,7 +240,7 @@ fn a_translated_file_starts_once_its_secrets_are_given() {
         })
     };
     assert!(file.contains(VARIABLE) && load(None).unwrap_err().to_string().contains(VARIABLE), "{file}");
-    assert_eq!(of_both(&load(Some("a:b")).unwrap(), "sasl.plain.users"), ["a:b", ""]);
+    assert_eq!(sasl_listener_values(&load(Some("a:b")).unwrap(), "sasl.plain.users"), ["a:b", ""]);
     for bad in ["hunter2", "a:hunter2\0"] {
         assert!(!load(Some(bad)).unwrap_err().to_string().contains("hunter2"));
     }

@@ -1,4 +1,4 @@
-//! Which settings are applied, harmless and blocking.
+//! Tests of which settings are applied, harmless and blocking.
 
 use super::{super::*, load};
 use crate::Config;
@@ -22,7 +22,7 @@ fn each_key_of_kafka_is_in_one_class() {
 }
 
 #[test]
-fn values_block_only_where_they_ask_for_what_klamm_lacks() {
+fn only_unsupported_values_block() {
     for (key, harmless, blocks) in [
         ("client.quota.callback.class", "", "com.example.Quotas"),
         (
@@ -57,13 +57,13 @@ fn values_block_only_where_they_ask_for_what_klamm_lacks() {
 }
 
 #[test]
-fn a_start_names_all_blocking_settings() {
+fn startup_error_names_all_blocking_settings() {
     let error = load("KAFKA_LOG_CLEANER_ENABLE=false KAFKA_NUM_PARTITIONS=0").unwrap_err();
     assert!(error.contains("KAFKA_LOG_CLEANER_ENABLE") && error.contains("KAFKA_NUM_PARTITIONS"), "{error}");
 }
 
 #[test]
-fn kafkas_ways_to_write_a_value_apply() {
+fn kafka_value_notations_are_converted() {
     for (variable, key, value) in [
         ("KAFKA_CONNECTIONS_MAX_IDLE_MS=-1", "connections.max.idle.ms", "315360000000"),
         ("KAFKA_LOG_RETENTION_MS=-5", "log.retention.ms", "-1"),
@@ -76,7 +76,7 @@ fn kafkas_ways_to_write_a_value_apply() {
 }
 
 #[test]
-fn a_broker_has_one_id() {
+fn node_id_and_broker_id_must_agree() {
     for ids in [
         "KAFKA_NODE_ID=7 KAFKA_BROKER_ID=7",
         "KAFKA_NODE_ID=7 KAFKA_BROKER_ID=-1",
@@ -99,7 +99,7 @@ fn messages_above_the_request_limit_start_with_a_caveat() {
 }
 
 #[test]
-fn a_production_file_blocks_until_its_operator_has_decided() {
+fn production_file_loads_once_blocking_settings_are_resolved() {
     let file = include_str!("production.properties");
     assert_eq!(blocking(file), ["controller.quorum.voters", "log.dirs", "max.connection.creation.rate"]);
     let Summary { applied, harmless, blocking, .. } = Summary::of(&translate(file));
