@@ -79,7 +79,7 @@ pub struct RegistryPieces {
     pub lengths: Vec<u64>,
 }
 
-/// Makes a broker defer new transaction commits until [`Release`], or until the lease expires. The broker replies once all participants
+/// Makes a broker defer new transaction commits until [`ReleaseCommits`], or until the lease expires. The broker replies once all participants
 /// have the markers of the commits that it decided earlier.
 #[derive(Clone, PartialEq, Message)]
 pub struct HoldCommits {
@@ -90,7 +90,7 @@ pub struct HoldCommits {
 
 /// Ends a [`HoldCommits`], so that transactions can commit again. It fails if the lease has already expired.
 #[derive(Clone, PartialEq, Message)]
-pub struct Release {
+pub struct ReleaseCommits {
     /// The id of the lease to release.
     #[prost(uint64, tag = "1")]
     pub lease: u64,
@@ -134,7 +134,7 @@ pub struct LogEnds {
 
 /// Reads a partition's batches as they are stored, including batches without records.
 #[derive(Clone, PartialEq, Message)]
-pub struct Read {
+pub struct ReadBatches {
     /// The partition.
     #[prost(message, required, tag = "1")]
     pub partition: PartitionKey,
@@ -149,7 +149,7 @@ pub struct Read {
     pub bytes_max: u64,
 }
 
-/// The reply to `Read`. The batches themselves are in the payload.
+/// The reply to `ReadBatches`. The batches themselves are in the payload.
 #[derive(Clone, PartialEq, Message)]
 pub struct Batches {
     /// True if the broker has no topic with the requested id.

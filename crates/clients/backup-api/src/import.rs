@@ -1,4 +1,4 @@
-//! The requests and replies used to restore a backup. Every request may be repeated safely. The requests that follow [`Begin`] or
+//! The requests and replies used to restore a backup. Every request may be repeated safely. The requests that follow [`BeginRestore`] or
 //! [`CreateClosedTopic`] require a cluster or topic that is currently restoring the backup which they name.
 
 use prost::Message;
@@ -15,7 +15,7 @@ pub struct Notes {
 
 /// Starts a restore: the controller checks that the cluster can accept the backup, and closes the cluster to clients.
 #[derive(Clone, PartialEq, Message)]
-pub struct Begin {
+pub struct BeginRestore {
     /// The backup's id.
     #[prost(string, tag = "1")]
     pub backup: String,
@@ -103,7 +103,7 @@ pub struct Seal {
 
 /// The progress of a partition's import.
 #[derive(Clone, PartialEq, Message)]
-pub struct Position {
+pub struct ImportProgress {
     /// The offset after the last imported batch.
     #[prost(int64, tag = "1")]
     pub next_offset: i64,
@@ -125,7 +125,7 @@ pub struct CommitGroups {
 
 /// The groups whose offsets were committed.
 #[derive(Clone, PartialEq, Message)]
-pub struct Committed {
+pub struct CommittedGroups {
     /// The names of the groups.
     #[prost(string, repeated, tag = "1")]
     pub groups: Vec<String>,

@@ -25,11 +25,11 @@ pub use contents::{
 };
 pub use export::{
     Batches, Coordinators, LogEnds, ExportCatalog, ExportRegistry, File, FileChunk, Files, Groups, HoldCommits,
-    ListFiles, Probe, Read, ReadLogEnds, ReadFile, ReadGroups, RegistryPieces, Release, Status,
+    ListFiles, Probe, ReadBatches, ReadLogEnds, ReadFile, ReadGroups, RegistryPieces, ReleaseCommits, Status,
 };
 pub use import::{
-    Begin, ClosedTopic, CommitGroups, Committed, CreateClosedTopic, CreateTopic, FinishRestore, ImportBatches,
-    ImportRegistry, Notes, OpenTopics, Position, Seal, WriteFile,
+    BeginRestore, ClosedTopic, CommitGroups, CommittedGroups, CreateClosedTopic, CreateTopic, FinishRestore, ImportBatches,
+    ImportRegistry, Notes, OpenTopics, ImportProgress, Seal, WriteFile,
 };
 
 /// The API key. It is the bytes `KL`, far outside the range of Kafka's keys.
@@ -67,18 +67,18 @@ calls! {
     1: Probe -> Status;
     2: ExportCatalog -> Catalog;
     3: HoldCommits -> Coordinators;
-    4: Release -> Coordinators;
+    4: ReleaseCommits -> Coordinators;
     5: ReadGroups -> Groups;
     6: ReadLogEnds -> LogEnds;
-    7: Read -> Batches;
+    7: ReadBatches -> Batches;
     8: ListFiles -> Files;
     9: ReadFile -> FileChunk;
     10: ExportRegistry -> RegistryPieces;
     11: Check -> CheckReply;
-    32: Begin -> Notes;
+    32: BeginRestore -> Notes;
     33: CreateTopic -> Notes;
-    34: ImportBatches -> Position;
-    35: CommitGroups -> Committed;
+    34: ImportBatches -> ImportProgress;
+    35: CommitGroups -> CommittedGroups;
     36: WriteFile -> Notes;
     37: FinishRestore -> Notes;
     38: ImportRegistry -> Notes;

@@ -144,7 +144,7 @@ impl Connection {
                     (None, Some(login)) => Credentials::Password(login.clone()),
                     (None, None) => return Ok(connection),
                 };
-                let session = Session::begin(&connection, env, credentials, wait_max).await?;
+                let session = Session::authenticate(&connection, env, credentials, wait_max).await?;
                 connection.session = session;
                 Ok(connection)
             }

@@ -21,146 +21,148 @@ use crate::{
     decode,
 };
 
-/// Which records are shown.
+/// The isolation level of a consumer (`isolation.level`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Isolation {
-    /// All; also those of open and aborted transactions.
+    /// Returns all records, including those of open and aborted transactions.
     ReadUncommitted,
-    /// Only what is committed.
+    /// Skips the records of aborted transactions, and reads only up to the last stable offset.
     #[default]
     ReadCommitted,
 }
 
-/// How long a broker waits for records.
+/// The default time for which a broker waits for new records (`fetch.max.wait.ms`).
 const WAIT_MS_MAX: i32 = 500;
-/// After so many looks at half a second each, a topic that brokers don't know is gone: one that has just started may not know it yet.
-const UNKNOWN_MAX: u32 = 5;
+/// The number of metadata checks, half a second apart, after which an unknown topic is considered deleted. One check is not enough, because
+/// a broker that has just started may not know the topic yet.
+const UNKNOWN_TOPIC_CHECKS_MAX: u32 = 5;
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
 const FETCH_BYTES_MAX: i32 = 50 << 20;
 
-/// What came of a partition.
+/// The result of a fetch for one partition.
 #[derive(Debug)]
 pub struct Fetched {
     /// The partition.
     pub of: TopicPartition,
-    /// Its records.
+    /// The fetched records, in offset order.
     pub records: Vec<Record>,
-    /// The offset after them.
+    /// The offset at which the next fetch continues.
     pub next: i64,
-    /// Where the partition ends for this reader.
+    /// The partition's end for this consumer: the last stable offset with `ReadCommitted`, and otherwise the high watermark.
     pub end: i64,
-    /// Where it ends with its open transactions.
+    /// The partition's high watermark, which includes the records of open transactions.
     pub high_watermark: i64,
 }
 
 impl Fetched {
-    /// Whether nothing is left to read at the moment.
+    /// Whether the consumer has reached the partition's current end.
     pub fn at_end(&self) -> bool {
         self.next >= self.end
     }
 }
 
-/// Who was asked, from where on in each partition, and the answer.
-struct Done {
+/// A finished Fetch request: the leader that it was sent to, the offset requested for each partition, and the response.
+struct CompletedFetch {
     leader: i32,
-    asked: BTreeMap<TopicPartition, i64>,
-    answer: Result<Answer<FetchRequest<'static>>>,
+    requested: BTreeMap<TopicPartition, i64>,
+    raw_response: Result<Answer<FetchRequest<'static>>>,
 }
 
-/// Reads partitions.
+/// Fetches records from a fixed set of partitions, without group membership.
 pub struct Fetcher {
     client: Client,
     isolation: Isolation,
     positions: BTreeMap<TopicPartition, i64>,
     paused: BTreeSet<TopicPartition>,
-    busy: BTreeSet<i32>,
-    fetches: JoinSet<Done>,
+    busy_leaders: BTreeSet<i32>,
+    fetches: JoinSet<CompletedFetch>,
     failures: u32,
-    /// Looks that found that no broker knows a topic.
-    unknown: u32,
-    /// After a failure, brokers are left alone until then.
+    /// The number of metadata checks since the last successful fetch that found a topic unknown.
+    unknown_topic_checks: u32,
+    /// After a failure, no fetch starts before this monotonic time.
     retry_at: Duration,
-    /// Which records are handed out; None for all.
+    /// The filter that returned records must match; None to return all records.
     filter: Option<Filter>,
-    /// Of records of a partition that are handed out at a time, uncompressed.
+    /// The approximate limit on the uncompressed bytes that one poll returns for a partition.
     bytes_max: usize,
-    /// Of one response.
+    /// The size limit of one Fetch response.
     fetch_bytes_max: i32,
-    /// How long a broker waits for records.
+    /// The time for which a broker waits for new records.
     wait_ms: i32,
-    /// Whether a partition has another leader than the one that was asked.
-    has_moved: bool,
-    /// What is wrong with a partition, while others had records.
-    failed: Option<Error>,
+    /// Whether the metadata must be refreshed before the next fetch, because a leader may have changed.
+    needs_refresh: bool,
+    /// A partition's error, which the next poll returns. It was deferred because other partitions in the response had records.
+    deferred_error: Option<Error>,
 }
 
 impl Fetcher {
-    /// Reads from these offsets on. Other calls of the same client wait while this one waits for records ([`Client::apart`]).
+    /// Creates a fetcher that starts at `positions`. While it waits for records, other calls on the same connections are blocked: see
+    /// [`Client::apart`].
     pub fn new(client: Client, isolation: Isolation, positions: BTreeMap<TopicPartition, i64>) -> Self {
-        let (paused, busy, fetches) = Default::default();
+        let (paused, busy_leaders, fetches) = Default::default();
         let bytes_max = decode::BATCH_BYTES_MAX;
         Self {
             client,
             isolation,
             positions,
             paused,
-            busy,
+            busy_leaders,
             fetches,
             failures: 0,
-            unknown: 0,
+            unknown_topic_checks: 0,
             retry_at: Duration::ZERO,
             filter: None,
             bytes_max,
             fetch_bytes_max: FETCH_BYTES_MAX,
             wait_ms: WAIT_MS_MAX,
-            has_moved: false,
-            failed: None,
+            needs_refresh: false,
+            deferred_error: None,
         }
     }
 
-    /// Hands out about so many bytes at a time from now on, uncompressed, but always a whole batch.
+    /// Limits later polls to about `bytes_max` uncompressed bytes for each partition. A batch is always returned complete.
     pub fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
 
-    /// Hands out only records that the condition holds for. A Klamm broker sends no others.
+    /// Returns only the records that match `filter`. A Klamm broker applies the filter itself, and sends no other records.
     pub fn only(self, filter: Option<Filter>) -> Self {
         let client =
             filter.as_ref().map_or_else(|| self.client.clone(), |filter| self.client.with_filter(filter));
         Self { client, filter, ..self }
     }
 
-    /// Goes on from this offset in a partition that it reads.
-    pub fn seek(&mut self, of: &TopicPartition, offset: i64) {
-        if let Some(position) = self.positions.get_mut(of) {
+    /// Moves the position of a partition to `offset`. Does nothing if the fetcher does not read that partition.
+    pub fn seek(&mut self, tp: &TopicPartition, offset: i64) {
+        if let Some(position) = self.positions.get_mut(tp) {
             *position = offset;
         }
-        // It was about where the reader was.
-        self.failed.take_if(|error| matches!(error, Error::OutOfRange { of: old, .. } if old == of));
+        // A deferred out-of-range error refers to the old position, so discard it.
+        self.deferred_error.take_if(|error| matches!(error, Error::OutOfRange { of: old, .. } if old == tp));
     }
 
-    /// The client that it reads by.
+    /// Returns the client that the fetcher uses.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Drops what was fetched and not handed out yet. It is fetched again.
+    /// Discards the fetches in flight and the records that were not returned yet. Those records are fetched again.
     pub fn forget(&mut self) {
         self.fetches = JoinSet::new();
-        self.busy.clear();
+        self.busy_leaders.clear();
     }
 
-    /// Reads nothing more from these partitions.
+    /// Stops fetching from these partitions until they are resumed.
     pub fn pause<'a>(&mut self, partitions: impl IntoIterator<Item = &'a TopicPartition>) {
         self.paused.extend(partitions.into_iter().cloned());
     }
 
-    /// Reads these partitions again.
+    /// Resumes fetching from these partitions.
     pub fn resume<'a>(&mut self, partitions: impl IntoIterator<Item = &'a TopicPartition>) {
-        partitions.into_iter().for_each(|of| _ = self.paused.remove(of));
+        partitions.into_iter().for_each(|tp| _ = self.paused.remove(tp));
     }
 
-    /// The records as a stream, which ends with the first error.
+    /// Converts the fetcher into a stream of records, which ends after the first error.
     pub fn stream(self) -> impl Stream<Item = Result<Fetched>> {
         let next = |state: Option<(Self, VecDeque<Fetched>)>| async move {
             let (mut fetcher, mut waiting) = state?;
@@ -175,121 +177,121 @@ impl Fetcher {
         unfold(Some((self, VecDeque::new())), next)
     }
 
-    /// Does not wait for records that are not there yet.
+    /// Makes fetches return immediately instead of waiting for new records.
     pub fn at_once(self) -> Self {
         Self { wait_ms: 0, ..self }
     }
 
-    /// Asks a broker for so many bytes at a time (`fetch.max.bytes`).
+    /// Sets the size limit of a Fetch response (`fetch.max.bytes`).
     pub fn in_responses_of(self, fetch_bytes_max: i32) -> Self {
         Self { fetch_bytes_max, ..self }
     }
 
-    /// Asks for the next records now, so that they are on their way while the caller works.
+    /// Starts the next fetches now, so that they overlap with the caller's processing.
     pub async fn prefetch(&mut self) -> Result<()> {
-        self.start().await?;
-        // The requests are sent by tasks of their own.
+        self.start_fetches().await?;
+        // Yield, so that the spawned tasks get to send their requests.
         tokio::task::yield_now().await;
         Ok(())
     }
 
-    /// What came next; empty when nothing came within half a second.
+    /// Returns the records of the next response; empty if none arrived within half a second.
     pub async fn poll(&mut self) -> Result<Vec<Fetched>> {
         self.next_response().await
     }
 
     #[klamm_env::boxed]
     async fn next_response(&mut self) -> Result<Vec<Fetched>> {
-        if let Some(error) = self.failed.take() {
+        if let Some(error) = self.deferred_error.take() {
             return Err(error);
         }
-        // Whoever stops waiting for this call finds all of it as it was.
+        // Cancel safety: if the caller drops this future, no position has moved and no records are lost.
         let now = self.client.env().clock.monotonic();
         tokio::time::sleep(self.retry_at.saturating_sub(now)).await;
-        self.start().await?;
+        self.start_fetches().await?;
         if self.fetches.is_empty() {
-            self.look_for_topic()?;
+            self.check_for_deleted_topic()?;
             tokio::time::sleep(Duration::from_millis(WAIT_MS_MAX as u64)).await;
             return Ok(vec![]);
         }
         let Some(done) = self.fetches.join_next().await else { return Ok(vec![]) };
-        let Done { leader, asked, answer } =
-            done.map_err(|error| Error::Other(format!("a fetch ended: {error}")))?;
-        self.busy.remove(&leader);
-        match answer.and_then(|answer| self.take(&asked, &answer)) {
+        let CompletedFetch { leader, requested, raw_response } =
+            done.map_err(|error| Error::Other(format!("a fetch task failed: {error}")))?;
+        self.busy_leaders.remove(&leader);
+        match raw_response.and_then(|raw_response| self.process_response(&requested, &raw_response)) {
             Ok(fetched) => {
-                (self.failures, self.unknown) = (0, 0);
+                (self.failures, self.unknown_topic_checks) = (0, 0);
                 Ok(fetched)
             }
             Err(error) => {
-                let pass = error.is_retriable() || matches!(error, Error::TimedOut { .. });
+                let is_temporary = error.is_retriable() || matches!(error, Error::TimedOut { .. });
                 self.failures += 1;
-                if !pass || self.failures > 30 {
+                if !is_temporary || self.failures > 30 {
                     return Err(error);
                 }
-                let pause = FETCH_BACKOFF.delay(self.failures);
-                (self.retry_at, self.has_moved) = (self.client.env().clock.monotonic() + pause, true);
+                let delay = FETCH_BACKOFF.delay(self.failures);
+                (self.retry_at, self.needs_refresh) = (self.client.env().clock.monotonic() + delay, true);
                 Ok(vec![])
             }
         }
     }
 
-    /// Nobody leads the partitions. That may pass, but not if their topic was deleted.
-    fn look_for_topic(&mut self) -> Result<()> {
-        let known = self.client.known();
-        let is_gone = |of: &&TopicPartition| {
-            let topic = known.topics.get(&of.topic);
+    /// Handles the case that no partition has a leader. That is usually temporary, but this fails once a topic appears to be deleted.
+    fn check_for_deleted_topic(&mut self) -> Result<()> {
+        let metadata = self.client.known();
+        let is_unknown = |tp: &&TopicPartition| {
+            let topic = metadata.topics.get(&tp.topic);
             topic.is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         };
-        let Some(gone) = self.positions.keys().find(is_gone) else { return Ok(()) };
-        self.unknown += 1;
-        if self.unknown < UNKNOWN_MAX {
+        let Some(unknown) = self.positions.keys().find(is_unknown) else { return Ok(()) };
+        self.unknown_topic_checks += 1;
+        if self.unknown_topic_checks < UNKNOWN_TOPIC_CHECKS_MAX {
             return Ok(());
         }
-        Err(Error::NoTopic { topic: gone.topic.clone(), address: self.client.bootstrap() })
+        Err(Error::NoTopic { topic: unknown.topic.clone(), address: self.client.bootstrap() })
     }
 
-    /// Starts a fetch at each leader that has none under way.
+    /// Starts a fetch at each leader that has no fetch in flight.
     #[klamm_env::boxed]
-    async fn start(&mut self) -> Result<()> {
-        let reads = || self.positions.keys().filter(|of| !self.paused.contains(*of));
-        let mut leaders = self.client.by_leader(reads());
-        if leaders.remove(&None).is_some() || self.has_moved {
-            let topics: BTreeSet<_> = self.positions.keys().map(|of| of.topic.clone()).collect();
+    async fn start_fetches(&mut self) -> Result<()> {
+        let unpaused = || self.positions.keys().filter(|tp| !self.paused.contains(*tp));
+        let mut leaders = self.client.by_leader(unpaused());
+        if leaders.remove(&None).is_some() || self.needs_refresh {
+            let topics: BTreeSet<_> = self.positions.keys().map(|tp| tp.topic.clone()).collect();
             let _ = self.client.refresh(Some(&topics.into_iter().collect::<Vec<_>>()), false).await;
-            self.has_moved = false;
-            leaders = self.client.by_leader(reads());
+            self.needs_refresh = false;
+            leaders = self.client.by_leader(unpaused());
             leaders.remove(&None);
         }
         for (leader, partitions) in leaders {
-            let Some(leader) = leader.filter(|leader| !self.busy.contains(leader)) else { continue };
-            let asked = partitions.iter().map(|of| ((*of).clone(), self.positions[*of])).collect();
+            let Some(leader) = leader.filter(|leader| !self.busy_leaders.contains(leader)) else { continue };
+            let requested = partitions.iter().map(|tp| ((*tp).clone(), self.positions[*tp])).collect();
             let request = self.build_request(partitions);
             let client = self.client.clone();
-            self.busy.insert(leader);
+            self.busy_leaders.insert(leader);
             self.fetches.spawn(async move {
                 let wait_max = client.timeout() + Duration::from_millis(WAIT_MS_MAX as u64);
-                let answer = async { client.broker_connection(leader).await?.request(&request, i16::MAX, wait_max).await };
-                Done { leader, asked, answer: answer.await }
+                let raw_response = async { client.broker_connection(leader).await?.request(&request, i16::MAX, wait_max).await };
+                CompletedFetch { leader, requested, raw_response: raw_response.await }
             });
         }
         Ok(())
     }
 
     fn build_request(&self, partitions: BTreeSet<&TopicPartition>) -> FetchRequest<'static> {
-        let known = self.client.known();
+        let metadata = self.client.known();
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
-        // Begins elsewhere each time: brokers fill the answer in the order of the question.
-        let begin = self.client.env().entropy.u64() as usize % partitions.len().max(1);
+        // Start at a random partition for fairness: brokers fill the response in the order of the request.
+        let first = self.client.env().entropy.u64() as usize % partitions.len().max(1);
         let all: Vec<_> = partitions.into_iter().collect();
-        for of in all[begin..].iter().chain(&all[..begin]) {
-            if topics.last().is_none_or(|last| last.topic != of.topic) {
-                let (topic, topic_id) = (of.topic.clone().into(), known.id(&of.topic));
+        for tp in all[first..].iter().chain(&all[..first]) {
+            if topics.last().is_none_or(|last| last.topic != tp.topic) {
+                let (topic, topic_id) = (tp.topic.clone().into(), metadata.id(&tp.topic));
                 topics.push(FetchTopic { topic, topic_id, ..Default::default() });
             }
             topics.last_mut().expect("it was pushed").partitions.push(FetchPartition {
-                partition: of.partition,
-                fetch_offset: self.positions[*of],
+                partition: tp.partition,
+                fetch_offset: self.positions[*tp],
                 partition_max_bytes: PARTITION_BYTES_MAX,
                 ..Default::default()
             });
@@ -304,36 +306,36 @@ impl Fetcher {
         }
     }
 
-    fn take(
+    fn process_response(
         &mut self,
-        asked: &BTreeMap<TopicPartition, i64>,
-        answer: &Answer<FetchRequest<'static>>,
+        requested: &BTreeMap<TopicPartition, i64>,
+        raw_response: &Answer<FetchRequest<'static>>,
     ) -> Result<Vec<Fetched>> {
-        let known = self.client.known();
-        let told = answer.get()?;
-        Error::check(told.error_code, None, || "fetching".to_owned())?;
+        let metadata = self.client.known();
+        let response = raw_response.get()?;
+        Error::check(response.error_code, None, || "fetching".to_owned())?;
         let (mut all, mut failed) = (Vec::new(), None);
-        for topic in &told.responses {
-            let Some(name) = known.name(&topic.topic, topic.topic_id) else { continue };
+        for topic in &response.responses {
+            let Some(name) = metadata.name(&topic.topic, topic.topic_id) else { continue };
             for data in &topic.partitions {
-                let of = TopicPartition::new(name, data.partition_index);
-                // Where the reader went elsewhere meanwhile, this is no answer.
+                let tp = TopicPartition::new(name, data.partition_index);
+                // Ignore the data if the partition was paused, or its position was moved, after the request was sent.
                 let is_current =
-                    |position: &&i64| asked.get(&of) == Some(position) && !self.paused.contains(&of);
-                let Some(&position) = self.positions.get(&of).filter(is_current) else { continue };
-                match self.take_partition(&of, position, data, answer) {
+                    |position: &&i64| requested.get(&tp) == Some(position) && !self.paused.contains(&tp);
+                let Some(&position) = self.positions.get(&tp).filter(is_current) else { continue };
+                match self.decode_partition(&tp, position, data, raw_response) {
                     Ok(fetched) => all.push(fetched),
                     Err(error) => failed = Some(error),
                 }
             }
         }
         match failed {
-            // What came is handed out first.
+            // Fail now only if there are no records. Otherwise return the records first, and defer the error.
             Some(error) if all.iter().all(|fetched| fetched.records.is_empty()) => Err(error),
             failed => {
                 match failed {
-                    Some(error) if error.is_retriable() => self.has_moved = true,
-                    failed => self.failed = failed,
+                    Some(error) if error.is_retriable() => self.needs_refresh = true,
+                    failed => self.deferred_error = failed,
                 }
                 for fetched in &all {
                     self.positions.insert(fetched.of.clone(), fetched.next);
@@ -343,32 +345,32 @@ impl Fetcher {
         }
     }
 
-    fn take_partition(
+    fn decode_partition(
         &self,
-        of: &TopicPartition,
+        tp: &TopicPartition,
         position: i64,
         data: &PartitionData<'_>,
-        answer: &Answer<FetchRequest<'static>>,
+        raw_response: &Answer<FetchRequest<'static>>,
     ) -> Result<Fetched> {
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
-            return Err(Error::OutOfRange { of: of.clone(), offset: position });
+            return Err(Error::OutOfRange { of: tp.clone(), offset: position });
         }
-        Error::check(data.error_code, None, || format!("fetching {of} at {position}"))?;
-        let bytes = data.records.as_ref().map(|records| records.in_frame(answer.frame())).unwrap_or_default();
+        Error::check(data.error_code, None, || format!("fetching {tp} at {position}"))?;
+        let bytes = data.records.as_ref().map(|records| records.in_frame(raw_response.frame())).unwrap_or_default();
         let committed = self.isolation == Isolation::ReadCommitted;
         let aborted = data.aborted_transactions.as_deref().filter(|_| committed);
         let filter = self.filter.as_ref();
         let decode = || decode::records(&bytes, position, aborted, filter, self.bytes_max);
-        // This client also serves HTTP and gRPC, on a broker's I/O threads.
-        let is_long = filter.is_some_and(|filter| bytes.len() > filter.inline_bytes_max());
-        let decoded = if is_long { klamm_env::busy(decode) } else { decode() };
+        // Filtering a large response must not block the runtime: this client also serves HTTP and gRPC on a broker's I/O threads.
+        let is_expensive = filter.is_some_and(|filter| bytes.len() > filter.inline_bytes_max());
+        let decoded = if is_expensive { klamm_env::busy(decode) } else { decode() };
         let decoded = decoded.map_err(|error| {
-            Error::Other(format!("a batch of {of} after offset {position} is damaged: {error}"))
+            Error::Other(format!("a batch of {tp} after offset {position} is damaged: {error}"))
         })?;
         let stable = committed && data.last_stable_offset >= 0;
         let end = if stable { data.last_stable_offset } else { data.high_watermark };
         Ok(Fetched {
-            of: of.clone(),
+            of: tp.clone(),
             records: decoded.records,
             next: decoded.next,
             end,
@@ -378,30 +380,30 @@ impl Fetcher {
 }
 
 impl Client {
-    /// All partitions of a topic, or the one that is named.
+    /// Returns all partitions of a topic, or only `partition` if it is given and exists.
     pub async fn partitions(&self, topic: &str, partition: Option<i32>) -> Result<Vec<TopicPartition>> {
         let all = self.topic(topic, false).await?;
         let count = all.partitions.len();
         let all: Vec<_> = all.partitions.iter().map(|one| TopicPartition::new(topic, one.index)).collect();
         let Some(partition) = partition else { return Ok(all) };
-        let of = TopicPartition::new(topic, partition);
-        if all.contains(&of) {
-            Ok(vec![of])
+        let tp = TopicPartition::new(topic, partition);
+        if all.contains(&tp) {
+            Ok(vec![tp])
         } else {
-            Err(Error::NoPartition { topic: of.topic, partition, count })
+            Err(Error::NoPartition { topic: tp.topic, partition, count })
         }
     }
 
-    /// The offset that is `back` before the end of each partition, or its start. Not every offset has a record:
-    /// [`Self::offsets_of_last`] counts records.
+    /// Returns the offset that is `back` offsets before the end of each partition, but not before its start. Not every offset has a record:
+    /// use [`Self::offsets_of_last`] to count records.
     pub async fn tail(
         &self,
         partitions: &[TopicPartition],
         back: i64,
     ) -> Result<BTreeMap<TopicPartition, i64>> {
-        let begins = self.offsets(partitions, At::Earliest, true).await?;
+        let starts = self.offsets(partitions, At::Earliest, true).await?;
         let mut ends = self.offsets(partitions, At::Latest, true).await?;
-        ends.iter_mut().for_each(|(of, end)| *end = (*end - back).max(begins[of]));
+        ends.iter_mut().for_each(|(tp, end)| *end = (*end - back).max(starts[tp]));
         Ok(ends)
     }
 }

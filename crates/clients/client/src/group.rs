@@ -1,10 +1,9 @@
-//! Reads topics as a member of a group: it joins, reads its assigned partitions, and continues when the group
-//! rebalances.
+//! Reads topics as a member of a group: it joins, reads its assigned partitions, and continues when the group rebalances.
 //!
-//! Contract: a record counts as read when the caller says so with [`GroupConsumer::read_up_to`].
-//! [`GroupConsumer::commit`] stores that position, and so does a member that gives up partitions. A separate task sends
-//! heartbeats, so that a slow reader stays a member. In both protocols, a member goes on from the group's offsets after each
-//! [`GroupEvent::Assigned`], also in the partitions that it keeps.
+//! Contract: a record counts as read once the caller reports it with [`GroupConsumer::read_up_to`]. [`GroupConsumer::commit`] commits that
+//! position, and so does a member that gives up partitions. A separate task sends heartbeats, so that a slow reader stays a member. In both
+//! protocols, a member resumes from the group's committed offsets after each [`GroupEvent::Assigned`], even in the partitions that it
+//! keeps.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,121 +16,122 @@ use tokio::sync::watch;
 
 use crate::{
     At, Client, Error, Fetched, Fetcher, Filter, Isolation, Result, TopicPartition,
-    heartbeats::{ConsumerProfile, Health, Heart, Heartbeats, Subscriber, new_member_id},
-    membership::{Joined, Member},
+    heartbeats::{ConsumerProfile, MemberStatus, HeartbeatTask, Heartbeats, Subscriber, new_member_id},
+    membership::{JoinOutcome, Member},
 };
 
-/// What a coordinator says to a member that it has given up.
-const LOST: [ErrorCode; 4] = [
+/// The error codes that a coordinator returns to a member that it has removed or fenced.
+const MEMBERSHIP_LOST_CODES: [ErrorCode; 4] = [
     ErrorCode::UNKNOWN_MEMBER_ID,
     ErrorCode::ILLEGAL_GENERATION,
     ErrorCode::FENCED_MEMBER_EPOCH,
     ErrorCode::STALE_MEMBER_EPOCH,
 ];
 
-/// Members look this often whether their topics have new partitions (Kafka's `metadata.max.age.ms` is five minutes).
-const LOOK: Duration = Duration::from_secs(60);
+/// The interval at which members check their topics for new partitions (Kafka's `metadata.max.age.ms` is five minutes).
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How the members of a group get their partitions (`group.protocol`).
+/// The protocol by which the members of a group get their partitions (`group.protocol`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum GroupProtocol {
-    /// A member assigns, and all members stop for a rebalance.
+    /// The group's leader computes the assignment, and all members stop during a rebalance.
     #[default]
     Classic,
-    /// The broker assigns, and only members whose partitions change notice (KIP-848).
+    /// The broker computes the assignment, and a rebalance affects only the members whose partitions change (KIP-848).
     Consumer,
 }
 
-/// How a member behaves.
+/// The configuration of a `GroupConsumer`.
 #[derive(Debug, Clone)]
 pub struct GroupOptions {
-    /// The group.
+    /// The group's id.
     pub group: String,
     /// The topics to read.
     pub topics: Vec<String>,
-    /// Where to begin where the group has no offset.
+    /// The position at which to start in partitions without a committed offset (`auto.offset.reset`).
     pub reset: At,
-    /// Which records are shown.
+    /// The isolation level.
     pub isolation: Isolation,
-    /// Only those that this holds for ([`Fetcher::only`]).
+    /// If set, only the records that match this filter are returned ([`Fetcher::only`]).
     pub filter: Option<Filter>,
-    /// After this time without a heartbeat the member is taken for dead. In the consumer protocol, the group's configuration decides that.
+    /// The time without a heartbeat after which the member is removed. In the consumer protocol, the group's configuration sets it instead.
     pub session_timeout: Duration,
-    /// How long a rebalance waits for a member.
+    /// The time for which a rebalance waits for a member to rejoin.
     pub rebalance_timeout: Duration,
-    /// Whether the records of the last poll count as read at the next one, and how often that is committed (`enable.auto.commit`). None if
-    /// the caller says what was read.
+    /// The auto-commit interval (`enable.auto.commit`). If set, each poll marks the records of the previous poll as read. If None, the
+    /// caller reports which records were read.
     pub commit_every: Option<Duration>,
-    /// About how many bytes are fetched and handed out at a time, uncompressed ([`Fetcher::limit`]). None for as many as a broker gives.
+    /// The approximate limit on the uncompressed bytes that are fetched and returned at a time ([`Fetcher::limit`]). None for as many as a
+    /// broker sends.
     pub bytes_max: Option<usize>,
 }
 
-/// Who a member is, for [`Producer::send_offsets`](crate::Producer::send_offsets).
+/// The identity of a group member, for [`Producer::send_offsets`](crate::Producer::send_offsets).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMetadata {
-    /// The group.
+    /// The group's id.
     pub group: String,
     /// The member's id; empty for a group without members.
     pub member: String,
-    /// The generation in which it got its partitions, or its epoch in the consumer protocol; -1 for a group without members.
+    /// The generation in which the member got its partitions, or its epoch in the consumer protocol; -1 for a group without members.
     pub generation: i32,
 }
 
 impl GroupMetadata {
-    /// A group without members: whoever reads keeps account of the partitions by itself.
+    /// Creates the metadata of a group without members, for consumers that assign partitions themselves.
     pub fn of(group: impl Into<String>) -> Self {
         Self { group: group.into(), member: String::new(), generation: -1 }
     }
 }
 
-/// What happened.
+/// The result of a poll of a `GroupConsumer`.
 #[derive(Debug)]
 pub enum GroupEvent {
-    /// The member reads these partitions now.
+    /// The member has a new assignment, which consists of these partitions.
     Assigned(Vec<TopicPartition>),
-    /// Records came; maybe none.
+    /// Fetched records. The list may be empty.
     Fetched(Vec<Fetched>),
 }
 
-/// A member of a group.
+/// A consumer that reads topics as a member of a classic or consumer group.
 pub struct GroupConsumer {
     client: Client,
     options: GroupOptions,
     protocol: GroupProtocol,
     assignor: Option<String>,
     member: Member,
-    /// While it is a member by the consumer protocol.
+    /// The heartbeat task of the consumer protocol; set only while the consumer is a member by that protocol.
     heartbeats: Option<Heartbeats>,
-    /// While it reads an assignment.
-    active: Option<Active>,
+    /// The state of the current assignment; None until the consumer has joined or rejoined.
+    active: Option<ActiveAssignment>,
 }
 
-/// An assignment, and what tells when it ends.
-struct Assigned {
+/// A newly received assignment, with the channel that signals when it is out of date.
+struct NewAssignment {
     partitions: Vec<TopicPartition>,
-    health: watch::Receiver<Health>,
-    /// The classic protocol's heartbeats, which end with the assignment.
-    heart: Option<Heart>,
+    health: watch::Receiver<MemberStatus>,
+    /// The classic protocol's heartbeat task, which stops with the assignment.
+    heartbeat_task: Option<HeartbeatTask>,
 }
 
-struct Active {
+struct ActiveAssignment {
     fetcher: Fetcher,
-    /// How far each partition was read.
+    /// The offset up to which each partition was read. The next commit stores it.
     read: BTreeMap<TopicPartition, i64>,
     committed: BTreeMap<TopicPartition, i64>,
-    /// Where the records of the last poll end.
-    handed_out: BTreeMap<TopicPartition, i64>,
+    /// The offset after the records that the last poll returned, for each partition.
+    polled: BTreeMap<TopicPartition, i64>,
     committed_at: Duration,
-    health: watch::Receiver<Health>,
-    _heart: Option<Heart>,
+    health: watch::Receiver<MemberStatus>,
+    _heartbeat_task: Option<HeartbeatTask>,
 }
 
 impl GroupConsumer {
-    /// A member to be, of the classic protocol; the first poll joins.
+    /// Creates a consumer that uses the classic protocol. The first poll joins the group.
     pub fn new(client: Client, options: GroupOptions) -> Self {
         Self {
-            // While it waits for other members, or for records, nobody else waits.
+            // Use separate connections, so that a blocking join or fetch does not delay the caller's other requests.
             client: client.apart(),
             options,
             protocol: GroupProtocol::default(),
@@ -142,13 +142,13 @@ impl GroupConsumer {
         }
     }
 
-    /// Joins by this protocol. Call it before the first poll.
+    /// Sets the group protocol. Call it before the first poll.
     pub fn with_protocol(self, protocol: GroupProtocol) -> Self {
         Self { protocol, ..self }
     }
 
-    /// Joins by the consumer protocol, and asks the broker for this assignor, such as `range` (`group.remote.assignor`). Call it before the
-    /// first poll.
+    /// Selects the consumer protocol with this server-side assignor, such as `range` (`group.remote.assignor`). Call it before the first
+    /// poll.
     pub fn with_remote_assignor(self, name: impl Into<String>) -> Self {
         Self { protocol: GroupProtocol::Consumer, assignor: Some(name.into()), ..self }
     }
@@ -163,60 +163,60 @@ impl GroupConsumer {
         self
     }
 
-    /// Whether it is a member now; if not, the next poll joins, and dropping that one's future would begin again.
+    /// Whether the consumer is currently a member. If not, the next poll joins, and dropping that poll's future restarts the join.
     pub fn is_joined(&self) -> bool {
         self.active.is_some()
     }
 
-    /// What comes next. Dropping the future loses nothing once the group is joined.
+    /// Returns the next assignment or records, and joins the group if needed. It is cancel safe once the group is joined.
     pub async fn poll(&mut self) -> Result<GroupEvent> {
         if self.options.commit_every.is_some() {
-            self.commit_handed_out().await?;
+            self.auto_commit().await?;
         }
         let Some(active) = &mut self.active else {
             return self.join().await.map(GroupEvent::Assigned);
         };
         let health = active.health.borrow_and_update().clone();
         match health {
-            Health::Well => {}
-            Health::Rebalance => {
-                // The group may have moved on already; then these records come again.
+            MemberStatus::Stable => {}
+            MemberStatus::Rebalance => {
+                // The commit fails if the group has already rebalanced. These records are then delivered again.
                 let _ = self.commit().await;
                 self.active = None;
                 return Ok(GroupEvent::Fetched(vec![]));
             }
-            Health::Lost => {
+            MemberStatus::Lost => {
                 self.active = None;
                 return Ok(GroupEvent::Fetched(vec![]));
             }
-            Health::Failed(why) => {
+            MemberStatus::Failed(reason) => {
                 self.active = None;
-                return Err(Error::Other(why));
+                return Err(Error::Other(reason));
             }
         }
-        let Active { fetcher, health, handed_out, .. } = active;
+        let ActiveAssignment { fetcher, health, polled, .. } = active;
         let fetched = tokio::select! { biased;
             _ = health.changed() => return Ok(GroupEvent::Fetched(vec![])),
             fetched = fetcher.poll() => fetched,
         };
         match fetched {
-            Err(Error::OutOfRange { of, offset }) => {
-                tracing::warn!(%of, offset, "the group's offset is gone; going on as for a group without one");
+            Err(Error::OutOfRange { of: tp, offset }) => {
+                tracing::warn!(of = %tp, offset, "the group's offset is gone; going on as for a group without one");
                 let committed = self.options.isolation == Isolation::ReadCommitted;
                 let from =
-                    self.client.offsets(std::slice::from_ref(&of), self.options.reset, committed).await?[&of];
-                fetcher.seek(&of, from);
+                    self.client.offsets(std::slice::from_ref(&tp), self.options.reset, committed).await?[&tp];
+                fetcher.seek(&tp, from);
                 Ok(GroupEvent::Fetched(vec![]))
             }
             Ok(fetched) => {
-                handed_out.extend(fetched.iter().map(|fetched| (fetched.of.clone(), fetched.next)));
+                polled.extend(fetched.iter().map(|fetched| (fetched.of.clone(), fetched.next)));
                 Ok(GroupEvent::Fetched(fetched))
             }
             Err(error) => Err(error),
         }
     }
 
-    /// The records as a stream, which ends with the first error. [`GroupOptions::commit_every`] commits what was taken from it.
+    /// Returns a stream of records, which ends after the first error. [`GroupOptions::commit_every`] commits the records taken from it.
     pub fn stream(&mut self) -> impl Stream<Item = Result<Fetched>> {
         let polls = try_unfold(self, async |member| {
             let all = match member.poll().await? {
@@ -228,12 +228,12 @@ impl GroupConsumer {
         polls.try_flatten()
     }
 
-    /// Takes the records of the last poll for read, and commits now and then.
-    async fn commit_handed_out(&mut self) -> Result<()> {
+    /// Marks the records of the last poll as read, and commits if the auto-commit interval has passed.
+    async fn auto_commit(&mut self) -> Result<()> {
         let (now, every) =
             (self.client.env().clock.monotonic(), self.options.commit_every.unwrap_or_default());
         let Some(active) = &mut self.active else { return Ok(()) };
-        active.read.append(&mut active.handed_out);
+        active.read.append(&mut active.polled);
         if now < active.committed_at + every {
             return Ok(());
         }
@@ -241,7 +241,7 @@ impl GroupConsumer {
         self.commit().await
     }
 
-    /// Who this member is, for transactions.
+    /// Returns this member's identity, for committing offsets in a transaction.
     pub fn metadata(&self) -> GroupMetadata {
         let Member { id, generation, .. } = self.current_member();
         GroupMetadata { group: self.options.group.clone(), member: id, generation }
@@ -252,70 +252,70 @@ impl GroupConsumer {
         Member { generation, ..self.member.clone() }
     }
 
-    /// Goes on from another offset of a partition that it reads.
-    pub fn seek(&mut self, of: &TopicPartition, offset: i64) {
+    /// Moves the position of an assigned partition to `offset`.
+    pub fn seek(&mut self, tp: &TopicPartition, offset: i64) {
         if let Some(active) = &mut self.active {
-            if self.options.commit_every.is_some() && active.read.contains_key(of) {
-                active.handed_out.insert(of.clone(), offset);
+            if self.options.commit_every.is_some() && active.read.contains_key(tp) {
+                active.polled.insert(tp.clone(), offset);
             }
-            active.fetcher.seek(of, offset);
+            active.fetcher.seek(tp, offset);
         }
     }
 
-    /// Reads nothing more from these partitions, until [`Self::resume`] or a rebalance.
+    /// Stops fetching from these partitions, until [`Self::resume`] or a rebalance.
     pub fn pause<'a>(&mut self, partitions: impl IntoIterator<Item = &'a TopicPartition>) {
         if let Some(active) = &mut self.active {
             active.fetcher.pause(partitions);
         }
     }
 
-    /// Reads these partitions again.
+    /// Resumes fetching from these partitions.
     pub fn resume<'a>(&mut self, partitions: impl IntoIterator<Item = &'a TopicPartition>) {
         if let Some(active) = &mut self.active {
             active.fetcher.resume(partitions);
         }
     }
 
-    /// Whether the partitions are still this member's: in a rebalance another one may get them.
+    /// Whether the member's assignment is still current. During a rebalance, another member may get its partitions.
     pub fn is_settled(&self) -> bool {
-        self.active.as_ref().is_some_and(|active| *active.health.borrow() == Health::Well)
+        self.active.as_ref().is_some_and(|active| *active.health.borrow() == MemberStatus::Stable)
     }
 
-    /// Takes note that the records before `next` were read.
-    pub fn read_up_to(&mut self, of: &TopicPartition, next: i64) {
-        if let Some(read) = self.active.as_mut().and_then(|active| active.read.get_mut(of)) {
+    /// Marks the records before offset `next` as read, so that the next commit includes them.
+    pub fn read_up_to(&mut self, tp: &TopicPartition, next: i64) {
+        if let Some(read) = self.active.as_mut().and_then(|active| active.read.get_mut(tp)) {
             *read = next;
         }
     }
 
-    /// Stores how far it has read, where that is news.
+    /// Commits the read positions that have changed since the last commit.
     pub async fn commit(&mut self) -> Result<()> {
-        match self.store().await {
+        match self.commit_changed().await {
             // The topic was deleted, or a broker that has just started does not know it yet: the next commit tries again.
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(()),
-            stored => stored,
+            result => result,
         }
     }
 
     #[klamm_env::boxed]
-    async fn store(&mut self) -> Result<()> {
+    async fn commit_changed(&mut self) -> Result<()> {
         let Some(active) = &self.active else { return Ok(()) };
-        let news = active.read.iter().filter(|(of, offset)| active.committed.get(of) != Some(offset));
-        let news: BTreeMap<_, _> = news.map(|(of, offset)| (of.clone(), *offset)).collect();
-        if news.is_empty() {
+        let changed = active.read.iter().filter(|(tp, offset)| active.committed.get(tp) != Some(offset));
+        let changed: BTreeMap<_, _> = changed.map(|(tp, offset)| (tp.clone(), *offset)).collect();
+        if changed.is_empty() {
             return Ok(());
         }
-        let committed = self.commit_as_member(&news).boxed().await;
+        let committed = self.commit_as_member(&changed).boxed().await;
         match committed {
             Ok(()) => {
                 if let Some(active) = &mut self.active {
-                    active.committed.extend(news);
+                    active.committed.extend(changed);
                 }
             }
-            // The heartbeats hear of it too, and the next poll rejoins.
+            // The heartbeat task also learns of the rebalance, and the next poll rejoins.
             Err(error) if error.code() == Some(ErrorCode::REBALANCE_IN_PROGRESS) => {}
-            // It was taken for dead; the next poll rejoins, and these records come again.
-            Err(error) if error.code().is_some_and(|code| LOST.contains(&code)) => {
+            // The coordinator has removed this member. The next poll rejoins, and these records are delivered again.
+            Err(error) if error.code().is_some_and(|code| MEMBERSHIP_LOST_CODES.contains(&code)) => {
                 self.active = None;
                 self.heartbeats = None;
             }
@@ -324,7 +324,7 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Commits offsets. A heartbeat may raise the member's epoch meanwhile; then it commits again with the new one.
+    /// Commits offsets as this member. If a concurrent heartbeat raises the member's epoch, the commit is retried with the new epoch.
     async fn commit_as_member(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
         let (mut backoff, env) = (self.client.backoff(), self.client.env());
         loop {
@@ -340,12 +340,12 @@ impl GroupConsumer {
         }
     }
 
-    /// Stores how far it has read, and leaves. The partitions of a static member wait for its successor.
+    /// Commits the read positions, and leaves the group. The partitions of a static member stay reserved for its successor.
     pub async fn leave(&mut self) -> Result<()> {
         if let Some(active) = self.active.as_mut().filter(|_| self.options.commit_every.is_some()) {
-            active.read.append(&mut active.handed_out);
+            active.read.append(&mut active.polled);
         }
-        let stored = self.store().await;
+        let committed = self.commit_changed().await;
         self.active = None;
         self.heartbeats = None;
         match self.protocol {
@@ -354,13 +354,13 @@ impl GroupConsumer {
             GroupProtocol::Classic => self.client.leave(&self.options.group, &self.member).await?,
             GroupProtocol::Consumer => self.subscriber().leave(&self.client).await?,
         }
-        stored
+        committed
     }
 
-    /// Stores where a group begins. If that fails, the next member looks for itself.
-    async fn store_begins(&self, begins: &BTreeMap<TopicPartition, i64>) {
+    /// Commits the initial offsets of partitions that have none. If that fails, the next member applies the reset policy itself.
+    async fn commit_initial_offsets(&self, offsets: &BTreeMap<TopicPartition, i64>) {
         let mut backoff = self.client.backoff();
-        while let Err(error) = self.commit_as_member(begins).boxed().await {
+        while let Err(error) = self.commit_as_member(offsets).boxed().await {
             let what = "committing a group's initial offsets";
             if self.client.back_off(&mut backoff, what, error).await.is_err() {
                 return;
@@ -368,10 +368,11 @@ impl GroupConsumer {
         }
     }
 
-    /// The group's offsets. While a transaction may still change them, this waits: it ends by itself.
-    async fn settled_offsets(&self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, i64>> {
+    /// Returns the group's committed offsets. While an open transaction may change them, this retries without a deadline, because every
+    /// transaction eventually ends or times out.
+    async fn stable_offsets(&self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, i64>> {
         loop {
-            match self.client.settled_offsets(&self.options.group, partitions).await {
+            match self.client.stable_offsets(&self.options.group, partitions).await {
                 Err(Error::TimedOut { last: Some(last), .. })
                     if last.code() == Some(ErrorCode::UNSTABLE_OFFSET_COMMIT) => {}
                 offsets => return offsets,
@@ -379,30 +380,30 @@ impl GroupConsumer {
         }
     }
 
-    /// Joins by the classic protocol, and starts the generation's heartbeats.
-    async fn join_generation(&mut self) -> Result<Assigned> {
+    /// Joins with the classic protocol, and starts the heartbeat task of the new generation.
+    async fn join_generation(&mut self) -> Result<NewAssignment> {
         let partitions = loop {
             for topic in &self.options.topics {
                 self.client.topic(topic, false).await?;
             }
             match self.client.join(&self.options, &mut self.member).await {
-                Ok(Joined::Assigned(partitions)) => break partitions,
-                // The other members may take their time to join again.
-                Ok(Joined::Again) | Err(Error::TimedOut { last: None, .. }) => {}
+                Ok(JoinOutcome::Assigned(partitions)) => break partitions,
+                // A join can time out while the other members are slow to rejoin, so retry it.
+                Ok(JoinOutcome::Retry) | Err(Error::TimedOut { last: None, .. }) => {}
                 Err(error) => return Err(error),
             }
         };
-        let (healthy, health) = watch::channel(Health::Well);
-        let heart = beat(self.client.clone(), self.options.clone(), self.member.clone(), healthy);
-        Ok(Assigned { partitions, health, heart: Some(Heart(tokio::spawn(heart))) })
+        let (health_sender, health) = watch::channel(MemberStatus::Stable);
+        let heartbeats = run_classic_heartbeats(self.client.clone(), self.options.clone(), self.member.clone(), health_sender);
+        Ok(NewAssignment { partitions, health, heartbeat_task: Some(HeartbeatTask(tokio::spawn(heartbeats))) })
     }
 
-    /// Takes the newest assignment of the consumer protocol. It joins only if it is no member.
-    async fn take_assignment(&mut self) -> Result<Assigned> {
+    /// Takes the newest assignment of the consumer protocol. Joins first if the consumer is not a member.
+    async fn take_assignment(&mut self) -> Result<NewAssignment> {
         loop {
             if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(Heartbeats::take_assignment)
             {
-                return Ok(Assigned { partitions: assignment.into_keys().collect(), health, heart: None });
+                return Ok(NewAssignment { partitions: assignment.into_keys().collect(), health, heartbeat_task: None });
             }
             self.heartbeats = None;
             for topic in &self.options.topics {
@@ -429,24 +430,24 @@ impl GroupConsumer {
         }
     }
 
-    /// Gets its partitions, and begins to read them at the group's offsets.
+    /// Gets an assignment, and starts fetching its partitions from the group's committed offsets.
     #[klamm_env::boxed]
     async fn join(&mut self) -> Result<Vec<TopicPartition>> {
         self.active = None;
-        let Assigned { partitions, health, heart } = match self.protocol {
+        let NewAssignment { partitions, health, heartbeat_task } = match self.protocol {
             GroupProtocol::Classic => self.join_generation().boxed().await?,
             GroupProtocol::Consumer => self.take_assignment().boxed().await?,
         };
-        let committed = self.settled_offsets(&partitions).await?;
-        let missing: Vec<_> = partitions.iter().filter(|of| !committed.contains_key(*of)).cloned().collect();
+        let committed = self.stable_offsets(&partitions).await?;
+        let missing: Vec<_> = partitions.iter().filter(|tp| !committed.contains_key(*tp)).cloned().collect();
         let committed_only = self.options.isolation == Isolation::ReadCommitted;
-        // Where it begins is stored too: the next member goes on there, whatever comes meanwhile.
-        let begins = self.client.offsets(&missing, self.options.reset, committed_only).await?;
-        if !begins.is_empty() {
-            self.store_begins(&begins).await;
+        // The initial offsets are committed too, so that the next member starts there even if records are produced in the meantime.
+        let initial_offsets = self.client.offsets(&missing, self.options.reset, committed_only).await?;
+        if !initial_offsets.is_empty() {
+            self.commit_initial_offsets(&initial_offsets).await;
         }
         let mut read = committed;
-        read.extend(begins);
+        read.extend(initial_offsets);
         let committed = read.clone();
         let mut fetcher = Fetcher::new(self.client.apart(), self.options.isolation, read.clone())
             .only(self.options.filter.clone());
@@ -454,42 +455,43 @@ impl GroupConsumer {
             fetcher.limit(bytes_max);
         }
         let committed_at = self.client.env().clock.monotonic();
-        let handed_out = BTreeMap::new();
+        let polled = BTreeMap::new();
         self.active =
-            Some(Active { fetcher, read, committed, handed_out, committed_at, health, _heart: heart });
+            Some(ActiveAssignment { fetcher, read, committed, polled, committed_at, health, _heartbeat_task: heartbeat_task });
         Ok(partitions)
     }
 }
 
-/// Heartbeats until the group says something else than "well", or the topics have other partitions than when it began.
-async fn beat(client: Client, options: GroupOptions, member: Member, health: watch::Sender<Health>) {
-    let (every, clock) = (options.session_timeout / 10, client.env().clock.clone());
-    let counts = || {
-        let known = client.known();
-        let count = |topic| known.topics.get(topic).map_or(0, |topic| topic.partitions.len());
+/// Sends the classic protocol's heartbeats, and reports the member's status to `health`. New partitions in the subscribed topics are
+/// reported as a rebalance. Returns when the member is removed or a heartbeat fails.
+async fn run_classic_heartbeats(client: Client, options: GroupOptions, member: Member, health: watch::Sender<MemberStatus>) {
+    let (interval, clock) = (options.session_timeout / 10, client.env().clock.clone());
+    let partition_counts = || {
+        let metadata = client.known();
+        let count = |topic| metadata.topics.get(topic).map_or(0, |topic| topic.partitions.len());
         options.topics.iter().map(count).collect::<Vec<_>>()
     };
-    let (began, mut looked) = (counts(), clock.monotonic());
+    let (initial_counts, mut last_check) = (partition_counts(), clock.monotonic());
     loop {
-        tokio::time::sleep(every).await;
+        tokio::time::sleep(interval).await;
         let mut has_grown = false;
-        if clock.monotonic() > looked + LOOK {
-            looked = clock.monotonic();
-            has_grown = client.refresh(Some(&options.topics), false).await.is_ok() && counts() > began;
+        if clock.monotonic() > last_check + PARTITION_CHECK_INTERVAL {
+            last_check = clock.monotonic();
+            has_grown = client.refresh(Some(&options.topics), false).await.is_ok() && partition_counts() > initial_counts;
         }
-        let told = match client.heartbeat(&options.group, &member).await {
-            Ok(ErrorCode::NONE) if has_grown => Health::Rebalance,
+        let status = match client.heartbeat(&options.group, &member).await {
+            Ok(ErrorCode::NONE) if has_grown => MemberStatus::Rebalance,
             Ok(ErrorCode::NONE) => continue,
-            Ok(ErrorCode::REBALANCE_IN_PROGRESS) => Health::Rebalance,
-            Ok(code) if LOST.contains(&code) => Health::Lost,
-            Ok(code) => Health::Failed(format!("group {}: {code}", options.group)),
-            Err(error) => Health::Failed(error.to_string()),
+            Ok(ErrorCode::REBALANCE_IN_PROGRESS) => MemberStatus::Rebalance,
+            Ok(code) if MEMBERSHIP_LOST_CODES.contains(&code) => MemberStatus::Lost,
+            Ok(code) => MemberStatus::Failed(format!("group {}: {code}", options.group)),
+            Err(error) => MemberStatus::Failed(error.to_string()),
         };
-        let rebalance = told == Health::Rebalance;
-        health.send_if_modified(|health| std::mem::replace(health, told.clone()) != told);
+        let rebalance = status == MemberStatus::Rebalance;
+        health.send_if_modified(|health| std::mem::replace(health, status.clone()) != status);
         if !rebalance {
             return;
         }
-        // Goes on until the reader rejoins, which ends this task.
+        // During a rebalance, heartbeats continue until the consumer rejoins, which aborts this task.
     }
 }

@@ -1,9 +1,9 @@
-//! Membership in a group whose coordinator assigns: the consumer protocol (KIP-848), and share groups (KIP-932). A task sends the
-//! heartbeats, and the reader takes each new assignment when it is ready.
+//! Membership in a group whose coordinator computes the assignment: the consumer protocol (KIP-848), and share groups (KIP-932). A task
+//! sends the heartbeats, and the consumer takes each new assignment when it is ready for it.
 //!
-//! Invariant: a heartbeat reports as owned both the assignment that the reader has taken and the one that it may take next. So the
-//! coordinator gives a partition to another member only after this one's reader has let go of it.
-//! Each heartbeat has all fields, so a lost response needs no special case.
+//! Invariant: a heartbeat reports as owned both the assignment that the consumer has taken and the one that it may take next. So the
+//! coordinator gives a partition to another member only after this consumer has released it. Each heartbeat has all fields, so a lost
+//! response needs no special case.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,52 +28,52 @@ use crate::{Client, Error, Metadata, Result, TopicPartition};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// With this epoch, a static member leaves its partitions to its successor.
+/// The epoch with which a static member leaves, so that its partitions stay reserved for its successor.
 const STATIC_LEAVE_EPOCH: i32 = -2;
-/// The last version of both heartbeats that is filled in.
-const VERSION: i16 = 1;
+/// The highest version of ConsumerGroupHeartbeat and ShareGroupHeartbeat that this client implements.
+const HEARTBEAT_VERSION_MAX: i16 = 1;
 /// The first delay between the heartbeats of a member that waits for partitions. It doubles up to the group's heartbeat interval.
 const ASSIGNMENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// What a coordinator says to a member that it has removed.
-const REMOVED: [ErrorCode; 3] =
+/// The error codes that a coordinator returns to a member that it has removed.
+const MEMBER_REMOVED_CODES: [ErrorCode; 3] =
     [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::FENCED_MEMBER_EPOCH, ErrorCode::GROUP_ID_NOT_FOUND];
 
-/// A topic's id, and a partition's number.
+/// Identifies a partition by topic id and partition index.
 pub(crate) type PartitionId = (Uuid, i32);
-/// A member's partitions, with their topics' ids.
+/// A member's assigned partitions, each with its topic id.
 pub(crate) type Assignment = BTreeMap<TopicPartition, Uuid>;
 
-/// What the heartbeats of any protocol hear.
+/// A member's status, as the heartbeat task of any group protocol reports it to the consumer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Health {
-    Well,
-    /// The member gets other partitions.
+pub(crate) enum MemberStatus {
+    Stable,
+    /// The member's assignment is changing.
     Rebalance,
-    /// No member any more: offsets can't be committed.
+    /// The member was removed from the group, and can no longer commit offsets.
     Lost,
     Failed(String),
 }
 
-/// The task that sends heartbeats; ends when it is dropped.
-pub(crate) struct Heart(pub(crate) JoinHandle<()>);
+/// The handle of a heartbeat task. Dropping it aborts the task.
+pub(crate) struct HeartbeatTask(pub(crate) JoinHandle<()>);
 
-impl Drop for Heart {
+impl Drop for HeartbeatTask {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-/// What a member says about itself.
+/// The identity and subscription that a member sends in its heartbeats.
 #[derive(Debug, Clone)]
 pub(crate) struct Subscriber {
     pub(crate) group: String,
     pub(crate) member: String,
     pub(crate) topics: Vec<String>,
-    /// None in a share group.
+    /// The fields that only consumer groups use; None in a share group.
     pub(crate) consumer: Option<ConsumerProfile>,
 }
 
-/// What only the members of consumer groups say.
+/// The heartbeat fields that only the members of consumer groups send.
 #[derive(Debug, Clone)]
 pub(crate) struct ConsumerProfile {
     pub(crate) instance: Option<String>,
@@ -82,19 +82,19 @@ pub(crate) struct ConsumerProfile {
 }
 
 /// The response to a heartbeat.
-struct Reply {
+struct HeartbeatReply {
     epoch: i32,
     interval_ms: i32,
-    /// None if it has not changed.
+    /// The member's new assignment; None if it has not changed.
     assigned: Option<Vec<PartitionId>>,
 }
 
-/// A member id, which the client chooses (KIP-1082).
+/// Generates a random member id. In these protocols the client chooses the id (KIP-1082).
 pub(crate) fn new_member_id(client: &Client) -> String {
     Uuid(client.env().entropy.bytes16()).to_string()
 }
 
-/// The partitions of each topic.
+/// Groups partition indexes by topic id.
 pub(crate) fn by_topic(partitions: &BTreeSet<PartitionId>) -> BTreeMap<Uuid, Vec<i32>> {
     let mut topics = BTreeMap::<Uuid, Vec<i32>>::new();
     for (topic, index) in partitions {
@@ -104,7 +104,7 @@ pub(crate) fn by_topic(partitions: &BTreeSet<PartitionId>) -> BTreeMap<Uuid, Vec
 }
 
 impl Subscriber {
-    /// Leaves the group. It is no error if the member is gone already.
+    /// Leaves the group. Succeeds if the member was already removed.
     #[klamm_env::boxed]
     pub(crate) async fn leave(&self, client: &Client) -> Result<()> {
         let is_static = self.consumer.as_ref().is_some_and(|profile| profile.instance.is_some());
@@ -115,7 +115,7 @@ impl Subscriber {
         }
     }
 
-    async fn send(&self, client: &Client, epoch: i32, owned: &BTreeSet<PartitionId>) -> Result<Reply> {
+    async fn send(&self, client: &Client, epoch: i32, owned: &BTreeSet<PartitionId>) -> Result<HeartbeatReply> {
         match &self.consumer {
             Some(profile) => self.send_as_consumer(client, profile, epoch, owned).boxed().await,
             None => self.send_as_share_consumer(client, epoch).boxed().await,
@@ -128,7 +128,7 @@ impl Subscriber {
         profile: &ConsumerProfile,
         epoch: i32,
         owned: &BTreeSet<PartitionId>,
-    ) -> Result<Reply> {
+    ) -> Result<HeartbeatReply> {
         let owned: Vec<_> = by_topic(owned)
             .into_iter()
             .map(|(topic_id, partitions)| RequestTopicPartitions { topic_id, partitions })
@@ -144,20 +144,20 @@ impl Subscriber {
             topic_partitions: Some(owned),
             ..Default::default()
         };
-        let answer = client.send_to_coordinator(&self.group, &request, VERSION, |told| told.error_code).await?;
-        let response = answer.get()?;
-        Error::check(response.error_code, response.error_message.as_deref(), || self.what(epoch))?;
+        let raw_response = client.send_to_coordinator(&self.group, &request, HEARTBEAT_VERSION_MAX, |response| response.error_code).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, response.error_message.as_deref(), || self.error_context(epoch))?;
         let assigned = response.assignment.map(|assignment| {
             assignment
                 .topic_partitions
                 .into_iter()
-                .flat_map(|one| ids(one.topic_id, one.partitions))
+                .flat_map(|one| partition_ids(one.topic_id, one.partitions))
                 .collect()
         });
-        Ok(Reply { epoch: response.member_epoch, interval_ms: response.heartbeat_interval_ms, assigned })
+        Ok(HeartbeatReply { epoch: response.member_epoch, interval_ms: response.heartbeat_interval_ms, assigned })
     }
 
-    async fn send_as_share_consumer(&self, client: &Client, epoch: i32) -> Result<Reply> {
+    async fn send_as_share_consumer(&self, client: &Client, epoch: i32) -> Result<HeartbeatReply> {
         let request = ShareGroupHeartbeatRequest {
             group_id: self.group.as_str().into(),
             member_id: self.member.as_str().into(),
@@ -165,25 +165,25 @@ impl Subscriber {
             subscribed_topic_names: Some(self.topic_names()),
             ..Default::default()
         };
-        let answer = client.send_to_coordinator(&self.group, &request, VERSION, |told| told.error_code).await?;
-        let response = answer.get()?;
-        Error::check(response.error_code, response.error_message.as_deref(), || self.what(epoch))?;
+        let raw_response = client.send_to_coordinator(&self.group, &request, HEARTBEAT_VERSION_MAX, |response| response.error_code).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, response.error_message.as_deref(), || self.error_context(epoch))?;
         let assigned = response.assignment.map(|assignment| {
             assignment
                 .topic_partitions
                 .into_iter()
-                .flat_map(|one| ids(one.topic_id, one.partitions))
+                .flat_map(|one| partition_ids(one.topic_id, one.partitions))
                 .collect()
         });
-        Ok(Reply { epoch: response.member_epoch, interval_ms: response.heartbeat_interval_ms, assigned })
+        Ok(HeartbeatReply { epoch: response.member_epoch, interval_ms: response.heartbeat_interval_ms, assigned })
     }
 
     fn topic_names(&self) -> Vec<Str<'_>> {
         self.topics.iter().map(|topic| Str::Borrowed(topic.as_str())).collect()
     }
 
-    /// What a heartbeat with this epoch does, for errors.
-    fn what(&self, epoch: i32) -> String {
+    /// Describes the heartbeat with this epoch, for error messages.
+    fn error_context(&self, epoch: i32) -> String {
         match epoch {
             ..JOIN_EPOCH => format!("leaving group {}", self.group),
             JOIN_EPOCH => format!("joining group {}", self.group),
@@ -192,91 +192,92 @@ impl Subscriber {
     }
 }
 
-fn ids(topic: Uuid, partitions: Vec<i32>) -> impl Iterator<Item = PartitionId> {
+fn partition_ids(topic: Uuid, partitions: Vec<i32>) -> impl Iterator<Item = PartitionId> {
     partitions.into_iter().map(move |index| (topic, index))
 }
 
 fn is_removed(error: &Error) -> bool {
-    error.code().is_some_and(|code| REMOVED.contains(&code))
+    error.code().is_some_and(|code| MEMBER_REMOVED_CODES.contains(&code))
 }
 
-/// A membership, from the join until the member is removed or its heartbeats fail.
+/// One membership and its heartbeat task. It lasts from the join until the member is removed or a heartbeat fails.
 pub(crate) struct Heartbeats {
     shared: Arc<Shared>,
-    _heart: Heart,
+    _task: HeartbeatTask,
 }
 
-/// What the task and the reader share.
+/// The state that the heartbeat task and the consumer share.
 struct Shared {
     state: Mutex<State>,
-    /// It changes only under the lock of `state`.
-    health: watch::Sender<Health>,
-    /// The reader has let go of partitions, which the coordinator should hear at once.
+    /// The member's status. It is updated only while `state` is locked.
+    health: watch::Sender<MemberStatus>,
+    /// Notified when the consumer has released partitions, so that the task reports that to the coordinator immediately.
     released: Notify,
 }
 
 #[derive(Default)]
 struct State {
     epoch: i32,
-    /// What the coordinator has assigned.
+    /// The latest assignment from the coordinator.
     target: Assignment,
-    /// What the reader has taken.
+    /// The assignment that the consumer has taken and is currently reading.
     taken: Assignment,
     has_ended: bool,
 }
 
 impl Heartbeats {
-    /// Joins the group. A member that joins again keeps its id.
+    /// Joins the group, and starts the heartbeat task. A member that rejoins keeps its id.
     #[klamm_env::boxed]
     pub(crate) async fn join(client: &Client, subscriber: Subscriber) -> Result<Self> {
         let reply = subscriber.send(client, JOIN_EPOCH, &BTreeSet::new()).await?;
         let shared = Arc::new(Shared {
             state: Mutex::default(),
-            health: watch::Sender::new(Health::Well),
+            health: watch::Sender::new(MemberStatus::Stable),
             released: Notify::new(),
         });
-        let mut task = Task {
+        let mut task = HeartbeatLoop {
             client: client.clone(),
             subscriber,
             shared: Arc::clone(&shared),
             assigned: Vec::new(),
             assignment_polls: 0,
         };
-        let pause = task.apply(reply).await;
-        Ok(Self { shared, _heart: Heart(tokio::spawn(task.run(pause))) })
+        let delay = task.apply(reply).await;
+        Ok(Self { shared, _task: HeartbeatTask(tokio::spawn(task.run(delay))) })
     }
 
-    /// The member's epoch.
+    /// Returns the member's current epoch.
     pub(crate) fn epoch(&self) -> i32 {
         self.shared.state.lock().epoch
     }
 
-    /// Whether the member has to join again.
+    /// Whether the membership has ended, so that the member must rejoin.
     pub(crate) fn has_ended(&self) -> bool {
         self.shared.state.lock().has_ended
     }
 
-    /// Lets go of the last assignment, and takes the newest. The receiver tells when that is out of date. None if the membership has ended.
-    pub(crate) fn take_assignment(&self) -> Option<(Assignment, watch::Receiver<Health>)> {
+    /// Releases the previous assignment, and takes the newest. The receiver signals when the new assignment is out of date. Returns None if
+    /// the membership has ended.
+    pub(crate) fn take_assignment(&self) -> Option<(Assignment, watch::Receiver<MemberStatus>)> {
         let mut state = self.shared.state.lock();
         if state.has_ended {
             return None;
         }
         let target = state.target.clone();
-        if state.taken.iter().any(|(of, id)| target.get(of) != Some(id)) {
+        if state.taken.iter().any(|(tp, id)| target.get(tp) != Some(id)) {
             self.shared.released.notify_one();
         }
         state.taken.clone_from(&target);
-        self.shared.health.send_replace(Health::Well);
+        self.shared.health.send_replace(MemberStatus::Stable);
         Some((target, self.shared.health.subscribe()))
     }
 }
 
 impl Shared {
-    /// The epoch and the owned partitions, for the next heartbeat.
-    fn report(&self) -> (i32, BTreeSet<PartitionId>) {
+    /// Returns the member's epoch and owned partitions, for the next heartbeat.
+    fn epoch_and_owned(&self) -> (i32, BTreeSet<PartitionId>) {
         let state = self.state.lock();
-        (state.epoch, state.target.iter().chain(&state.taken).map(|(of, id)| (*id, of.partition)).collect())
+        (state.epoch, state.target.iter().chain(&state.taken).map(|(tp, id)| (*id, tp.partition)).collect())
     }
 
     fn set_epoch(&self, epoch: i32) {
@@ -287,7 +288,7 @@ impl Shared {
         let mut state = self.state.lock();
         if state.target != target {
             state.target = target;
-            self.health.send_replace(Health::Rebalance);
+            self.health.send_replace(MemberStatus::Rebalance);
         }
     }
 
@@ -295,32 +296,32 @@ impl Shared {
         let mut state = self.state.lock();
         state.has_ended = true;
         self.health.send_replace(if is_removed(error) {
-            Health::Lost
+            MemberStatus::Lost
         } else {
-            Health::Failed(error.to_string())
+            MemberStatus::Failed(error.to_string())
         });
     }
 }
 
-/// The sender of heartbeats.
-struct Task {
+/// The state of the background task that sends the heartbeats.
+struct HeartbeatLoop {
     client: Client,
     subscriber: Subscriber,
     shared: Arc<Shared>,
-    /// The coordinator's last assignment.
+    /// The latest assignment from the coordinator, by topic id.
     assigned: Vec<PartitionId>,
-    /// Consecutive heartbeats after which the member still waited for partitions.
+    /// The number of consecutive heartbeats after which the member was still waiting for partitions.
     assignment_polls: u32,
 }
 
-impl Task {
-    async fn run(mut self, mut pause: Duration) {
+impl HeartbeatLoop {
+    async fn run(mut self, mut delay: Duration) {
         loop {
-            let _ = timeout(pause, self.shared.released.notified()).await;
-            let (epoch, owned) = self.shared.report();
+            let _ = timeout(delay, self.shared.released.notified()).await;
+            let (epoch, owned) = self.shared.epoch_and_owned();
             let reply = self.subscriber.send(&self.client, epoch, &owned).await;
             match reply {
-                Ok(reply) => pause = self.apply(reply).await,
+                Ok(reply) => delay = self.apply(reply).await,
                 Err(error) => {
                     self.shared.end(&error);
                     return;
@@ -329,17 +330,17 @@ impl Task {
         }
     }
 
-    /// Passes a response on to the reader. Returns the pause before the next heartbeat.
-    async fn apply(&mut self, reply: Reply) -> Duration {
+    /// Publishes a heartbeat response to the consumer. Returns the delay before the next heartbeat.
+    async fn apply(&mut self, reply: HeartbeatReply) -> Duration {
         self.shared.set_epoch(reply.epoch);
         if let Some(assigned) = reply.assigned {
             self.assigned = assigned;
         }
-        let mut target = named(&self.client.known(), &self.assigned);
+        let mut target = resolve_topic_names(&self.client.known(), &self.assigned);
         if target.len() < self.assigned.len() {
-            // A topic is new, or was created again. If this fails, the next heartbeat tries again.
+            // A topic id is unknown, because the topic is new or was recreated. If the refresh fails, the next heartbeat retries it.
             let _ = self.client.refresh(Some(self.subscriber.topics.as_slice()), false).await;
-            target = named(&self.client.known(), &self.assigned);
+            target = resolve_topic_names(&self.client.known(), &self.assigned);
         }
         let is_waiting = target.is_empty() || target.len() < self.assigned.len();
         self.shared.set_target(target);
@@ -353,9 +354,9 @@ impl Task {
     }
 }
 
-/// Those of the partitions whose topics are known.
-fn named(known: &Metadata, partitions: &[PartitionId]) -> Assignment {
-    let names: BTreeMap<_, _> = known.topics.values().map(|topic| (topic.id, topic.name.as_str())).collect();
+/// Resolves topic ids to names, and omits the partitions whose topics are not in `metadata`.
+fn resolve_topic_names(metadata: &Metadata, partitions: &[PartitionId]) -> Assignment {
+    let names: BTreeMap<_, _> = metadata.topics.values().map(|topic| (topic.id, topic.name.as_str())).collect();
     partitions
         .iter()
         .filter_map(|(id, index)| Some((TopicPartition::new(*names.get(id)?, *index), *id)))
@@ -367,26 +368,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_partition_is_owned_until_the_reader_lets_go() {
+    async fn partition_is_owned_until_consumer_releases_it() {
         let shared = Arc::new(Shared {
             state: Mutex::default(),
-            health: watch::Sender::new(Health::Well),
+            health: watch::Sender::new(MemberStatus::Stable),
             released: Notify::new(),
         });
-        let heartbeats = Heartbeats { shared: Arc::clone(&shared), _heart: Heart(tokio::spawn(async {})) };
+        let heartbeats = Heartbeats { shared: Arc::clone(&shared), _task: HeartbeatTask(tokio::spawn(async {})) };
         let assign = |indexes: &[i32]| {
             shared.set_target(
                 indexes.iter().map(|index| (TopicPartition::new("t", *index), Uuid::ZERO)).collect(),
             );
         };
-        let owned = || shared.report().1.into_iter().map(|(_, index)| index).collect::<Vec<_>>();
+        let owned = || shared.epoch_and_owned().1.into_iter().map(|(_, index)| index).collect::<Vec<_>>();
         assign(&[0, 1]);
         assert_eq!(owned(), [0, 1], "the reader may take them at any moment");
         let (_, health) = heartbeats.take_assignment().unwrap();
         assign(&[0, 1]);
-        assert_eq!(*health.borrow(), Health::Well);
+        assert_eq!(*health.borrow(), MemberStatus::Stable);
         assign(&[1]);
-        assert_eq!((health.borrow().clone(), owned()), (Health::Rebalance, vec![0, 1]));
+        assert_eq!((health.borrow().clone(), owned()), (MemberStatus::Rebalance, vec![0, 1]));
         heartbeats.take_assignment().unwrap();
         assert_eq!(owned(), [1]);
         shared.end(&Error::Other("no broker".to_owned()));

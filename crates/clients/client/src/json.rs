@@ -30,7 +30,7 @@ const FIELDS: &[&str] = &[
     "headers_base64",
 ];
 
-/// Why a JSON text is not a record. The public functions return its message, because their signatures are released.
+/// The reason why a JSON text is not a record. The public functions return only its message, because their signatures are released.
 #[derive(Debug, thiserror::Error)]
 enum ParseError {
     #[error("not JSON: {}", .0.to_string().replace(" at line 1 column ", " at column "))]
@@ -60,12 +60,14 @@ enum ParseError {
 /// The name of one of the [`FIELDS`].
 type Name = &'static str;
 
-/// As [`parse`], for JSON that a program has built. Text that was parsed into a [`Value`] has lost digits and the order of its fields.
+/// Like [`parse`], for JSON that a program has built. Prefer `parse` for text: parsing into a [`Value`] loses digits and the order of
+/// fields.
 pub fn read(value: &Value) -> Result<(Record, Option<i32>), String> {
     parse(value.to_string().as_bytes())
 }
 
-/// Reads a record and the partition it names. Topic and offset are passed over: what `consume --json` writes is read.
+/// Parses a record, and the partition if the JSON has one. The topic and offset are ignored, so the output of `consume --json` is valid
+/// input.
 pub fn parse(json: &[u8]) -> Result<(Record, Option<i32>), String> {
     parse_record(json).map_err(|error| error.to_string())
 }
@@ -100,7 +102,7 @@ fn parse_record(json: &[u8]) -> Result<(Record, Option<i32>), ParseError> {
     Ok((record, partition))
 }
 
-/// Turns the JSON text of a named field into bytes.
+/// A function that converts the JSON text of a named field into bytes.
 type Decode = fn(name: Name, json: &str) -> Result<Option<Bytes>, ParseError>;
 
 fn from_text(name: Name, json: &str) -> Result<Option<Bytes>, ParseError> {
@@ -130,13 +132,13 @@ fn field(object: &Members<'_>, text: Name, base64: Name) -> Result<Option<Bytes>
 
 fn headers(object: &Members<'_>) -> Result<Vec<Header>, ParseError> {
     match (read_pairs(object, "headers", from_text)?, read_pairs(object, "headers_base64", from_base64)?) {
-        (Some(text), Some(exact)) => Ok(restore(text, exact)),
+        (Some(text), Some(exact)) => Ok(restore_exact_headers(text, exact)),
         (text, exact) => Ok(exact.or(text).unwrap_or_default()),
     }
 }
 
-/// `headers` may have been edited. Each pair that is still as it was shown gets its exact value back.
-fn restore(mut headers: Vec<Header>, exact: Vec<Header>) -> Vec<Header> {
+/// Merges `headers`, which the user may have edited, with the `exact` ones from base64. Each unedited pair gets its exact bytes back.
+fn restore_exact_headers(mut headers: Vec<Header>, exact: Vec<Header>) -> Vec<Header> {
     let mut by_shown = BTreeMap::<(String, Option<Vec<u8>>), Vec<Option<Bytes>>>::new();
     for (name, value) in exact.into_iter().rev() {
         let shown = value.as_deref().map(|bytes| to_text(bytes).into_bytes());
@@ -175,11 +177,11 @@ fn write_pairs(headers: &[Header], encode: fn(&[u8]) -> String) -> Value {
     headers.iter().map(pair).collect()
 }
 
-/// Writes a record.
-pub fn write(of: &TopicPartition, record: &Record) -> Value {
+/// Converts a record to a JSON object.
+pub fn write(tp: &TopicPartition, record: &Record) -> Value {
     let mut object = Map::new();
-    object.insert("topic".to_owned(), of.topic.as_str().into());
-    object.insert("partition".to_owned(), of.partition.into());
+    object.insert("topic".to_owned(), tp.topic.as_str().into());
+    object.insert("partition".to_owned(), tp.partition.into());
     object.insert("offset".to_owned(), record.offset.into());
     object.insert("timestamp".to_owned(), record.timestamp_ms.into());
     for (name, bytes) in [("key", &record.key), ("value", &record.value)] {
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn other_forms() {
+    fn accepts_json_values_and_rejects_invalid_fields() {
         let (record, partition) =
             read(&json!({"value": {"a": [1]}, "key": 7, "headers": {"h": "x"}})).unwrap();
         assert_eq!(
@@ -256,7 +258,7 @@ mod tests {
             (Some(&b"{\"a\":[1]}"[..]), Some(&b"7"[..]))
         );
         assert_eq!((record.headers.len(), partition, record.timestamp_ms), (1, None, -1));
-        for (bad, why) in [
+        for (bad, expected) in [
             (json!([1]), "expected a JSON object"),
             (json!({"valeu": 1}), "unknown field \"valeu\""),
             (json!({"partition": "x"}), "whole number"),
@@ -267,7 +269,7 @@ mod tests {
             (json!({"key": "a", "key_base64": "YQ=="}), "exclude each other"),
         ] {
             let error = read(&bad).unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

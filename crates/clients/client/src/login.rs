@@ -7,14 +7,14 @@ use klamm_security::Mechanism;
 
 use crate::{Error, Result};
 
-/// A user and how to log in.
+/// The credentials for a SASL login with a password.
 #[derive(Clone)]
 pub struct Login {
-    /// The user.
+    /// The user's name.
     pub user: String,
     /// The password.
     pub password: String,
-    /// The mechanism; None for PLAIN, which sends the password.
+    /// The SCRAM mechanism; None for PLAIN, which sends the password itself.
     pub mechanism: Option<Mechanism>,
 }
 
@@ -24,12 +24,12 @@ impl fmt::Debug for Login {
     }
 }
 
-/// A token, or why there is none.
-type Issued = std::result::Result<String, String>;
+/// The result of a token callback: a token, or an error message.
+type TokenResult = std::result::Result<String, String>;
 
-/// Where the tokens for OAUTHBEARER come from: see [`Client::with_token`](crate::Client::with_token).
+/// A source of tokens for OAUTHBEARER: see [`Client::with_token`](crate::Client::with_token).
 #[derive(Clone)]
-pub struct TokenSource(Arc<dyn Fn() -> BoxFuture<'static, Issued> + Send + Sync>);
+pub struct TokenSource(Arc<dyn Fn() -> BoxFuture<'static, TokenResult> + Send + Sync>);
 
 impl fmt::Debug for TokenSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -38,14 +38,14 @@ impl fmt::Debug for TokenSource {
 }
 
 impl TokenSource {
-    /// Always this token. Calls fail once it has expired.
+    /// Creates a source that always returns this token. Calls fail once the token has expired.
     pub fn fixed(token: impl Into<String>) -> Self {
         let token: String = token.into();
         Self::from_fn(move || ready(Ok(token.clone())))
     }
 
-    /// Calls `callback` for each login: of a new connection, and before a login expires. It gives a token, or says why it has none.
-    /// Tokens are not cached here.
+    /// Creates a source that calls `callback` for each login: on every new connection, and before a session expires. The callback returns a
+    /// token or an error message. Tokens are not cached here.
     pub fn from_fn<F, T>(callback: F) -> Self
     where
         F: Fn() -> T + Send + Sync + 'static,
@@ -54,14 +54,14 @@ impl TokenSource {
         Self(Arc::new(move || callback().boxed()))
     }
 
-    /// The token for the next login, without the whitespace around it.
+    /// Returns the token for the next login, with surrounding whitespace trimmed.
     pub async fn token(&self) -> Result<String> {
         let issued = (self.0)();
-        let token = issued.await.map_err(|why| Error::Other(format!("can't get a token: {why}")))?;
+        let token = issued.await.map_err(|reason| Error::Other(format!("can't get a token: {reason}")))?;
         let token = token.trim();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let why = "the token is empty, or has spaces or other characters that no bearer token has";
-            return Err(Error::Other(why.to_owned()));
+            let reason = "the token is empty, or has spaces or other characters that no bearer token has";
+            return Err(Error::Other(reason.to_owned()));
         }
         Ok(token.to_owned())
     }

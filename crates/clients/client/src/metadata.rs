@@ -1,4 +1,4 @@
-//! What a cluster looks like: brokers, topics, partitions and their leaders. Pure: built from an answer.
+//! Cluster metadata: brokers, topics, partitions and their leaders. It is built from a Metadata response, and has no I/O.
 
 use std::collections::BTreeMap;
 
@@ -6,46 +6,46 @@ use klamm_protocol::{ErrorCode, MetadataResponse, Uuid};
 
 use crate::TopicPartition;
 
-/// A broker.
+/// A broker's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broker {
-    /// Its id.
+    /// The broker's id.
     pub id: i32,
-    /// Where it is reached, `host:port`.
+    /// The broker's advertised address, as `host:port`.
     pub address: String,
-    /// Its rack.
+    /// The broker's rack, if it has one.
     pub rack: Option<String>,
 }
 
-/// A partition.
+/// A partition's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
-    /// Its number.
+    /// The partition's index.
     pub index: i32,
-    /// The broker that leads it; -1 for none.
+    /// The id of the partition's leader; -1 for none.
     pub leader: i32,
-    /// The leader's epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// The brokers that keep it.
+    /// The ids of the brokers that hold a replica.
     pub replicas: Vec<i32>,
-    /// Those of them that are in sync.
+    /// The ids of the in-sync replicas.
     pub isr: Vec<i32>,
-    /// What is wrong with it.
+    /// The partition's error code in the Metadata response.
     pub error: ErrorCode,
 }
 
-/// A topic.
+/// A topic's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Its id; zero from old brokers.
+    /// The topic's id; zero if the broker is too old to report it.
     pub id: Uuid,
-    /// Whether it is Kafka's own.
+    /// Whether this is one of Kafka's internal topics.
     pub internal: bool,
-    /// What is wrong with it.
+    /// The topic's error code in the Metadata response.
     pub error: ErrorCode,
-    /// Its partitions, by number.
+    /// The topic's partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
 
@@ -56,21 +56,21 @@ impl Topic {
     }
 }
 
-/// A cluster.
+/// A cluster's metadata, as the client has cached it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// Its id.
+    /// The cluster's id.
     pub cluster_id: Option<String>,
-    /// The broker to send changes to; -1 for none.
+    /// The id of the controller, which receives administrative changes; -1 for none.
     pub controller: i32,
-    /// Its brokers, by id.
+    /// The cluster's brokers, by id.
     pub brokers: BTreeMap<i32, Broker>,
-    /// The topics that were asked for, by name.
+    /// The topics whose metadata was requested, by name.
     pub topics: BTreeMap<String, Topic>,
 }
 
 impl Metadata {
-    pub(crate) fn of(answer: &MetadataResponse<'_>) -> Self {
+    pub(crate) fn of(response: &MetadataResponse<'_>) -> Self {
         let broker = |broker: &klamm_protocol::metadata::MetadataResponseBroker<'_>| Broker {
             id: broker.node_id,
             address: address(&broker.host, broker.port),
@@ -88,33 +88,33 @@ impl Metadata {
             }
         };
         Self {
-            cluster_id: answer.cluster_id.as_deref().map(str::to_owned),
-            controller: answer.controller_id,
-            brokers: answer.brokers.iter().map(broker).map(|broker| (broker.id, broker)).collect(),
-            topics: answer.topics.iter().map(topic).map(|topic| (topic.name.clone(), topic)).collect(),
+            cluster_id: response.cluster_id.as_deref().map(str::to_owned),
+            controller: response.controller_id,
+            brokers: response.brokers.iter().map(broker).map(|broker| (broker.id, broker)).collect(),
+            topics: response.topics.iter().map(topic).map(|topic| (topic.name.clone(), topic)).collect(),
         }
     }
 
-    /// Takes over what a newer answer says; topics it does not speak of stay.
+    /// Merges newer metadata into this one. Topics that `newer` does not mention are retained.
     pub(crate) fn update(&mut self, newer: Self) {
         let mut topics = std::mem::take(&mut self.topics);
         topics.extend(newer.topics);
         *self = Self { topics, ..newer };
     }
 
-    /// The broker that leads a partition.
-    pub(crate) fn leader(&self, of: &TopicPartition) -> Option<&Broker> {
-        let topic = self.topics.get(&of.topic)?;
-        let partition = topic.partitions.iter().find(|partition| partition.index == of.partition)?;
+    /// Returns the leader of a partition, if it is known.
+    pub(crate) fn leader(&self, tp: &TopicPartition) -> Option<&Broker> {
+        let topic = self.topics.get(&tp.topic)?;
+        let partition = topic.partitions.iter().find(|partition| partition.index == tp.partition)?;
         self.brokers.get(&partition.leader)
     }
 
-    /// The id of a topic; zero if it is not known.
+    /// Returns the id of a topic, or zero if it is not known.
     pub(crate) fn id(&self, topic: &str) -> Uuid {
         self.topics.get(topic).map_or(Uuid::ZERO, |topic| topic.id)
     }
 
-    /// The name of a topic, which an answer gives by name or by id.
+    /// Returns the name of a topic that a response identifies either by name or by id.
     pub(crate) fn name<'a>(&'a self, name: &'a str, id: Uuid) -> Option<&'a str> {
         if !name.is_empty() {
             return Some(name);
@@ -123,7 +123,7 @@ impl Metadata {
     }
 }
 
-/// `host:port`, with brackets around IPv6.
+/// Formats an address as `host:port`, with brackets around an IPv6 host.
 pub(crate) fn address(host: &str, port: i32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -144,12 +144,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses() {
+    fn brackets_ipv6_addresses() {
         assert_eq!((address("a", 1), address("::1", 2)), ("a:1".to_owned(), "[::1]:2".to_owned()));
     }
 
     #[test]
-    fn topics_that_are_not_spoken_of_stay() {
+    fn update_retains_unmentioned_topics() {
         let topic = |name: &str, id| Topic {
             name: name.to_owned(),
             id: Uuid([id; 16]),
@@ -157,12 +157,12 @@ mod tests {
             error: ErrorCode::NONE,
             partitions: vec![],
         };
-        let of = |topics: Vec<Topic>| Metadata {
+        let with_topics = |topics: Vec<Topic>| Metadata {
             topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
             ..Metadata::default()
         };
-        let mut metadata = of(vec![topic("a", 1), topic("b", 2)]);
-        metadata.update(of(vec![topic("b", 3)]));
+        let mut metadata = with_topics(vec![topic("a", 1), topic("b", 2)]);
+        metadata.update(with_topics(vec![topic("b", 3)]));
         assert_eq!((metadata.id("a"), metadata.id("b")), (Uuid([1; 16]), Uuid([3; 16])));
         assert_eq!(metadata.name("", Uuid([3; 16])), Some("b"));
         assert_eq!(metadata.name("x", Uuid::ZERO), Some("x"));

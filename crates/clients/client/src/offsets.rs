@@ -1,4 +1,4 @@
-//! Where a partition begins and ends, and which offset a time has.
+//! Looks up the start offset, the end offset, or the offset of a timestamp in partitions (ListOffsets).
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use klamm_protocol::{
 
 use crate::{Client, Error, Result, TopicPartition};
 
-/// A place in a partition.
+/// A position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum At {
-    /// The first offset there is.
+    /// The log start offset.
     Earliest,
-    /// The end: the offset of the next record.
+    /// The end offset, which is the offset of the next record.
     Latest,
-    /// The first record of this time or later, in milliseconds; the end when there is none.
+    /// The first record with this timestamp, in milliseconds, or a later one; the end offset if there is no such record.
     Time(i64),
 }
 
@@ -31,44 +31,45 @@ impl At {
 }
 
 impl Client {
-    /// The offsets of these partitions at `at`. Retries until the deadline.
+    /// Returns the offset at position `at` in each partition. With `committed`, the end is the last stable offset. Retries until the
+    /// deadline.
     pub async fn offsets<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
         at: At,
         committed: bool,
     ) -> Result<BTreeMap<TopicPartition, i64>> {
-        let mut found = self.found(partitions.into_iter().collect(), at, committed).await?;
-        // Nothing is as young as that.
-        let none = |(of, offset): (&TopicPartition, &i64)| (*offset < 0).then(|| of.clone());
-        let none: Vec<_> = found.iter().filter_map(none).collect();
-        if !none.is_empty() {
-            found.extend(self.found(none.iter().collect(), At::Latest, committed).await?);
+        let mut found = self.list_offsets(partitions.into_iter().collect(), at, committed).await?;
+        // Partitions without a record at or after the timestamp fall back to their end offset.
+        let unmatched = |(tp, offset): (&TopicPartition, &i64)| (*offset < 0).then(|| tp.clone());
+        let unmatched: Vec<_> = found.iter().filter_map(unmatched).collect();
+        if !unmatched.is_empty() {
+            found.extend(self.list_offsets(unmatched.iter().collect(), At::Latest, committed).await?);
         }
         Ok(found)
     }
 
     #[klamm_env::boxed]
-    async fn found(
+    async fn list_offsets(
         &self,
-        mut wanted: Vec<&TopicPartition>,
+        mut remaining: Vec<&TopicPartition>,
         at: At,
         committed: bool,
     ) -> Result<BTreeMap<TopicPartition, i64>> {
         let mut found = BTreeMap::new();
         let mut backoff = self.backoff();
-        while !wanted.is_empty() {
+        while !remaining.is_empty() {
             let mut failed = None;
-            for (leader, partitions) in self.by_leader(wanted.iter().copied()) {
-                match self.offsets_of(leader, partitions, at, committed, &mut found).await {
+            for (leader, partitions) in self.by_leader(remaining.iter().copied()) {
+                match self.list_offsets_at_leader(leader, partitions, at, committed, &mut found).await {
                     Ok(()) => {}
                     Err(error) => failed = Some(error),
                 }
             }
-            wanted.retain(|partition| !found.contains_key(*partition));
+            remaining.retain(|partition| !found.contains_key(*partition));
             if let Some(error) = failed {
-                self.back_off(&mut backoff, "asking for offsets", error).await?;
-                let mut topics: Vec<_> = wanted.iter().map(|partition| partition.topic.clone()).collect();
+                self.back_off(&mut backoff, "listing offsets", error).await?;
+                let mut topics: Vec<_> = remaining.iter().map(|partition| partition.topic.clone()).collect();
                 topics.dedup();
                 let _ = self.refresh(Some(&topics), false).await;
             }
@@ -76,7 +77,7 @@ impl Client {
         Ok(found)
     }
 
-    async fn offsets_of(
+    async fn list_offsets_at_leader(
         &self,
         leader: Option<i32>,
         partitions: impl IntoIterator<Item = &TopicPartition>,
@@ -104,18 +105,18 @@ impl Client {
         let isolation_level = i8::from(committed);
         let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics, timeout_ms };
         let connection = self.broker_connection(leader).await?;
-        // Version 1 knows no isolation.
+        // Version 1 has no isolation level.
         let request = match connection.version(klamm_protocol::ApiKey::ListOffsets, i16::MAX)? {
             1 => ListOffsetsRequest { isolation_level: 0, ..request },
             _ => request,
         };
-        let answer = connection.request(&request, i16::MAX, self.timeout()).await?;
+        let raw_response = connection.request(&request, i16::MAX, self.timeout()).await?;
         let mut failed = None;
-        for topic in answer.get()?.topics {
+        for topic in raw_response.get()?.topics {
             for partition in topic.partitions {
-                let of = TopicPartition::new(&*topic.name, partition.partition_index);
-                match Error::check(partition.error_code, None, || format!("asking for an offset of {of}")) {
-                    Ok(()) => _ = found.insert(of, partition.offset),
+                let tp = TopicPartition::new(&*topic.name, partition.partition_index);
+                match Error::check(partition.error_code, None, || format!("looking up an offset of {tp}")) {
+                    Ok(()) => _ = found.insert(tp, partition.offset),
                     Err(error) => failed = Some(error),
                 }
             }

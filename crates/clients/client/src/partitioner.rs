@@ -1,7 +1,7 @@
-//! Which partition a record goes to. As Java's default: murmur2 of the key; without a key one partition is filled
-//! for a batch, then another (KIP-480). Pure: randomness comes in as an argument.
+//! Chooses the partition of a record as Java's default partitioner does: by the murmur2 hash of the key. Records without a key fill a batch
+//! in one partition, and then move to another (KIP-480). It has no I/O: random numbers are passed as arguments.
 
-/// murmur2, as `org.apache.kafka.common.utils.Utils.murmur2` computes it.
+/// Computes the murmur2 hash, as `org.apache.kafka.common.utils.Utils.murmur2` does.
 pub fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
@@ -24,31 +24,32 @@ pub fn murmur2(data: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// The partition of a key, of `count` partitions.
+/// Returns the partition for `key` in a topic with `count` partitions.
 pub fn of_key(key: &[u8], count: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % count.max(1)
 }
 
-/// Sends records without a key to one partition until it is told to move on.
+/// The sticky partitioner: it sends records without a key to one partition until `move_on` is called.
 #[derive(Debug, Clone, Default)]
 pub struct Sticky {
     partition: Option<usize>,
-    /// Whether a batch was begun there since it moved.
+    /// Whether a batch was started in the current partition since the last move.
     has_begun: bool,
 }
 
 impl Sticky {
-    /// The partition, of `count`.
+    /// Returns the current partition, out of `count`. `random` chooses the first one.
     pub fn partition(&mut self, count: usize, random: u64) -> usize {
         *self.partition.get_or_insert((random % count.max(1) as u64) as usize) % count.max(1)
     }
 
-    /// Notes that a batch is begun there. False if it is not the first one: then another partition has its turn.
+    /// Records that a batch starts in the current partition. Returns false if it is not the first batch there, so the caller should move
+    /// on.
     pub fn begin(&mut self) -> bool {
         !std::mem::replace(&mut self.has_begun, true)
     }
 
-    /// A batch is full: on to another partition.
+    /// Switches to a random other partition. Call it when a batch is full.
     pub fn move_on(&mut self, count: usize, random: u64) {
         self.has_begun = false;
         if let Some(current) = self.partition
@@ -65,7 +66,7 @@ mod tests {
 
     /// The vectors of Kafka's own `UtilsTest.testMurmur2`.
     #[test]
-    fn murmur2_is_javas() {
+    fn murmur2_matches_java() {
         let check = |text: &str, hash: i32| assert_eq!(murmur2(text.as_bytes()) as i32, hash, "{text}");
         check("21", -973_932_308);
         check("foobar", -790_332_482);
@@ -76,13 +77,13 @@ mod tests {
     }
 
     #[test]
-    fn keys_stay() {
+    fn keys_map_to_fixed_partitions() {
         assert_eq!(of_key(b"foobar", 6), ((-790_332_482i32) & 0x7fff_ffff) as usize % 6);
         assert_eq!(of_key(b"any", 1), 0);
     }
 
     #[test]
-    fn sticky_moves_to_another() {
+    fn sticky_moves_to_a_different_partition() {
         let mut sticky = Sticky::default();
         let mut seen = vec![sticky.partition(3, 7)];
         for random in 0..20 {

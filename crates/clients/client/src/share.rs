@@ -33,7 +33,7 @@ use self::{
 use crate::{
     Client, Error, Result,
     backoff::FETCH_BACKOFF,
-    heartbeats::{Assignment, Health, Heartbeats, PartitionId, Subscriber, new_member_id},
+    heartbeats::{Assignment, MemberStatus, Heartbeats, PartitionId, Subscriber, new_member_id},
 };
 
 /// The last version of ShareFetch and ShareAcknowledge that is filled in.
@@ -114,7 +114,7 @@ pub struct ShareConsumer {
     heartbeats: Option<Heartbeats>,
     assignment: Assignment,
     /// Tells when the assignment is out of date. None before it is taken.
-    health: Option<watch::Receiver<Health>>,
+    health: Option<watch::Receiver<MemberStatus>>,
     /// By broker.
     sessions: BTreeMap<i32, Session>,
     /// The requests under way. Each ends with its broker's id.
@@ -249,11 +249,11 @@ impl ShareConsumer {
     #[klamm_env::boxed]
     async fn follow_group(&mut self) -> Result<()> {
         let health = self.health.as_mut().map(|health| health.borrow_and_update().clone());
-        if health == Some(Health::Well) {
+        if health == Some(MemberStatus::Stable) {
             return Ok(());
         }
         self.health = None;
-        if let Some(Health::Failed(why)) = health {
+        if let Some(MemberStatus::Failed(why)) = health {
             return Err(Error::Other(why));
         }
         loop {

@@ -53,7 +53,7 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
         api::Probe::METHOD => encode_reply(&catalog::probe(&caller.broker)?),
         api::ExportCatalog::METHOD => encode_reply(&catalog::export(caller, decode_request(message)?).await?),
         api::HoldCommits::METHOD => encode_reply(&cut::hold(caller, decode_request(message)?).await?),
-        api::Release::METHOD => encode_reply(&cut::release(&caller.broker, decode_request(message)?).await?),
+        api::ReleaseCommits::METHOD => encode_reply(&cut::release(&caller.broker, decode_request(message)?).await?),
         api::ReadGroups::METHOD => encode_reply(&cut::groups(caller, decode_request(message)?)?),
         api::ReadLogEnds::METHOD => encode_reply(&cut::ends(&caller.broker).await),
         api::ReadBatches::METHOD => {
@@ -71,7 +71,7 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
             let (exported, pieces) = registry::export(caller, decode_request(message)?).await?;
             Envelope::encode(api::REPLY, &exported, pieces)
         }
-        api::Begin::METHOD => encode_reply(&restore::begin(caller, decode_request(message)?).await?),
+        api::BeginRestore::METHOD => encode_reply(&restore::begin(caller, decode_request(message)?).await?),
         api::ImportRegistry::METHOD => encode_reply(&registry::import(caller, decode_request(message)?, payload).await?),
         api::CreateTopic::METHOD => encode_reply(&restore::create_topic(caller, decode_request(message)?).await?),
         api::CreateClosedTopic::METHOD => encode_reply(&topics::create(caller, decode_request(message)?).await?),

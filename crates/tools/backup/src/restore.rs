@@ -10,7 +10,7 @@ mod until;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use klamm_backup_api::{Begin, CommitGroups, CreateTopic, FinishRestore, Group, ImportRegistry, Topic, WriteFile};
+use klamm_backup_api::{BeginRestore, CommitGroups, CreateTopic, FinishRestore, Group, ImportRegistry, Topic, WriteFile};
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
@@ -63,7 +63,7 @@ pub async fn restore(
     let mut manifest = archive.manifest(how.backup.as_deref()).await?;
     let notes = adapt(&mut manifest, how, env.clock.wall_ms());
     let cluster = Cluster::connect(env, options, token).await?;
-    let mut begin = Begin {
+    let mut begin = BeginRestore {
         backup: manifest.id.clone(),
         catalog: manifest.catalog.clone(),
         groups: manifest.groups.iter().map(|group| group.name.clone()).collect(),

@@ -5,7 +5,7 @@ use klamm_protocol::{
     DescribeGroupsResponse, ErrorCode, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 
-use crate::{Client, Error, GroupType, Result, TopicPartition, membership::assigned};
+use crate::{Client, Error, GroupType, Result, TopicPartition, membership::decode_assignment};
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl Client {
                 epoch: None,
                 client: member.client_id.to_string(),
                 host: strip_leading_slash(&member.client_host),
-                assigned: assigned(&member.member_assignment)?,
+                assigned: decode_assignment(&member.member_assignment)?,
             });
         }
         Ok(Some(GroupDetails {

@@ -8,7 +8,7 @@ use klamm_protocol::{
     offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics},
 };
 
-use crate::{Client, Error, Result, TopicPartition, membership::BY_NAME};
+use crate::{Client, Error, Result, TopicPartition, membership::OFFSETS_VERSION_MAX};
 
 /// The type of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -115,7 +115,7 @@ impl Client {
 
     /// Returns a group's committed offsets for `partitions`, once no open transaction can change them. A member that takes over partitions
     /// must not read records whose offsets the previous owner is still committing (KIP-447).
-    pub(crate) async fn settled_offsets(
+    pub(crate) async fn stable_offsets(
         &self,
         group: &str,
         partitions: &[TopicPartition],
@@ -148,7 +148,7 @@ impl Client {
             topics: partitions.map(|_| by_topic.iter().map(topics).collect()),
             ..Default::default()
         };
-        let version = self.any_connection().await?.version(klamm_protocol::ApiKey::OffsetFetch, BY_NAME)?;
+        let version = self.any_connection().await?.version(klamm_protocol::ApiKey::OffsetFetch, OFFSETS_VERSION_MAX)?;
         let require_stable = wants_stable && version >= 7;
         let newer = OffsetFetchRequest { groups: vec![requested_group], require_stable, ..Default::default() };
         let older = OffsetFetchRequest {
@@ -169,9 +169,9 @@ impl Client {
             let mut codes = newer.map(|one| one.error_code).chain(older.map(|one| one.error_code));
             codes.find(|code| *code == ErrorCode::UNSTABLE_OFFSET_COMMIT).unwrap_or_else(|| code(response))
         };
-        let raw_response = self.send_to_coordinator(group, &request, BY_NAME, unstable_or_group_error).await?;
+        let raw_response = self.send_to_coordinator(group, &request, OFFSETS_VERSION_MAX, unstable_or_group_error).await?;
         let response = raw_response.get()?;
-        let what = || format!("asking for the offsets of group {group}");
+        let what = || format!("fetching the offsets of group {group}");
         Error::check(code(&response), None, what)?;
         let mut offsets = BTreeMap::new();
         let mut add_offset = |topic: &str, partition, offset, code| {

@@ -41,7 +41,7 @@ impl Client {
         let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         let response = raw_response.get()?;
         let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
-        let what = || format!("asking for the offsets of group {group}");
+        let what = || format!("fetching the offsets of group {group}");
         Error::check(found.error_code, found.error_message.as_deref(), what)?;
         let mut offsets = Vec::new();
         for topic in &found.topics {

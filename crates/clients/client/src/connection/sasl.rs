@@ -48,7 +48,7 @@ impl Drop for SetOnDrop<'_> {
 
 impl Session {
     /// Authenticates a new connection. Returns None if the session never expires.
-    pub(super) async fn begin(
+    pub(super) async fn authenticate(
         connection: &Connection,
         env: &Env,
         credentials: Credentials,

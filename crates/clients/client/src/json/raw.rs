@@ -1,4 +1,4 @@
-//! JSON that stays text, so that numbers, the order of members and repeated names are kept.
+//! JSON that is kept as raw text, which preserves the digits of numbers, the order of members and duplicate names.
 
 use std::fmt;
 
@@ -8,11 +8,11 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-/// The members of an object, as they were written.
+/// The members of a JSON object in their original order, with their values as raw text.
 pub(super) struct Members<'a>(pub(super) Vec<(String, &'a RawValue)>);
 
 impl Members<'_> {
-    /// The JSON text of the first member with this name.
+    /// Returns the JSON text of the first member with this name.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.get())
     }
@@ -42,7 +42,7 @@ impl<'de> Visitor<'de> for MembersVisitor {
     }
 }
 
-/// Valid JSON without the whitespace between its tokens. The partition of a key must not depend on indentation.
+/// Removes the whitespace between the tokens of valid JSON, because the partition of a key must not depend on its indentation.
 pub(super) fn compact(json: &str) -> Vec<u8> {
     let (mut in_string, mut escaped) = (false, false);
     let keep = |byte: &u8| {

@@ -37,7 +37,7 @@ pub(super) async fn hold(caller: &Caller, request: api::HoldCommits) -> Result<a
     Err(Failure::retriable(reason))
 }
 
-pub(super) async fn release(broker: &Broker, request: api::Release) -> Result<api::Coordinators, Failure> {
+pub(super) async fn release(broker: &Broker, request: api::ReleaseCommits) -> Result<api::Coordinators, Failure> {
     if !broker.commit_gate.open(request.lease, broker.env.clock.monotonic()) {
         return Err(Failure::retriable(format!("the cut took longer than {} s", LEASE_DURATION.as_secs())));
     }

@@ -25,7 +25,7 @@ pub(super) async fn batches(
     caller: &Caller,
     request: api::ImportBatches,
     payload: Bytes,
-) -> Result<api::Position, Failure> {
+) -> Result<api::ImportProgress, Failure> {
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
     caller.require(Operation::Alter, Resource::Cluster)?;
     let image = broker.local_shards.image.load();
@@ -81,9 +81,9 @@ pub(super) async fn batches(
     Ok(position(&submit(&shard, vec![Move { partition: id, number: MOVE_NUMBER_IMPORT, step }]).await?))
 }
 
-fn position(standing: &MoveState) -> api::Position {
+fn position(standing: &MoveState) -> api::ImportProgress {
     let partition = &standing.partition;
-    api::Position { next_offset: partition.next_offset, is_sealed: partition.phase != MovePhase::Arriving }
+    api::ImportProgress { next_offset: partition.next_offset, is_sealed: partition.phase != MovePhase::Arriving }
 }
 
 /// Parses and validates the batches, with their leader epoch set to 0 (see `Standing::restored`). The CRC does not cover that field.
@@ -113,7 +113,7 @@ async fn submit(shard: &PartitionShard, steps: Vec<Move>) -> Result<MoveState, F
     last.ok_or_else(|| Failure::retriable("the partition changed during its import"))
 }
 
-pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Result<api::Committed, Failure> {
+pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Result<api::CommittedGroups, Failure> {
     caller.require_restoring(&request.backup)?;
     let mut commits = Vec::new();
     for group in request.groups {
@@ -124,7 +124,7 @@ pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Resul
     let groups: Result<Vec<String>, Failure> = join_all(commits).await.into_iter().collect();
     let groups = groups?;
     groups.iter().for_each(|group| caller.audit("group offsets restored", group));
-    Ok(api::Committed { groups })
+    Ok(api::CommittedGroups { groups })
 }
 
 /// Creates an empty consumer group (KIP-848), by letting a member join without a subscription and then leave.

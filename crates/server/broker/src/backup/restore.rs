@@ -27,7 +27,7 @@ const PRODUCER_ID_MAX: ProducerId = 1 << 52;
 /// The maximum length of a backup id, in bytes.
 const ID_BYTES_MAX: usize = 64;
 
-pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::Notes, Failure> {
+pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
     broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
     check_permissions(caller, &request)?;
@@ -69,7 +69,7 @@ pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::N
 }
 
 /// Checks up front all permissions that the later calls need, so that the restore is not denied halfway.
-fn check_permissions(caller: &Caller, request: &api::Begin) -> Result<(), Failure> {
+fn check_permissions(caller: &Caller, request: &api::BeginRestore) -> Result<(), Failure> {
     for operation in [Operation::Alter, Operation::AlterConfigs, Operation::Create] {
         caller.require(operation, Resource::Cluster)?;
     }
@@ -87,7 +87,7 @@ fn check_permissions(caller: &Caller, request: &api::Begin) -> Result<(), Failur
     request.groups.iter().try_for_each(|group| caller.require(Operation::Read, Resource::Group(group)))
 }
 
-fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> {
+fn check_contents(broker: &Broker, request: &api::BeginRestore) -> Result<(), Failure> {
     let is_plain = request.backup.bytes().all(|byte| byte.is_ascii_graphic());
     if !is_plain || !(1..=ID_BYTES_MAX).contains(&request.backup.len()) {
         return Err(Failure::fatal("the backup's id is malformed"));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::try_join;
 use klamm_backup_api::{
-    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogEnd, PartitionKey, ReadLogEnds, ReadGroups, Release,
+    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogEnd, PartitionKey, ReadLogEnds, ReadGroups, ReleaseCommits,
     Status, Topic,
 };
 
@@ -42,7 +42,7 @@ pub(super) async fn take(cluster: &Cluster) -> Result<Cut> {
     let entries = if status.has_table_store { tables::entries(cluster).await? } else { Vec::new() };
     let (lease, began) = (env.entropy.u64(), env.clock.monotonic());
     let read = Box::pin(hold_and_read(cluster, &status, lease, tables::of_entries(&entries))).await;
-    let released = cluster.call_each(&status.brokers, &Release { lease }).await;
+    let released = cluster.call_each(&status.brokers, &ReleaseCommits { lease }).await;
     let held_ms = (env.clock.monotonic() - began).as_millis() as u64;
     let (held, mut cut) = read?;
     if released? != held {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{Batches, LogEnd, PAYLOAD_BYTES_MAX, Read};
+use klamm_backup_api::{Batches, LogEnd, PAYLOAD_BYTES_MAX, ReadBatches};
 use klamm_records::{HEAD_BYTES, Limits, batches, validate};
 
 use super::{Run, chain::chains};
@@ -201,7 +201,7 @@ async fn read(
     until: i64,
     bytes_max: usize,
 ) -> Result<(Batches, Bytes)> {
-    let request = Read { partition: offsets.partition.clone(), offset, until, bytes_max: bytes_max as u64 };
+    let request = ReadBatches { partition: offsets.partition.clone(), offset, until, bytes_max: bytes_max as u64 };
     run.cluster.ask_leader((topic, offsets.partition.index), &request, Bytes::new()).await
 }
 

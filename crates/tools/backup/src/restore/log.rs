@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{AbortedTransaction, ImportBatches, LogEnd, PartitionKey, Position, Seal};
+use klamm_backup_api::{AbortedTransaction, ImportBatches, LogEnd, PartitionKey, ImportProgress, Seal};
 use klamm_records::{EndTxnMarker, PatchedHead, batches};
 
 use super::{Run, until::up_to};
@@ -82,7 +82,7 @@ impl Importer<'_> {
         Err(self.lost())
     }
 
-    async fn send(&self, after: i64, body: Bytes, seal: Option<Seal>) -> Result<Position> {
+    async fn send(&self, after: i64, body: Bytes, seal: Option<Seal>) -> Result<ImportProgress> {
         let offsets = self.offsets;
         // The first batch may begin before the log's start. The seal moves the start to its place.
         let start = if offsets.start < offsets.end { 0 } else { offsets.end };
