@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use cli::Stop;
 
-/// Gives memory back to the system; the C library's kept gigabytes after a topic in memory was deleted.
+/// jemalloc returns freed memory to the system. The C library's allocator retains gigabytes after an in-memory topic is deleted.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Threads that may wait for the disk at a time.
+/// The maximum number of blocking threads, which limits concurrent disk operations.
 const DISK_THREADS_MAX: usize = 64;
 
 fn main() -> ExitCode {
@@ -30,15 +30,15 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return Stop::failed(format!("can't start threads: {error}")).print(),
     };
-    let done = runtime.block_on(cli::run(invocation));
+    let result = runtime.block_on(cli::run(invocation));
     runtime.shutdown_background();
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(stop) => stop.print(),
     }
 }
 
-/// Puts the bug into this process that the environment names.
+/// Enables the deliberate bug that the variable `PLANTED_BUG` names, to check that the tests detect it.
 #[cfg(feature = "planted")]
 fn plant() -> Result<(), Stop> {
     let Some(name) = std::env::var_os("PLANTED_BUG") else { return Ok(()) };

@@ -125,7 +125,7 @@ impl Location {
 
     async fn key(&self, env: &Env) -> Result<Option<EncryptionKey>, Stop> {
         let Some(path) = &self.encryption_key_file else { return Ok(None) };
-        let failed = |why: &dyn Display| Stop::failed(format!("{}: {why}", path.display()));
+        let failed = |cause: &dyn Display| Stop::failed(format!("{}: {cause}", path.display()));
         let bytes = read_key_file(env, path).await.map_err(|error| failed(&error))?;
         let text = text::decode(&bytes).ok().filter(|_| bytes.len() <= KEY_FILE_BYTES_MAX).ok_or(BadKey);
         text.and_then(|text| text.parse()).map(Some).map_err(|error| failed(&error))

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use klamm_client::{Client, ConfigChange, ConfigOwner};
 use serde_json::json;
 
-use self::served::{Served, served};
+use self::served::{ServedShard, served_shards};
 use super::{
     Remote, Stop,
     listing::{ListArgs, Listing, print},
@@ -158,7 +158,7 @@ async fn brokers(client: &Client, args: &ListArgs) -> Result<(), Stop> {
     let mut listing = Listing::new(&["broker", "address", "rack", "controller", "leads", "shards"]);
     for broker in metadata.brokers.values() {
         let leads = topics.iter().flat_map(|topic| &topic.partitions).filter(|partition| partition.leader == broker.id);
-        let shards = served(client, broker.id).await;
+        let shards = served_shards(client, broker.id).await;
         listing.push(vec![
             json!(broker.id),
             json!(broker.address),
@@ -176,7 +176,7 @@ async fn shards(client: &Client, args: &ListArgs) -> Result<(), Stop> {
     let mut all = Vec::new();
     for broker in metadata.brokers.keys() {
         all.extend(
-            served(client, *broker).await.into_iter().flatten().map(|shard| (shard.id, *broker, shard)),
+            served_shards(client, *broker).await.into_iter().flatten().map(|shard| (shard.id, *broker, shard)),
         );
     }
     if all.is_empty() {
@@ -184,7 +184,7 @@ async fn shards(client: &Client, args: &ListArgs) -> Result<(), Stop> {
     }
     all.sort_by_key(|(id, broker, _)| (*id, *broker));
     let mut listing = Listing::new(&["shard", "holds", "count", "broker"]);
-    for (id, broker, Served { contents, count, .. }) in all {
+    for (id, broker, ServedShard { contents, count, .. }) in all {
         listing.push(vec![json!(id), json!(contents), json!(count), json!(broker)]);
     }
     listing.print(args)

@@ -13,7 +13,7 @@ use klamm_client::{Client, Fetched, Fetcher, Filter, Isolation};
 use klamm_registry_client::Decoder;
 use tokio::time::timeout;
 
-use self::{printer::Printer, start::Start};
+use self::{printer::Printer, start::StartPosition};
 use super::{
     Remote, Stop,
     escape::Delimiter,
@@ -51,7 +51,7 @@ pub(crate) struct ConsumeArgs {
     partition: Option<i32>,
     /// Where to start: beginning, end, stored (in a group), OFFSET, -N (the last N), s@TIME [default: beginning; in a group stored]
     #[arg(short, long = "offset", value_name = "OFFSET", allow_hyphen_values = true)]
-    offset: Option<Start>,
+    offset: Option<StartPosition>,
     /// The same as -o beginning; in a group, for partitions without a committed offset
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
@@ -177,7 +177,7 @@ async fn read(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Resul
     if let Some(name) = &args.share_group {
         return Box::pin(share::run(&args, client, name, printer)).await;
     }
-    let start = args.offset.unwrap_or(Start::Beginning);
+    let start = args.offset.unwrap_or(StartPosition::Beginning);
     let partitions = client.partitions(&args.topic, args.partition).await?;
     let positions = start.positions(&client, &partitions, args.isolation()).await?;
     let mut unfinished = UnfinishedPartitions::new(partitions);

@@ -104,7 +104,7 @@ fn without_delays(mut config: Config) -> Config {
     if !config.sources.of("group.consumer.assignment.interval.ms").is_set() {
         config.group_consumer_assignment_interval_ms = config.group_consumer_min_assignment_interval_ms;
     }
-    serve::with_machine(config)
+    serve::with_machine_defaults(config)
 }
 
 /// Runs `klamm dev`.
@@ -124,11 +124,11 @@ async fn run_cluster(
     fit: Fit,
     parent: Option<Parent>,
 ) -> Result<(), Stop> {
-    serve::warn_of_settings(serve, &env, &config, &fit).await;
+    serve::warn_about_settings(serve, &env, &config, &fit).await;
     let (config, options) = (without_delays(config), args.options());
     let (cluster, mut signals) = tokio::select! {
-        started = Signals::after(Box::pin(DevCluster::start(&config, &options, env.clone()))) => started?,
-        () = Parent::ended(parent) => return Ok(()),
+        started = Signals::during_startup(Box::pin(DevCluster::start(&config, &options, env.clone()))) => started?,
+        () = Parent::wait_for_exit(parent) => return Ok(()),
     };
     let mut cluster = cluster.map_err(Stop::failed)?;
     let state = cluster.state().await;
@@ -140,12 +140,12 @@ async fn run_cluster(
     if let Some(url) = state.console.filter(|_| !args.json) {
         let _ = writeln!(std::io::stderr(), "The web console is at {url}");
     }
-    serve::announce(&ready);
+    serve::print_ready_line(&ready);
     loop {
         let event = tokio::select! { biased;
             event = cluster.next_event() => event,
             signal = signals.next() => if signal == HANG_UP { DevEvent::ReloadAsked } else { break },
-            () = Parent::ended(parent) => break,
+            () = Parent::wait_for_exit(parent) => break,
         };
         match event {
             DevEvent::Failed(reason) => return Err(Stop::failed(reason)),
@@ -191,7 +191,7 @@ impl Parent {
     }
 
     /// Waits until the parent exits. Never returns if `parent` is `None`.
-    async fn ended(parent: Option<Self>) {
+    async fn wait_for_exit(parent: Option<Self>) {
         let Some(parent) = parent else { return std::future::pending().await };
         while parent.is_alive() {
             tokio::time::sleep(PARENT_POLL_INTERVAL).await;

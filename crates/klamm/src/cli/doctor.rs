@@ -37,7 +37,7 @@ enum Severity {
 
 /// The result of one check.
 struct Finding {
-    what: String,
+    subject: String,
     state: Severity,
     /// The observed state, and the remedy if one is needed.
     message: String,
@@ -50,7 +50,7 @@ impl fmt::Display for Finding {
             Severity::Advice => "advice",
             Severity::Bad => "BAD",
         };
-        writeln!(f, "{state:<7} {}: {}", self.what, self.message)
+        writeln!(f, "{state:<7} {}: {}", self.subject, self.message)
     }
 }
 
@@ -74,11 +74,11 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
         worst = worst.max(finding.state);
         print(&finding.to_string())
     };
-    report(Finding { what: "configuration".to_owned(), state: Severity::Good, message: "it is good".to_owned() })?;
+    report(Finding { subject: "configuration".to_owned(), state: Severity::Good, message: "it is good".to_owned() })?;
     for listener_config in config.listeners()? {
         report(check_listener(&env, &listener_config).await)?;
         if let Some(address) = &listener_config.advertised {
-            report(advertised(&env, address).await)?;
+            report(check_advertised(&env, address).await)?;
         }
     }
     let other_listeners = [
@@ -95,7 +95,7 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
                 (Severity::Advice, format!("{error}; choose another address, unless this broker runs there"))
             }
         };
-        report(Finding { what: format!("{key} {address}"), state, message })?;
+        report(Finding { subject: format!("{key} {address}"), state, message })?;
     }
     report(check_open_files(&fit))?;
     if let Some(folder) = storage::folder(&config).map_err(Stop::failed)? {
@@ -112,9 +112,9 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
     for reached in storage::reach(&config, &env).await.map_err(Stop::failed)? {
         let (state, message) = match reached.took {
             Ok(took) => (Severity::Good, format!("it answers in {}", format_ms(took))),
-            Err(why) => (Severity::Bad, why),
+            Err(reason) => (Severity::Bad, reason),
         };
-        report(Finding { what: format!("store {}", reached.url), state, message })?;
+        report(Finding { subject: format!("store {}", reached.url), state, message })?;
     }
     report(check_clock().await)?;
     match worst {
@@ -129,9 +129,9 @@ fn format_ms(took: Duration) -> String {
 
 /// Checks that a broker can listen on the address, or that one already does.
 async fn check_listener(env: &Env, config: &Door) -> Finding {
-    let what = format!("listener {}", config.address);
+    let subject = format!("listener {}", config.address);
     let error = match env.net.listen(&config.address).await {
-        Ok(_) => return Finding { what, state: Severity::Good, message: "the port is free".to_owned() },
+        Ok(_) => return Finding { subject, state: Severity::Good, message: "the port is free".to_owned() },
         Err(error) => error,
     };
     let options = Options { bootstrap: vec![config.address.clone()], timeout: CHECK_TIMEOUT, ..Options::default() };
@@ -141,11 +141,11 @@ async fn check_listener(env: &Env, config: &Door) -> Finding {
         true => (Severity::Good, "a broker runs there".to_owned()),
         false => (Severity::Advice, format!("{error}; end what listens there, unless it is this broker")),
     };
-    Finding { what, state, message }
+    Finding { subject, state, message }
 }
 
 /// Checks that the advertised address is reachable from this machine. The result may differ on other machines.
-async fn advertised(env: &Env, address: &str) -> Finding {
+async fn check_advertised(env: &Env, address: &str) -> Finding {
     let (state, message) = match timeout(CHECK_TIMEOUT, env.net.connect(address)).await {
         Ok(Ok(_)) => (Severity::Good, "something answers there".to_owned()),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => (
@@ -159,7 +159,7 @@ async fn advertised(env: &Env, address: &str) -> Finding {
             (Severity::Advice, "no answer; look for a firewall between clients and this address".to_owned())
         }
     };
-    Finding { what: format!("advertised address {address}"), state, message }
+    Finding { subject: format!("advertised address {address}"), state, message }
 }
 
 fn check_open_files(fit: &Fit) -> Finding {
@@ -172,14 +172,14 @@ fn check_open_files(fit: &Fit) -> Finding {
         (_, Some(limit)) => (Severity::Good, limit.to_string()),
         (_, None) => (Severity::Good, "no limit".to_owned()),
     };
-    Finding { what: "open files".to_owned(), state, message }
+    Finding { subject: "open files".to_owned(), state, message }
 }
 
 /// Checks the data directory's permissions, free space and sync latency.
 async fn check_disk(env: &Env, folder: &Path) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut report = |what: &str, state, message| {
-        findings.push(Finding { what: format!("{what} {}", folder.display()), state, message });
+        findings.push(Finding { subject: format!("{what} {}", folder.display()), state, message });
     };
     if let Err(error) = env.disk.create_folder(folder).await {
         report("data in", Severity::Bad, format!("{error}; choose another folder with --data"));
@@ -251,7 +251,7 @@ async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
             ),
             Ok(days) => (Severity::Good, format!("it expires in {} days", days)),
         };
-        findings.push(Finding { what: format!("certificate {file}"), state, message });
+        findings.push(Finding { subject: format!("certificate {file}"), state, message });
     }
     findings
 }
@@ -259,16 +259,16 @@ async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
 /// Checks whether tokens that were issued for other services can log in.
 fn check_token_audience(expected: &str) -> Finding {
     let mut audiences = expected.split(',').map(str::trim);
-    let (state, told) = if audiences.clone().all(str::is_empty) {
-        let told = "none is expected, so a cluster from before the audience check accepts tokens for any service, \
+    let (state, message) = if audiences.clone().all(str::is_empty) {
+        let message = "none is expected, so a cluster from before the audience check accepts tokens for any service, \
             and a newer one refuses all tokens with an audience; set sasl.oauthbearer.expected.audience";
-        (Severity::Advice, told)
+        (Severity::Advice, message)
     } else if audiences.any(|audience| audience == klamm_bearer::ANY_AUDIENCE) {
         (Severity::Good, "not checked, as configured")
     } else {
         (Severity::Good, expected)
     };
-    Finding { what: "token audience".to_owned(), state, message: told.to_owned() }
+    Finding { subject: "token audience".to_owned(), state, message: message.to_owned() }
 }
 
 /// Checks that the system clock is synchronized, because timestamps and retention depend on it.
@@ -277,10 +277,10 @@ async fn check_clock() -> Finding {
     command.args(["show", "--property=NTPSynchronized", "--value"]).stdin(Stdio::null()).kill_on_drop(true);
     let response = timeout(CHECK_TIMEOUT, command.output()).await;
     let response = response.ok().and_then(Result::ok).map(|output| output.stdout);
-    let (state, told) = match response.as_deref() {
+    let (state, message) = match response.as_deref() {
         Some(b"yes\n") => (Severity::Good, "it is synchronized"),
         Some(b"no\n") => (Severity::Advice, "it is not synchronized; timestamps and retention go by it"),
         _ => (Severity::Good, "nobody here knows whether it is synchronized; timestamps and retention go by it"),
     };
-    Finding { what: "clock".to_owned(), state, message: told.to_owned() }
+    Finding { subject: "clock".to_owned(), state, message: message.to_owned() }
 }

@@ -1,6 +1,5 @@
-//! The log of `klamm serve`, on standard error, as text for people or as JSON. Text that a client chose can't forge a
-//! line or a field, and can't colour a terminal: `line` escapes control characters, and `fields` puts values in
-//! quotes.
+//! The log of `klamm serve`, on standard error, as text for people or as JSON. Text from a client can't forge a line or a field, and can't
+//! color a terminal: `line` escapes control characters, and `fields` quotes values.
 
 mod fields;
 mod line;
@@ -22,17 +21,17 @@ use tracing_subscriber::{
     reload,
 };
 
-use self::{fields::Fields, line::Line};
+use self::{fields::Fields, line::EscapingWriter};
 
-/// Whether the log is JSON.
+/// Returns true if the log format is JSON.
 pub(super) fn is_json(config: &Config) -> bool {
     config.klamm_log_format == "json"
 }
 
-/// What this process logs.
+/// The handle with which this process's log filter is changed at run time.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Traced>> = OnceLock::new();
 
-/// What takes traces, if they are wanted, and the registry below.
+/// The subscriber below the log layer: the registry with the optional trace exporter.
 type Traced = Layered<Traces, Registry>;
 type Traces = Option<Box<dyn Layer<Registry> + Send + Sync>>;
 
@@ -49,18 +48,18 @@ pub(super) enum TracesError {
     NotBuiltIn,
 }
 
-/// Logs from now on what `klamm.log` says.
+/// Replaces the log filter with this value of `klamm.log`.
 pub(super) fn set_filter(klamm_log: &str) {
     if let Some(handle) = FILTER.get() {
-        // It fails if the log is gone.
+        // Reloading fails only if the subscriber has been dropped.
         let _ = handle.reload(filter(klamm_log));
     }
 }
 
-/// Starts the log of this process, and its traces. Panics go into the log, too.
+/// Starts this process's log and its trace export. Panics are logged too.
 ///
 /// # Errors
-/// When traces are wanted that this binary can't send.
+/// Fails if traces are configured that this binary can't send.
 pub(super) fn start(config: &Config) -> Result<(), TracesError> {
     let log = log(config, traces(&config.klamm_traces)?, std::io::stderr);
     tracing::dispatcher::set_global_default(log).expect("a process starts its log once");
@@ -84,10 +83,10 @@ fn log<W: Write + 'static>(
     out: impl Fn() -> W + Send + Sync + 'static,
 ) -> Dispatch {
     let (filter, handle) = reload::Layer::new(filter(&config.klamm_log));
-    // A process has one log.
+    // A process has only one log, so the first handle stays.
     let _ = FILTER.set(handle);
-    // A line that can't be written is lost. To report that, the library would write there again, and panic.
-    let lines = layer().with_ansi(false).with_writer(move || Line(out())).log_internal_errors(false);
+    // A line that can't be written is dropped. Otherwise the library would report the error on standard error too, and panic.
+    let lines = layer().with_ansi(false).with_writer(move || EscapingWriter(out())).log_internal_errors(false);
     let lines = match is_json(config) {
         true => lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed(),
         false => lines.fmt_fields(Fields).boxed(),
@@ -96,8 +95,8 @@ fn log<W: Write + 'static>(
 }
 
 fn filter(klamm_log: &str) -> EnvFilter {
-    let klamm_log = moved::with_present_names(klamm_log);
-    // The libraries for Raft and Delta Lake tell each of their steps as news. Whoever wants that names them.
+    let klamm_log = moved::with_current_names(klamm_log);
+    // The Raft and Delta Lake libraries log routine steps at a visible level, so they are off unless `klamm.log` names them.
     EnvFilter::try_new(format!("openraft=off,deltalake=off,buoyant_kernel=off,{klamm_log}"))
         .unwrap_or_default()
 }
@@ -124,7 +123,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "a test reads what it wrote")]
-    fn a_panic_is_a_line() {
+    fn logs_a_panic_as_one_line() {
         let folder = TempDir::new();
         let path = folder.file("log");
         let file = File::create(&path).unwrap();
@@ -135,10 +134,10 @@ mod tests {
             panic::catch_unwind(|| panic!("no such group: {}", "a\n\x1b[31mb")).unwrap_err();
         });
         panic::set_hook(hook);
-        let mut said = String::new();
-        File::open(path).unwrap().read_to_string(&mut said).unwrap();
+        let mut logged = String::new();
+        File::open(path).unwrap().read_to_string(&mut logged).unwrap();
         let line = "ERROR klamm::cli::log: a task panicked; please report this bug \
                     panic=\"no such group: a\\n\\u001b[31mb\" place=crates/klamm/src/cli/log.rs:";
-        assert!(said.contains(line) && said.lines().count() == 1, "{said}");
+        assert!(logged.contains(line) && logged.lines().count() == 1, "{logged}");
     }
 }

@@ -1,4 +1,5 @@
-//! `klamm mirror start|status|verify|promote|stop`. The brokers do the work; the commands call them, and wait.
+//! `klamm mirror start|status|verify|promote|stop`. The brokers do the mirroring; these commands send them requests and wait for the
+//! results.
 
 mod client_file;
 mod progress;
@@ -21,7 +22,7 @@ use super::{
     units,
 };
 
-/// Which mirror, and what to do with it.
+/// The arguments of `klamm mirror`: the subcommand, and the mirror that it applies to.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 -b names the Klamm to copy to. To move there: start the mirror, wait for a lag of 0, verify,
@@ -95,14 +96,14 @@ A promoted topic does not follow the source again.")]
         /// The topics to promote; * stands for any characters [default: all, which ends the mirror]
         #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = settings::pattern)]
         topics: Vec<String>,
-        /// Promote whatever is in the way, and list the offsets that are missing
+        /// Promote despite any obstacles, and list the offsets that are missing
         #[arg(long)]
         force: bool,
         /// Keep trying for this long
         #[arg(long, value_name = "DURATION", value_parser = units::duration, conflicts_with = "force")]
         wait: Option<Duration>,
     },
-    /// Stop copying, and forget the source's secrets
+    /// Stop copying, and delete the source's stored secrets
     #[command(after_help = "\
 Examples:
   klamm mirror stop
@@ -115,7 +116,7 @@ fn name(text: &str) -> Result<String, InvalidName> {
     check_name(text).map(|()| text.to_owned())
 }
 
-/// Runs it.
+/// Runs `klamm mirror`.
 pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
     let (env, list) = (Env::os(), ListArgs { output: args.output });
     let mirrors = Mirrors::of(&remote.client().await?);
@@ -125,7 +126,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
             let plan = mirrors.start(name, settings.read(&env).await?, dry_run).await?;
             show(&list, &json!(plan), &report::plan(name, &plan, dry_run))?;
             if !dry_run {
-                advise(&list, &format!("{} shows the lag", report::command("status", name)));
+                print_next_step(&list, &format!("{} shows the lag", report::command("status", name)));
             }
             Ok(())
         }
@@ -133,9 +134,9 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
             status::run(&env, &mirrors, args.name.as_deref(), wait, &list).await
         }
         MirrorCommand::Verify { topics } => {
-            let found = verify(&env, &mirrors, name, &topics).await?;
-            show(&list, &json!(found), &report::verification(&found))?;
-            match found.differences.len() {
+            let verification = verify(&env, &mirrors, name, &topics).await?;
+            show(&list, &json!(verification), &report::verification(&verification))?;
+            match verification.differences.len() {
                 0 => Ok(()),
                 count => Err(Stop::failed(format!(
                     "the mirror differs from its source, or could not be compared with it, in {}",
@@ -148,7 +149,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
             let promotion = loop {
                 let promotion = mirrors.promote(name, &topics, force).await?;
                 let Some(obstacle) = promotion.obstacles.first() else { break promotion };
-                if !progress.pause(&format!("waiting: {obstacle}")).await {
+                if !progress.wait_for_next_poll(&format!("waiting: {obstacle}")).await {
                     break promotion;
                 }
             };
@@ -157,26 +158,26 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
             if !promotion.obstacles.is_empty() {
                 return Err(Stop::failed(report::obstacles(&promotion, wait.is_some())));
             }
-            advise(&list, &report::after_promotion(name, topics.is_empty()));
+            print_next_step(&list, &report::after_promotion(name, topics.is_empty()));
             Ok(())
         }
         MirrorCommand::Stop => {
             let topics = mirrors.stop(name).await?;
             show(&list, &json!({ "read_only_topics": topics }), &report::stop(name, &topics))?;
             if !topics.is_empty() {
-                advise(&list, &report::after_stop(name));
+                print_next_step(&list, &report::after_stop(name));
             }
             Ok(())
         }
     }
 }
 
-/// Compares both sides, from the beginning again if the controller changes.
+/// Starts a comparison of the mirror with its source, and polls until it finishes. Restarts it if the controller changes.
 async fn verify(env: &Env, mirrors: &Mirrors, name: &str, topics: &[String]) -> Result<Verification, Stop> {
     let mut progress = Progress::new(env, None);
     let mut last = mirrors.verify(name, topics).await?;
     while last.is_running {
-        progress.pause(&report::verifying(&last)).await;
+        progress.wait_for_next_poll(&report::verifying(&last)).await;
         last = match mirrors.verification(name).await {
             Ok(next) if next.started_at_ms == last.started_at_ms => next,
             Ok(_) => return Err(Stop::failed("another verification of this mirror has replaced this one")),
@@ -196,8 +197,8 @@ fn show(list: &ListArgs, value: &Value, text: &str) -> Result<(), Stop> {
     }
 }
 
-/// Tells a person what to do next.
-fn advise(list: &ListArgs, advice: &str) {
+/// Prints the suggested next step on standard error, unless the output format is JSON.
+fn print_next_step(list: &ListArgs, advice: &str) {
     if list.output == Shape::Table {
         say(format_args!("next: {advice}"));
     }

@@ -1,4 +1,4 @@
-//! `klamm completion` and `klamm man`: what shells and `man` know of the command line. Both are made of its definition.
+//! `klamm completion` and `klamm man`: generate shell completions and man pages from the clap definition of the command line.
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -8,7 +8,7 @@ use klamm::Env;
 
 use super::{Stop, listing::print};
 
-/// For which shell.
+/// The arguments of `klamm completion`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -20,7 +20,7 @@ pub(crate) struct CompletionArgs {
     shell: Shell,
 }
 
-/// Where to write pages.
+/// The arguments of `klamm man`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -30,7 +30,7 @@ pub(crate) struct ManArgs {
     folder: PathBuf,
 }
 
-/// Writes a script for a shell to standard output.
+/// Writes a shell's completion script to standard output.
 pub(super) fn complete(args: &CompletionArgs, mut command: Command) -> Result<(), Stop> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "klamm", &mut script);
@@ -38,20 +38,20 @@ pub(super) fn complete(args: &CompletionArgs, mut command: Command) -> Result<()
     Ok(out.write_all(&script)?)
 }
 
-/// Writes a page for each command.
+/// Writes a man page for each command and subcommand.
 pub(super) async fn man(args: &ManArgs, mut command: Command) -> Result<(), Stop> {
     let disk = Env::os().disk;
-    let unwritten = |error| Stop::failed(format!("can't write pages to {}: {error}", args.folder.display()));
-    disk.create_folder(&args.folder).await.map_err(unwritten)?;
+    let write_error = |error| Stop::failed(format!("can't write pages to {}: {error}", args.folder.display()));
+    disk.create_folder(&args.folder).await.map_err(write_error)?;
     command.build();
-    let (mut left, mut count) = (vec![(String::new(), command)], 0);
-    while let Some((prefix, command)) = left.pop() {
+    let (mut pending, mut count) = (vec![(String::new(), command)], 0);
+    while let Some((prefix, command)) = pending.pop() {
         let name = format!("{prefix}{}", command.get_name());
-        left.extend(command.get_subcommands().map(|inner| (format!("{name}-"), inner.clone())));
+        pending.extend(command.get_subcommands().map(|inner| (format!("{name}-"), inner.clone())));
         let mut page = Vec::new();
         let named = command.display_name(name.clone());
-        clap_mangen::Man::new(named).render(&mut page).map_err(unwritten)?;
-        disk.replace(&args.folder.join(format!("{name}.1")), &page).await.map_err(unwritten)?;
+        clap_mangen::Man::new(named).render(&mut page).map_err(write_error)?;
+        disk.replace(&args.folder.join(format!("{name}.1")), &page).await.map_err(write_error)?;
         count += 1;
     }
     print(&format!("wrote {count} pages to {}\n", args.folder.display()))

@@ -1,4 +1,4 @@
-//! `klamm produce`: lines of standard input or files become records.
+//! `klamm produce`: sends the lines of standard input or of files as records.
 
 mod encode;
 mod failures;
@@ -9,7 +9,7 @@ use std::{convert::Infallible, io::IsTerminal as _, path::PathBuf, time::Duratio
 use clap::{Args, ValueEnum};
 use klamm_client::{Acks, Codec, Compression, Header, Producer, ProducerOptions, Summary};
 
-use self::{encode::EncodeArgs, failures::Failures, feed::Feed};
+use self::{encode::EncodeArgs, failures::FailureReporter, feed::Feed};
 use super::{
     InvalidValue, Remote, Stop,
     escape::Delimiter,
@@ -31,7 +31,7 @@ enum AcksArg {
     All,
 }
 
-/// What to write, and how.
+/// The arguments of `klamm produce`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -85,7 +85,7 @@ pub(crate) struct ProduceArgs {
     schemas: EncodeArgs,
 }
 
-/// While a terminal waits for the next line, what it has typed goes out after this time.
+/// The producer's linger time, so that a line typed on a terminal is sent without waiting for the next one.
 const LINGER: Duration = Duration::from_millis(10);
 
 fn header(text: &str) -> Result<Header, Infallible> {
@@ -99,7 +99,7 @@ fn codec(text: &str) -> Result<Codec, InvalidValue> {
     text.parse().map_err(|()| InvalidValue::Codec)
 }
 
-/// Runs it.
+/// Runs `klamm produce`.
 pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     let has_keys = args.json || args.key_separator.is_some();
@@ -118,45 +118,45 @@ pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), Stop> 
         ..ProducerOptions::default()
     };
     let shows_progress = std::io::stderr().is_terminal() && !args.quiet && !std::io::stdin().is_terminal();
-    let failures = Failures { files: args.files.clone(), over_progress: shows_progress };
-    let told = failures.clone();
+    let failures = FailureReporter { files: args.files.clone(), has_progress_line: shows_progress };
+    let delivery_failures = failures.clone();
     let producer = Producer::start(client.clone(), options, move |delivery| {
-        if let (Some(first), Err(why)) = (delivery.records.first(), delivery.outcome) {
-            told.tell(*first, delivery.records.len(), why);
+        if let (Some(first), Err(error)) = (delivery.records.first(), delivery.outcome) {
+            delivery_failures.report(*first, delivery.records.len(), error);
         }
     })
     .await?;
     let mut feed = Feed::new(client, producer, failures, encoders, &args);
     let mut signals = Signals::new()?;
-    let done = feed.all(&args.files, &mut signals).await;
+    let read_result = feed.read_all(&args.files, &mut signals).await;
     let (summary, took) = tokio::select! { biased;
         _ = signals.next() => {
             return Err(Stop::failed("stopped by a signal; what was read last may not be written"));
         }
         finished = feed.finish() => finished?,
     };
-    // Without any record there is only the reason to tell.
-    if !args.quiet && (done.is_ok() || summary.records > 0) {
-        say(described(&summary, &args.topic, took));
+    // If the command failed before it sent any record, print only the error.
+    if !args.quiet && (read_result.is_ok() || summary.records > 0) {
+        say(format_summary(&summary, &args.topic, took));
     }
     if summary.failed == 0 {
-        return done;
+        return read_result;
     }
-    let count = Stop::failed(format!(
+    let failure = Stop::failed(format!(
         "{} sent, {} failed",
         plural(summary.records as usize, "record"),
         summary.failed
     ));
-    match done {
-        Ok(()) => Err(count),
+    match read_result {
+        Ok(()) => Err(failure),
         Err(stop) => {
-            say(count);
+            say(failure);
             Err(stop)
         }
     }
 }
 
-fn described(summary: &Summary, topic: &str, took: Duration) -> String {
+fn format_summary(summary: &Summary, topic: &str, took: Duration) -> String {
     let seconds = took.as_secs_f64().max(0.001);
     let rate = summary.records as f64 / seconds;
     let records = plural(summary.records as usize, "record");

@@ -1,4 +1,4 @@
-//! `klamm quota`: how much users, clients and addresses may do.
+//! `klamm quota`: lists, sets and deletes the quotas of users, client ids and IP addresses.
 
 use clap::{Args, Subcommand};
 use klamm_security::{Named, Quota, QuotaOwner};
@@ -9,7 +9,7 @@ use super::{
     listing::{ListArgs, Listing, print},
 };
 
-/// What to do with quotas.
+/// The subcommands of `klamm quota`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// List the quotas
@@ -49,7 +49,7 @@ Clients that exceed a quota are throttled.")]
     },
 }
 
-/// Whom a quota is for.
+/// The flags that choose the user, client id or IP address that a quota applies to.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct Owner {
@@ -74,7 +74,7 @@ impl Owner {
     }
 }
 
-/// Runs it.
+/// Runs `klamm quota`.
 pub(super) async fn run(command: QuotaCommand, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     match command {
@@ -98,7 +98,7 @@ pub(super) async fn run(command: QuotaCommand, remote: &Remote) -> Result<(), St
                 let mut row = vec![name(&owner.user), name(&owner.client), name(&owner.address)];
                 row.extend(
                     Quota::ALL
-                        .map(|quota| json!(rates.iter().find(|(of, _)| *of == quota).map(|(_, rate)| rate))),
+                        .map(|quota| json!(rates.iter().find(|(kind, _)| *kind == quota).map(|(_, rate)| rate))),
                 );
                 listing.push(row);
             }

@@ -1,4 +1,4 @@
-//! `klamm storage salvage` and `klamm cluster recover`: print the report, ask for a confirmation, repair.
+//! `klamm storage salvage` and `klamm cluster recover`: print the report, prompt for confirmation, and apply the repair.
 
 use std::io::{IsTerminal as _, Write as _};
 
@@ -10,7 +10,7 @@ use klamm::{
 
 use super::{ServeArgs, Stop, listing::print, say::say};
 
-/// Which folders, and whether to change them.
+/// The arguments of both repair commands: the broker's configuration, which locates its data, and the confirmation flags.
 #[derive(Debug, Args)]
 pub(crate) struct RepairArgs {
     /// Accept the losses without being asked
@@ -28,7 +28,7 @@ pub(super) async fn salvage(args: &RepairArgs) -> Result<(), Stop> {
     let env = Env::os();
     let config = args.serve.configure(&*env.disk).await?.0;
     match recovery::salvage(&config, &env).await.map_err(Stop::failed)? {
-        Some(repair) => carry_out(repair, args, "salvaged").await,
+        Some(repair) => confirm_and_apply(repair, args, "salvaged").await,
         None => print("nothing to salvage\n"),
     }
 }
@@ -38,13 +38,13 @@ pub(super) async fn recover(args: &RepairArgs) -> Result<(), Stop> {
     let env = Env::os();
     let config = args.serve.configure(&*env.disk).await?.0;
     match recovery::recover(&config, &env).await.map_err(Stop::failed)? {
-        Some(repair) => carry_out(repair, args, "recovered").await,
+        Some(repair) => confirm_and_apply(repair, args, "recovered").await,
         None => print("nothing to recover: this is the only disk of its cluster\n"),
     }
 }
 
-async fn carry_out(repair: Repair, args: &RepairArgs, done: &str) -> Result<(), Stop> {
-    // A closed pipe must not look like a success.
+async fn confirm_and_apply(repair: Repair, args: &RepairArgs, past_tense: &str) -> Result<(), Stop> {
+    // A closed pipe normally exits with 0, but here it must not look like a successful repair.
     print(&repair.report().to_string())
         .map_err(|_| Stop::failed("nothing was changed: the report can't be written"))?;
     if args.dry_run {
@@ -54,8 +54,8 @@ async fn carry_out(repair: Repair, args: &RepairArgs, done: &str) -> Result<(), 
     if !args.yes {
         confirm()?;
     }
-    let kept = Box::pin(repair.apply()).await.map_err(Stop::failed)?;
-    print(&format!("{done}; the broker can start. This report is in {}\n", kept.display()))
+    let report_path = Box::pin(repair.apply()).await.map_err(Stop::failed)?;
+    print(&format!("{past_tense}; the broker can start. This report is in {}\n", report_path.display()))
 }
 
 fn confirm() -> Result<(), Stop> {

@@ -1,4 +1,4 @@
-//! The schema registry that a command talks to: `--registry-url`, else KLAMM_REGISTRY_URL, else that of the cluster.
+//! Chooses the schema registry of a command: `--registry-url`, else KLAMM_REGISTRY_URL, else the cluster's own.
 
 use std::{env, path::PathBuf};
 
@@ -9,12 +9,12 @@ use klamm_schema::Side;
 
 use super::{Remote, Stop};
 
-/// The variable that names the registry. A broker reads it as `registry.url`.
-const URL: &str = "KLAMM_REGISTRY_URL";
-/// The variable that names the file of CA certificates. A broker reads it as `registry.ca`.
-const CA: &str = "KLAMM_REGISTRY_CA";
+/// The environment variable with the registry's URL. A broker reads it as `registry.url`.
+const URL_VARIABLE: &str = "KLAMM_REGISTRY_URL";
+/// The environment variable with the path of the CA certificates. A broker reads it as `registry.ca`.
+const CA_VARIABLE: &str = "KLAMM_REGISTRY_CA";
 
-/// Which registry to talk to.
+/// The flags that choose an external schema registry.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct RegistryArgs {
     /// A schema registry instead of the cluster's own: http(s)://USER:PASSWORD@HOST:PORT; also KLAMM_REGISTRY_URL
@@ -26,18 +26,18 @@ pub(crate) struct RegistryArgs {
 }
 
 impl RegistryArgs {
-    /// Whether a flag was given.
+    /// Returns true if either flag was given.
     pub(super) fn is_given(&self) -> bool {
         self.registry_url.is_some() || self.registry_ca.is_some()
     }
 
-    /// The registry that is named, if one is; nothing is connected yet.
+    /// Returns a client of the registry that the flag or the variable names, if any. It does not connect yet.
     pub(super) async fn by_url(&self) -> Result<Option<RegistryClient>, Stop> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-        let url = self.registry_url.clone().or_else(|| Some(variable(URL)?.to_string_lossy().into_owned()));
+        let url = self.registry_url.clone().or_else(|| Some(variable(URL_VARIABLE)?.to_string_lossy().into_owned()));
         match url {
             Some(url) => {
-                at_url(&url, self.registry_ca.clone().or_else(|| Some(variable(CA)?.into()))).await.map(Some)
+                at_url(&url, self.registry_ca.clone().or_else(|| Some(variable(CA_VARIABLE)?.into()))).await.map(Some)
             }
             None if self.registry_ca.is_some() => Err(Stop::failed(
                 "--registry-ca needs --registry-url; the cluster's own registry is reached with --tls-ca",
@@ -46,7 +46,7 @@ impl RegistryArgs {
         }
     }
 
-    /// The registry that is named, or else the cluster's.
+    /// Returns a client of the named registry, or else of the cluster's own.
     pub(super) async fn client(&self, remote: &Remote) -> Result<RegistryClient, Stop> {
         match self.by_url().await? {
             Some(registry) => Ok(registry),
@@ -55,7 +55,7 @@ impl RegistryArgs {
     }
 }
 
-/// The registry at a URL. `ca` replaces the system's roots.
+/// Creates a client of the registry at a URL. The certificates in the file `ca` replace the system's trust roots.
 pub(super) async fn at_url(url: &str, ca: Option<PathBuf>) -> Result<RegistryClient, Stop> {
     let env = Env::os();
     let roots = match ca {
@@ -89,7 +89,7 @@ impl Sides {
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
         match error {
-            Error::NoRegistry => Self::failed(format!("{error}, with --registry-url or {URL}")),
+            Error::NoRegistry => Self::failed(format!("{error}, with --registry-url or {URL_VARIABLE}")),
             error => Self::failed(error),
         }
     }

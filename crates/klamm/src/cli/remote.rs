@@ -1,4 +1,5 @@
-//! The broker that a command talks to: `-b`, else KLAMM_BOOTSTRAP, else that of the context, else 127.0.0.1:9092. And who the command is there.
+//! The connection settings and credentials of a command. The broker's address comes from `-b`, else KLAMM_BOOTSTRAP, else the context, else
+//! it is 127.0.0.1:9092.
 
 use std::{net::Ipv6Addr, path::PathBuf};
 
@@ -11,19 +12,19 @@ use klamm_tls::{Connector, KeyPair, Trust};
 use super::{
     Stop,
     context::{self, Context},
-    tls_files::OF_COMMAND,
+    tls_files::COMMAND_PASSWORDS,
 };
 
-/// The variable that names the broker.
-const BOOTSTRAP: &str = "KLAMM_BOOTSTRAP";
-/// The variable that names the context.
-const CONTEXT: &str = "KLAMM_CONTEXT";
-/// The variable that says who the command is.
-const USER: &str = "KLAMM_USER";
-/// The variable that names the file of CA certificates.
-const TLS_CA: &str = "KLAMM_TLS_CA";
+/// The environment variable with the bootstrap address.
+const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP";
+/// The environment variable with the name of the context.
+const CONTEXT_VARIABLE: &str = "KLAMM_CONTEXT";
+/// The environment variable with the SASL credentials, as `USER_VARIABLE:PASSWORD`.
+const USER_VARIABLE: &str = "KLAMM_USER";
+/// The environment variable with the path of the CA certificates.
+const TLS_CA_VARIABLE: &str = "KLAMM_TLS_CA";
 
-/// Whom to talk to, and how.
+/// The global flags that choose the broker, the credentials and the TLS settings.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Remote {
     /// The broker that commands talk to; also KLAMM_BOOTSTRAP [default: 127.0.0.1:9092]
@@ -53,7 +54,7 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// A client; nothing is connected yet.
+    /// Creates a Kafka client. It does not connect yet.
     pub(super) async fn client(&self) -> Result<Client, Stop> {
         let (options, token) = self.settings().await?;
         let client = Client::new(Env::os(), options);
@@ -63,23 +64,24 @@ impl Remote {
         })
     }
 
-    /// Where the broker is, and who the command is there: the bearer of the token, if there is one.
+    /// Resolves the client's options, and the token source if there is a token file. A token replaces the user and password.
     pub(super) async fn settings(&self) -> Result<(Options, Option<TokenSource>), Stop> {
         let env = Env::os();
-        let remote = self.in_context(&env).await?;
+        let remote = self.merged_with_context(&env).await?;
         let options = Options {
             bootstrap: remote.addresses()?,
             tls: remote.connector(&env).await?,
             login: if remote.token_file.is_some() { None } else { remote.login()? },
             ..Options::default()
         };
-        Ok((options, remote.token_file.map(|file| tokens_in(env, file))))
+        Ok((options, remote.token_file.map(|file| file_token_source(env, file))))
     }
 
-    /// With what the context says. It counts as a whole: its password is not for a broker that somebody else named.
-    async fn in_context(&self, env: &Env) -> Result<Self, Stop> {
-        let name = self.context.clone().or_else(|| std::env::var(CONTEXT).ok());
-        if name.is_none() && (self.bootstrap.is_some() || std::env::var_os(BOOTSTRAP).is_some()) {
+    /// Fills the unset flags from the context. A bootstrap address without a named context bypasses the current context entirely, so that
+    /// its password is not sent to another broker.
+    async fn merged_with_context(&self, env: &Env) -> Result<Self, Stop> {
+        let name = self.context.clone().or_else(|| std::env::var(CONTEXT_VARIABLE).ok());
+        if name.is_none() && (self.bootstrap.is_some() || std::env::var_os(BOOTSTRAP_VARIABLE).is_some()) {
             return Ok(self.clone());
         }
         let Some(context) = context::find(env, name.as_deref()).await? else { return Ok(self.clone()) };
@@ -95,10 +97,10 @@ impl Remote {
         })
     }
 
-    /// What the flags say, to be kept. Files are found from other folders, too.
+    /// Converts the flags to a context that can be saved. Paths become absolute, so that they work from any directory.
     pub(super) fn context(&self) -> Result<Context, Stop> {
         self.addresses()?;
-        let whole = |file: &Option<PathBuf>| match file {
+        let absolute = |file: &Option<PathBuf>| match file {
             Some(file) => std::path::absolute(file).map(Some).map_err(Stop::failed),
             None => Ok(None),
         };
@@ -107,20 +109,20 @@ impl Remote {
             login: self
                 .login
                 .clone()
-                .or_else(|| std::env::var(USER).ok())
+                .or_else(|| std::env::var(USER_VARIABLE).ok())
                 .filter(|_| self.token_file.is_none()),
-            token_file: whole(&self.token_file)?,
+            token_file: absolute(&self.token_file)?,
             tls: self.tls,
-            tls_ca: whole(&self.tls_ca)?,
-            tls_cert: whole(&self.tls_cert)?,
-            tls_key: whole(&self.tls_key)?,
+            tls_ca: absolute(&self.tls_ca)?,
+            tls_cert: absolute(&self.tls_cert)?,
+            tls_key: absolute(&self.tls_key)?,
         })
     }
 
     fn addresses(&self) -> Result<Vec<String>, Stop> {
-        let (text, source) = match (&self.bootstrap, std::env::var(BOOTSTRAP)) {
+        let (text, source) = match (&self.bootstrap, std::env::var(BOOTSTRAP_VARIABLE)) {
             (Some(text), _) => (text.clone(), "-b"),
-            (None, Ok(text)) => (text, BOOTSTRAP),
+            (None, Ok(text)) => (text, BOOTSTRAP_VARIABLE),
             (None, Err(_)) => return Ok(Options::default().bootstrap),
         };
         addresses(&text).ok_or_else(|| {
@@ -129,39 +131,39 @@ impl Remote {
     }
 
     fn login(&self) -> Result<Option<Login>, Stop> {
-        let Some(text) = self.login.clone().or_else(|| std::env::var(USER).ok()) else { return Ok(None) };
+        let Some(text) = self.login.clone().or_else(|| std::env::var(USER_VARIABLE).ok()) else { return Ok(None) };
         let (user, password) = text
             .split_once(':')
-            .ok_or_else(|| Stop::failed(format!("--as and {USER} have the form USER:PASSWORD")))?;
+            .ok_or_else(|| Stop::failed(format!("--as and {USER_VARIABLE} have the form USER:PASSWORD")))?;
         let (user, password) = (user.to_owned(), password.to_owned());
         Ok(Some(Login { user, password, mechanism: Some(Mechanism::Sha256) }))
     }
 
     async fn connector(&self, env: &Env) -> Result<Option<Connector>, Stop> {
-        let ca = self.tls_ca.clone().or_else(|| std::env::var_os(TLS_CA).map(Into::into));
+        let ca = self.tls_ca.clone().or_else(|| std::env::var_os(TLS_CA_VARIABLE).map(Into::into));
         if !self.tls && ca.is_none() && self.tls_cert.is_none() {
             return Ok(None);
         }
-        let roots = OF_COMMAND.roots(env, ca.as_deref()).await?;
-        let own = OF_COMMAND.key_pair(env, self.tls_cert.as_deref(), self.tls_key.as_deref()).await?;
+        let roots = COMMAND_PASSWORDS.roots(env, ca.as_deref()).await?;
+        let key_pair = COMMAND_PASSWORDS.key_pair(env, self.tls_cert.as_deref(), self.tls_key.as_deref()).await?;
         let trust = roots.as_deref().map_or(Trust::System, Trust::Only);
-        let connector = Connector::new(trust, own.as_ref().map(KeyPair::identity));
+        let connector = Connector::new(trust, key_pair.as_ref().map(KeyPair::identity));
         connector.map(Some).map_err(|error| Stop::failed(format!("can't use these certificates: {error}")))
     }
 }
 
-/// The tokens in a file, which another program may replace.
-fn tokens_in(env: Env, file: PathBuf) -> TokenSource {
+/// Returns a token source that reads the file for each login, because another program may replace the token.
+fn file_token_source(env: Env, file: PathBuf) -> TokenSource {
     TokenSource::from_fn(move || read_token(env.clone(), file.clone()))
 }
 
-/// The error is text because the released signature of [`TokenSource::from_fn`] requires it.
+/// Reads a token file. The error is a `String` because the released signature of [`TokenSource::from_fn`] requires it.
 async fn read_token(env: Env, file: PathBuf) -> Result<String, String> {
     let bytes = env.disk.read_input(&file).await.map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// `HOST:PORT`, or several with commas; without a port it is 9092.
+/// Parses comma-separated `HOST:PORT` addresses. The port defaults to 9092.
 pub(super) fn addresses(text: &str) -> Option<Vec<String>> {
     let address = |text: &str| {
         let text = text.trim();
@@ -175,8 +177,8 @@ pub(super) fn addresses(text: &str) -> Option<Vec<String>> {
         if let Ok(v6) = bare.parse::<Ipv6Addr>() {
             return Some(format!("[{v6}]:{port}"));
         }
-        let good = |c: char| !c.is_whitespace() && !matches!(c, ':' | '/' | '[' | ']');
-        (!host.is_empty() && host.chars().all(good)).then(|| format!("{host}:{port}"))
+        let is_valid = |c: char| !c.is_whitespace() && !matches!(c, ':' | '/' | '[' | ']');
+        (!host.is_empty() && host.chars().all(is_valid)).then(|| format!("{host}:{port}"))
     };
     text.split(',').map(address).collect()
 }
@@ -186,7 +188,7 @@ mod tests {
     use super::addresses;
 
     #[test]
-    fn addresses_are_read() {
+    fn parses_addresses() {
         let check = |text: &str, expected: &str| {
             let got = addresses(text).map(|all| all.join(" ")).unwrap_or_default();
             assert_eq!(got, expected, "{text}");

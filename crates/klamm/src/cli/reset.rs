@@ -1,4 +1,4 @@
-//! `klamm group reset`: moves a group's offsets. A dry run unless told otherwise.
+//! `klamm group reset`: resets a group's offsets. Without `--execute` it is a dry run.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -22,7 +22,7 @@ Examples:
 
 The group must have no members: stop its consumers first.";
 
-/// What to move, and where to.
+/// The arguments of `klamm group reset`.
 #[derive(Debug, Args)]
 pub(crate) struct ResetArgs {
     /// The group
@@ -46,10 +46,10 @@ pub(crate) struct ResetArgs {
     list: ListArgs,
 }
 
-/// Where to.
+/// The parsed value of `--to`: a position to look up in each partition, or an absolute offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
-    Place(At),
+    Position(At),
     Offset(i64),
 }
 
@@ -67,29 +67,29 @@ enum InvalidTarget {
 fn target(words: &[String]) -> Result<Target, InvalidTarget> {
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     match words[..] {
-        ["earliest"] => Ok(Target::Place(At::Earliest)),
-        ["latest"] => Ok(Target::Place(At::Latest)),
+        ["earliest"] => Ok(Target::Position(At::Earliest)),
+        ["latest"] => Ok(Target::Position(At::Latest)),
         ["offset", text] => match text.parse() {
             Ok(offset) if offset >= 0 => Ok(Target::Offset(offset)),
             _ => Err(InvalidTarget::Offset(text.to_owned())),
         },
         ["datetime", text] => match datetime::parse(text) {
-            Some(ms) if ms >= 0 => Ok(Target::Place(At::Time(ms))),
+            Some(ms) if ms >= 0 => Ok(Target::Position(At::Time(ms))),
             _ => Err(InvalidTarget::Datetime(text.to_owned())),
         },
         _ => Err(InvalidTarget::Unknown(words.join(" "))),
     }
 }
 
-/// Runs it.
+/// Runs `klamm group reset`.
 pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), Stop> {
     let target = target(&args.to).map_err(Stop::failed)?;
     let partitions = client.partitions(&args.topic, args.partition).await?;
-    // A group that does not exist is made by giving it offsets.
+    // Setting the offsets of a group that does not exist creates the group.
     let reset = Box::pin(client.prepare_reset(&args.group, &partitions, args.share)).await?;
     let new = match target {
-        Target::Place(at) => client.offsets(&partitions, at, false).await?,
-        Target::Offset(offset) => within(client, &partitions, offset).await?,
+        Target::Position(at) => client.offsets(&partitions, at, false).await?,
+        Target::Offset(offset) => clamp_offset(client, &partitions, offset).await?,
     };
     let mut listing = Listing::new(&["topic", "partition", "current", "new"]);
     for (of, offset) in &new {
@@ -105,21 +105,21 @@ pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The offset for each partition, cut to what that has. Says so on standard error.
-async fn within(
+/// Clamps the offset to each partition's range, and reports each adjustment on standard error.
+async fn clamp_offset(
     client: &Client,
     partitions: &[TopicPartition],
     offset: i64,
 ) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
-    let kept = client.nearest(partitions, offset).await?;
-    for (of, kept) in &kept {
-        match offset.cmp(kept) {
-            Ordering::Less => say(format!("offset {offset} is before the start of {of}; using {kept}")),
+    let clamped = client.nearest(partitions, offset).await?;
+    for (partition, clamped) in &clamped {
+        match offset.cmp(clamped) {
+            Ordering::Less => say(format!("offset {offset} is before the start of {partition}; using {clamped}")),
             Ordering::Equal => {}
-            Ordering::Greater => say(format!("offset {offset} is beyond the end of {of}; using {kept}")),
+            Ordering::Greater => say(format!("offset {offset} is beyond the end of {partition}; using {clamped}")),
         }
     }
-    Ok(kept)
+    Ok(clamped)
 }
 
 #[cfg(test)]
@@ -127,15 +127,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets() {
+    fn parses_targets() {
         let check = |text: &str, expected: Option<Target>| {
             let words: Vec<_> = text.split_whitespace().map(str::to_owned).collect();
             assert_eq!(target(&words).ok(), expected, "{text}");
         };
-        check("earliest", Some(Target::Place(At::Earliest)));
-        check("latest", Some(Target::Place(At::Latest)));
+        check("earliest", Some(Target::Position(At::Earliest)));
+        check("latest", Some(Target::Position(At::Latest)));
         check("offset 12", Some(Target::Offset(12)));
-        check("datetime 1970-01-01T00:00:01Z", Some(Target::Place(At::Time(1000))));
+        check("datetime 1970-01-01T00:00:01Z", Some(Target::Position(At::Time(1000))));
         for bad in ["", "offset", "offset -1", "datetime", "datetime now", "earliest 3", "soon"] {
             check(bad, None);
         }

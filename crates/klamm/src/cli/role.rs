@@ -1,4 +1,4 @@
-//! `klamm role`: roles and their members. `klamm acl` gives a role its rights.
+//! `klamm role`: manages roles and their members. `klamm acl` grants a role its permissions.
 
 use clap::{Args, Subcommand};
 use klamm_access_api::Access;
@@ -30,7 +30,7 @@ Examples:
     },
 }
 
-/// Some members of a role.
+/// The arguments of `klamm role add` and `klamm role remove`.
 #[derive(Debug, Args)]
 pub(crate) struct Members {
     /// The role
@@ -46,7 +46,7 @@ impl Members {
     }
 }
 
-/// Runs the command.
+/// Runs `klamm role`.
 pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), Stop> {
     let access = Access::of(&remote.client().await?);
     match command {
@@ -68,7 +68,7 @@ pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), Sto
             let named = principals.len();
             let removed = access.remove_members(&members.role, principals).await?;
             print(&format!("removed {} from role {}\n", count(removed), members.role))?;
-            // A misspelt name must not pass for a revocation.
+            // Fail if a name was not a member, so that a typo is not mistaken for a revocation.
             match named - removed {
                 0 => Ok(()),
                 unknown => Err(Stop::failed(format!(

@@ -1,4 +1,4 @@
-//! `klamm schema`: the subjects, schemas and settings of a schema registry, Klamm's or any other with Confluent's API.
+//! `klamm schema`: manages the subjects, schemas and settings of Klamm's schema registry, or of any other with Confluent's API.
 
 mod file;
 mod import;
@@ -16,7 +16,7 @@ use super::{
     registry::RegistryArgs,
 };
 
-/// What to do, and in which registry.
+/// The arguments of `klamm schema`: the subcommand, and the registry that it applies to.
 #[derive(Debug, Args)]
 pub(crate) struct SchemaArgs {
     #[command(subcommand)]
@@ -25,7 +25,7 @@ pub(crate) struct SchemaArgs {
     registry: RegistryArgs,
 }
 
-/// What to do with schemas.
+/// The subcommands of `klamm schema`.
 #[derive(Debug, Subcommand)]
 enum SchemaCommand {
     /// List the subjects with their latest versions, or the versions of one subject
@@ -86,7 +86,7 @@ Examples:
     Import(import::ImportArgs),
 }
 
-/// Runs it.
+/// Runs `klamm schema`.
 pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), Stop> {
     let registry = args.registry.client(remote).await?;
     let api = registry.api();
@@ -98,12 +98,12 @@ pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), Stop> {
         }
         SchemaCommand::Check { file, version, list } => check(&file, version, &list, &registry).await,
         SchemaCommand::Delete { subject, version, permanent } => {
-            let what = version.map_or(format!("subject {subject}"), |version| {
+            let target = version.map_or(format!("subject {subject}"), |version| {
                 format!("version {version} of subject {subject}")
             });
             let deleted = api.delete(&subject, version, permanent).await;
-            deleted.map_err(|error| failure(&format!("delete {what}"), error))?;
-            print(&format!("deleted {what}{}\n", if permanent { " permanently" } else { "" }))
+            deleted.map_err(|error| failure(&format!("delete {target}"), error))?;
+            print(&format!("deleted {target}{}\n", if permanent { " permanently" } else { "" }))
         }
         SchemaCommand::Config(args) => settings::level(args, api).await,
         SchemaCommand::Mode(args) => settings::mode(args, api).await,
@@ -111,10 +111,10 @@ pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), Stop> {
     }
 }
 
-/// Says what could not be done, if the registry refused it.
-fn failure(what: &str, error: Error) -> Stop {
+/// Converts a registry error. If the request was refused or invalid, the message starts with the failed `action`.
+fn failure(action: &str, error: Error) -> Stop {
     match error {
-        Error::Refused { .. } | Error::Invalid(_) => Stop::failed(format!("can't {what}: {error}")),
+        Error::Refused { .. } | Error::Invalid(_) => Stop::failed(format!("can't {action}: {error}")),
         other => other.into(),
     }
 }
@@ -150,7 +150,7 @@ async fn check(
     let reasons = match (exists, version) {
         (true, _) => registry.api().check(subject, version, &definition).await.map_err(failed)?,
         (false, Some(_)) => return Err(Error::no_version(subject, version).into()),
-        // Registries differ in whether they look at a subject's first schema.
+        // Registries differ in whether they validate a subject's first schema, so parse it here.
         (false, None) => registry.parse(subject, definition).await.map(|_| Vec::new()).map_err(failed)?,
     };
     match list.output {

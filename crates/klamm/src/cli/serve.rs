@@ -1,4 +1,4 @@
-//! `klamm serve`: runs a broker, says when it is ready, stops on SIGTERM and SIGINT.
+//! `klamm serve`: runs a broker, prints a line when it is ready, and stops it on SIGTERM or SIGINT.
 
 use std::{ffi::OsString, fmt::Write as _, io::Write as _, path::PathBuf, time::Duration};
 
@@ -14,10 +14,10 @@ use super::{
     signals::{HANG_UP, Signals},
 };
 
-/// A stop that takes longer is given up. A write can wait for disk space without end.
-const STOP_MAX: Duration = Duration::from_secs(60);
+/// The time limit of a graceful shutdown. Without it, a write could wait for disk space forever.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a broker is told.
+/// The flags that configure a broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct ServeArgs {
     /// Where Kafka clients connect [default: 127.0.0.1:9092]
@@ -70,7 +70,7 @@ pub(crate) struct ServeArgs {
     pub(super) set: Vec<(String, String)>,
 }
 
-/// Every key, for `klamm serve --help`.
+/// Returns the list of all configuration keys, for `klamm serve --help`.
 pub(super) fn keys_help() -> String {
     let mut help = String::from(
         "Configuration keys, each as `-c KEY=VALUE`, as KLAMM_… in the environment, or in the file.\n\
@@ -90,7 +90,7 @@ pub(super) fn keys_help() -> String {
 }
 
 impl ServeArgs {
-    /// What a broker in this environment runs with, and how that fits the limit of open files, which is raised.
+    /// Loads the configuration with this process's environment, raises the limit of open files, and fits the configuration to that limit.
     pub(super) async fn configure(&self, disk: &dyn Disk) -> Result<(Config, Fit), ConfigError> {
         let mut config = self.load(disk, std::env::vars_os()).await?;
         let limit = klamm_env::raise_open_files();
@@ -98,7 +98,7 @@ impl ServeArgs {
         Ok((config, fit))
     }
 
-    /// The configuration: defaults, file, environment, flags.
+    /// Loads the configuration. In order of increasing precedence, the sources are the defaults, the file, the environment and the flags.
     pub(crate) async fn load(
         &self,
         disk: &dyn Disk,
@@ -107,7 +107,7 @@ impl ServeArgs {
         container::load(disk, self.inputs(disk, environment).await?).await
     }
 
-    /// The keys of Kafka's settings that have no effect on a broker in this environment, each with the reason.
+    /// Returns the keys of Kafka's settings that have no effect in this process's environment, each with the reason.
     pub(super) async fn unused(&self, disk: &dyn Disk, config: &Config) -> Vec<(String, String)> {
         let inputs = self.inputs(disk, std::env::vars_os()).await.unwrap_or_default();
         container::unused(disk, inputs, config).await
@@ -168,33 +168,33 @@ impl ServeArgs {
 pub(crate) async fn run(args: &ServeArgs) -> Result<(), Stop> {
     let env = Env::os();
     let (config, fit) = args.configure(&*env.disk).await?;
-    let live = Box::pin(live(env, args, config.clone(), fit));
-    with_log(&config, live).await
+    let broker = Box::pin(run_broker(env, args, config.clone(), fit));
+    with_log(&config, broker).await
 }
 
-/// Runs brokers with the log that `config` asks for.
+/// Starts the log that `config` specifies, and then runs the brokers' future.
 pub(super) async fn with_log(
     config: &Config,
-    live: impl Future<Output = Result<(), Stop>>,
+    brokers: impl Future<Output = Result<(), Stop>>,
 ) -> Result<(), Stop> {
     log::start(config).map_err(Stop::failed)?;
     let is_json = log::is_json(config);
-    let done = live.await;
+    let result = brokers.await;
     #[cfg(feature = "traces")]
-    super::traces::end();
-    match done {
-        // Who reads JSON reads nothing else.
-        Err(Stop::Failed(why)) if is_json && tracing::enabled!(tracing::Level::ERROR) => {
-            tracing::error!("{why}");
+    super::traces::shutdown();
+    match result {
+        // A JSON log must contain only JSON, so log the error instead of printing it.
+        Err(Stop::Failed(reason)) if is_json && tracing::enabled!(tracing::Level::ERROR) => {
+            tracing::error!("{reason}");
             Err(Stop::Logged)
         }
-        done => done,
+        result => result,
     }
 }
 
-/// Fills `klamm.cores` and `klamm.memory.bytes` in.
-/// The runtime has a thread for each core that the process may use, unless `TOKIO_WORKER_THREADS` is set.
-pub(super) fn with_machine(mut config: Config) -> Config {
+/// Sets `klamm.cores` and `klamm.memory.bytes` from this machine, unless they are configured. The runtime has a thread for each core that
+/// the process may use, unless `TOKIO_WORKER_THREADS` is set.
+pub(super) fn with_machine_defaults(mut config: Config) -> Config {
     let threads = tokio::runtime::Handle::current().metrics().num_workers();
     config.klamm_cores = config.klamm_cores.or(Some(threads.min(4096) as i64));
     let memory_bytes = || klamm_env::default_memory_budget().and_then(|bytes| i64::try_from(bytes).ok());
@@ -202,68 +202,68 @@ pub(super) fn with_machine(mut config: Config) -> Config {
     config
 }
 
-/// Runs a seed until a signal.
-async fn seed(config: &Config, env: &Env) -> Result<(), Stop> {
-    for why in config.caveats() {
-        tracing::warn!(why, "the configuration may not do what is meant");
+/// Runs a seed-only node until SIGTERM or SIGINT.
+async fn run_seed(config: &Config, env: &Env) -> Result<(), Stop> {
+    for reason in config.caveats() {
+        tracing::warn!(why = reason, "the configuration may not do what is meant");
     }
-    let seed = Seed::start(config, env).await.map_err(Stop::failed)?;
+    let run_seed = Seed::start(config, env).await.map_err(Stop::failed)?;
     let mut signals = Signals::new()?;
     let _ = writeln!(
         std::io::stdout(),
         "Klamm is ready on {} (a seed for brokers; it serves no clients)",
-        seed.address()
+        run_seed.address()
     );
     while signals.next().await == HANG_UP {}
-    seed.stop().await;
+    run_seed.stop().await;
     Ok(())
 }
 
-/// Logs the settings that do not do what they say.
-pub(super) async fn warn_of_settings(args: &ServeArgs, env: &Env, config: &Config, fit: &Fit) {
-    if let Fit::Short(told) = fit {
-        tracing::warn!("{told}");
+/// Logs a warning if the limit of open files is too low, and one for each Kafka setting that has no effect.
+pub(super) async fn warn_about_settings(args: &ServeArgs, env: &Env, config: &Config, fit: &Fit) {
+    if let Fit::Short(message) = fit {
+        tracing::warn!("{message}");
     }
-    for (key, why) in args.unused(&*env.disk, config).await {
-        tracing::warn!(%key, %why, "a setting for Kafka has no effect");
+    for (key, reason) in args.unused(&*env.disk, config).await {
+        tracing::warn!(%key, why = %reason, "a setting for Kafka has no effect");
     }
 }
 
-/// Prints the ready line. Nobody may be listening to standard output; the broker runs all the same.
-pub(super) fn announce(ready: &str) {
+/// Prints the ready line. Write errors are ignored, so the broker runs even if standard output is closed.
+pub(super) fn print_ready_line(ready: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{ready}");
     let _ = out.flush();
 }
 
-/// Runs a broker until a signal.
-async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<(), Stop> {
-    let began = env.clock.monotonic();
-    warn_of_settings(args, &env, &config, &fit).await;
+/// Runs a broker until it fails or receives SIGTERM or SIGINT. SIGHUP reloads the configuration.
+async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<(), Stop> {
+    let started_at = env.clock.monotonic();
+    warn_about_settings(args, &env, &config, &fit).await;
     if config.cluster_seed_only {
-        return seed(&config, &env).await;
+        return run_seed(&config, &env).await;
     }
     let (klamm, mut signals) =
-        Signals::after(Box::pin(Klamm::start(with_machine(config), env.clone()))).await?;
+        Signals::during_startup(Box::pin(Klamm::start(with_machine_defaults(config), env.clone()))).await?;
     let klamm = klamm.map_err(Stop::failed)?;
-    if let Fit::GaveWay(told) = &fit {
-        tracing::info!("{told}"); // of no use to whoever's broker does not start
+    if let Fit::GaveWay(message) = &fit {
+        tracing::info!("{message}"); // Logged only after a successful start, to keep startup errors free of noise.
     }
     let mut filter = klamm.log_filter();
-    // Clients may have set it before.
+    // Apply the current filter first: a client may already have changed `klamm.log`.
     log::set_filter(&filter.borrow_and_see());
     let (address, stores, topics) = (klamm.listens_on(), klamm.stores(), klamm.topic_count());
-    let took_ms = (env.clock.monotonic() - began).as_millis();
-    announce(&format!(
+    let took_ms = (env.clock.monotonic() - started_at).as_millis();
+    print_ready_line(&format!(
         "Klamm is ready on {address} (data: {stores}, {topics} topics, started in {took_ms} ms)"
     ));
     let signal = tokio::select! { biased;
-        why = klamm.failed() => {
+        reason = klamm.failed() => {
             if !klamm.is_removed() {
-                return Err(Stop::failed(why));
+                return Err(Stop::failed(reason));
             }
-            // A supervisor would restart a process that fails.
-            super::say::say(why);
+            // Exit with 0, because a supervisor would restart a removed broker that exits with an error.
+            super::say::say(reason);
             return Ok(());
         }
         signal = async {
@@ -280,21 +280,21 @@ async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<()
                     break signal;
                 }
                 match args.configure(&*env.disk).await {
-                    Ok((config, _)) => klamm.reload(&with_machine(config)).await,
+                    Ok((config, _)) => klamm.reload(&with_machine_defaults(config)).await,
                     Err(error) => tracing::error!(%error, "the configuration stays as it was"),
                 }
             }
         } => signal,
     };
     tracing::info!(signal, "broker stops; requests under way are answered first");
-    stop_within(STOP_MAX, Box::pin(klamm.stop())).await
+    stop_within(SHUTDOWN_TIMEOUT, Box::pin(klamm.stop())).await
 }
 
-/// Waits for a broker to stop, and gives up after `limit`.
+/// Waits for a broker to stop, and fails after `limit`.
 pub(super) async fn stop_within(limit: Duration, stop: impl Future<Output = ()>) -> Result<(), Stop> {
     tokio::time::timeout(limit, stop).await.map_err(|_| {
         Stop::failed(format!(
-            "the broker ends without finishing its writes, which have waited for {limit:?}; its disk may be full or stalled; \
+            "the broker exits without finishing its writes, which have waited for {limit:?}; its disk may be full or stalled; \
              free space or repair the disk, then start the broker again"
         ))
     })

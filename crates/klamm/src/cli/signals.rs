@@ -1,5 +1,5 @@
-//! SIGTERM and SIGINT: the first asks a command to end in good order, the next one ends it at once. SIGHUP asks a broker to look at its
-//! files again.
+//! Signal handling. The first SIGTERM or SIGINT stops a command gracefully, and the second stops it immediately. SIGHUP makes a broker
+//! reload its files.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use tokio::{
 
 use super::Stop;
 
-/// The signal that does not end a broker.
+/// The name of the signal that reloads a broker's configuration instead of stopping it.
 pub(super) const HANG_UP: &str = "SIGHUP";
-/// How long a start may go on after SIGTERM.
+/// The time for which a broker's startup may continue after SIGTERM.
 const START_GRACE: Duration = Duration::from_secs(5);
 
-/// The signals that end a program. While this exists, and after it, they do nothing by themselves.
+/// Listeners for SIGTERM, SIGINT and SIGHUP. Once this is created, these signals no longer terminate the process, even after it is dropped.
 pub(super) struct Signals {
     term: Signal,
     int: Signal,
@@ -33,7 +33,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one, and gives its name. Dropping the future loses none.
+    /// Waits for the next signal, and returns its name. Cancel-safe.
     pub(super) async fn next(&mut self) -> &'static str {
         tokio::select! { biased;
             _ = self.term.recv() => "SIGTERM",
@@ -42,10 +42,11 @@ impl Signals {
         }
     }
 
-    /// Runs a broker's start, near whose end clients are served already. The result still has the signals that came meanwhile.
-    pub(super) async fn after<T>(start: impl Future<Output = T>) -> Result<(T, Self), Stop> {
-        let (kept, mut watched) = (Self::new()?, Self::new()?);
-        let given_up = async {
+    /// Runs a broker's startup, which SIGINT aborts immediately and SIGTERM after `START_GRACE`. Clients are already served near the end of
+    /// the startup, so the returned listeners retain the signals that arrived during it.
+    pub(super) async fn during_startup<T>(start: impl Future<Output = T>) -> Result<(T, Self), Stop> {
+        let (retained, mut watched) = (Self::new()?, Self::new()?);
+        let aborted = async {
             tokio::select! { biased;
                 _ = watched.int.recv() => {}
                 _ = watched.term.recv() => {
@@ -54,8 +55,8 @@ impl Signals {
             }
         };
         tokio::select! { biased;
-            started = start => Ok((started, kept)),
-            () = given_up => Err(Stop::failed("a signal ended the broker before it had started")),
+            started = start => Ok((started, retained)),
+            () = aborted => Err(Stop::failed("a signal ended the broker before it had started")),
         }
     }
 }

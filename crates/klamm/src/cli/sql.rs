@@ -20,13 +20,13 @@ use klamm_sql::{Error, Limits, Renderer, ResultFormat, Session, Statement, termi
 use tokio::{io::AsyncReadExt as _, time::timeout};
 use url::Url;
 
-use self::{screen::Screen, server::Server};
+use self::{screen::TerminalWriter, server::Server};
 use super::{Remote, Stop, registry::RegistryArgs, say::say, signals::Signals};
 
-/// How often a terminal is told how far a long query is.
-const PROGRESS: Duration = Duration::from_millis(500);
+/// The interval between progress updates of a long query on a terminal.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What to ask, and how to show the answer.
+/// The arguments of `klamm sql`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -61,15 +61,15 @@ pub(crate) struct SqlArgs {
     registry: RegistryArgs,
 }
 
-/// Runs it.
+/// Runs `klamm sql`, and escapes control characters in its error.
 pub(super) async fn run(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
-    ask_all(args, remote).await.map_err(|stop| match stop {
-        Stop::Failed(why) => Stop::failed(terminal::escaped(&why)),
+    run_statements(args, remote).await.map_err(|stop| match stop {
+        Stop::Failed(reason) => Stop::failed(terminal::escaped(&reason)),
         other => other,
     })
 }
 
-async fn ask_all(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
+async fn run_statements(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
     let engine = match args.server {
         Some(_) if args.registry.is_given() => {
             return Err(Stop::failed(
@@ -86,63 +86,63 @@ async fn ask_all(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
                 DbConfig { store: args.db, client: Some(remote.client().await?), runs_views: false, limits };
             let database =
                 DatabaseEngine::with_registry(config, args.registry.by_url().await?).map_err(failed)?;
-            Engine::Here { session: database.session(), _database: database }
+            Engine::InProcess { session: database.session(), _database: database }
         }
     };
-    let mut asking = Asking { engine, form: args.output, signals: Signals::new()? };
+    let mut runner = StatementRunner { engine, format: args.output, signals: Signals::new()? };
     if !args.commands.is_empty() {
         for command in &args.commands {
-            asking.ask(command.trim_start_matches('\u{feff}')).await?;
+            runner.execute(command.trim_start_matches('\u{feff}')).await?;
         }
         return Ok(());
     }
     if std::io::stdin().is_terminal() {
-        return shell::run(asking).await;
+        return shell::run(runner).await;
     }
     let mut bytes = Vec::new();
     let read = tokio::io::stdin().read_to_end(&mut bytes).await;
     read.map_err(|error| Stop::failed(format!("can't read standard input: {error}")))?;
-    let unreadable = |why| Stop::failed(format!("standard input {why}; save the script as UTF-8"));
-    asking.ask(&super::text::decode(&bytes).map_err(unreadable)?).await
+    let unreadable = |reason| Stop::failed(format!("standard input {reason}; save the script as UTF-8"));
+    runner.execute(&super::text::decode(&bytes).map_err(unreadable)?).await
 }
 
 fn failed(error: impl Into<Error>) -> Stop {
     Stop::failed(error.into())
 }
 
-/// Where statements run.
+/// The engine that runs statements: in this process, or in a broker (`--server`).
 enum Engine {
-    Here { session: Session, _database: DatabaseEngine },
+    InProcess { session: Session, _database: DatabaseEngine },
     Server(Box<Server>),
 }
 
 impl Engine {
-    /// Writes the rows, and returns the warnings.
+    /// Runs a statement, writes its rows to `out`, and returns its warnings.
     async fn run(
         &self,
         statement: Statement,
-        form: ResultFormat,
+        format: ResultFormat,
         out: &mut impl Write,
     ) -> Result<Vec<String>, Stop> {
         let session = match self {
-            Self::Here { session, .. } => session,
-            Self::Server(server) => return server.run(&statement, form, out).await,
+            Self::InProcess { session, .. } => session,
+            Self::Server(server) => return server.run(&statement, format, out).await,
         };
-        let mut answer = with_progress(session, session.run(statement, Vec::new())).await.map_err(failed)?;
-        let mut renderer = Renderer::new(form, answer.schema()).map_err(failed)?;
-        while let Some(rows) = with_progress(session, answer.next()).await.map_err(failed)? {
+        let mut result = with_progress(session, session.run(statement, Vec::new())).await.map_err(failed)?;
+        let mut renderer = Renderer::new(format, result.schema()).map_err(failed)?;
+        while let Some(rows) = with_progress(session, result.next()).await.map_err(failed)? {
             out.write_all(&renderer.push(&rows).map_err(failed)?)?;
         }
-        out.write_all(&renderer.finish_with_warnings(answer.warnings()))?;
-        Ok(answer.warnings().to_vec())
+        out.write_all(&renderer.finish_with_warnings(result.warnings()))?;
+        Ok(result.warnings().to_vec())
     }
 }
 
-/// Shows on a terminal how far topics are read, until the work is done.
+/// Awaits `work`, and meanwhile shows on a terminal what percentage of the records has been read.
 async fn with_progress<T>(session: &Session, work: impl Future<Output = T>) -> T {
     let (mut work, mut terminal, mut is_shown) = (pin!(work), std::io::stderr(), false);
     loop {
-        let done = timeout(PROGRESS, &mut work).await;
+        let done = timeout(PROGRESS_INTERVAL, &mut work).await;
         if is_shown {
             let _ = write!(terminal, "\r\x1b[K");
         }
@@ -156,26 +156,26 @@ async fn with_progress<T>(session: &Session, work: impl Future<Output = T>) -> T
     }
 }
 
-/// Runs statements and shows what they give.
-struct Asking {
+/// Runs statements, and prints their results.
+struct StatementRunner {
     engine: Engine,
-    form: ResultFormat,
+    format: ResultFormat,
     signals: Signals,
 }
 
-impl Asking {
-    async fn ask(&mut self, text: &str) -> Result<(), Stop> {
+impl StatementRunner {
+    async fn execute(&mut self, text: &str) -> Result<(), Stop> {
         let mut out: Box<dyn Write + Send> = match std::io::stdout() {
             out if !out.is_terminal() => Box::new(out),
-            _ if self.form == ResultFormat::Arrow => {
+            _ if self.format == ResultFormat::Arrow => {
                 return Err(Stop::failed("the form arrow is binary; send it to a file or a pipe"));
             }
-            out => Box::new(Screen::new(out, self.form)),
+            out => Box::new(TerminalWriter::new(out, self.format)),
         };
         for statement in Statement::split(text).map_err(failed)? {
             let warnings = tokio::select! { biased;
                 signal = self.signals.next() => Err(Stop::failed(format!("stopped by {signal}"))),
-                warnings = self.engine.run(statement, self.form, &mut out) => warnings,
+                warnings = self.engine.run(statement, self.format, &mut out) => warnings,
             };
             let flushed = out.flush();
             for warning in warnings? {
@@ -186,8 +186,8 @@ impl Asking {
         Ok(())
     }
 
-    /// The first column of a statement's rows; nothing if it fails.
-    async fn names(&self, text: &str) -> Vec<String> {
+    /// Runs a statement, and returns the first column of its rows. Errors are ignored.
+    async fn first_column(&self, text: &str) -> Vec<String> {
         let mut lines = Vec::new();
         if let Ok(statement) = Statement::one(text) {
             let _ = self.engine.run(statement, ResultFormat::Csv, &mut lines).await;
@@ -201,19 +201,20 @@ impl Asking {
             .collect()
     }
 
-    /// The signal that came while nothing was asked, if it ends programs. Ctrl-C only ends queries.
-    fn ended_by(&mut self) -> Option<&'static str> {
+    /// Drains the signals that arrived while no query ran, and returns the first that should exit the shell. SIGINT is ignored, because
+    /// Ctrl-C only cancels queries.
+    fn pending_exit_signal(&mut self) -> Option<&'static str> {
         std::iter::from_fn(|| self.signals.next().now_or_never()).find(|signal| *signal != "SIGINT")
     }
 
-    /// The same, and a mistake is only told.
-    async fn try_ask(&mut self, text: &str) -> Result<(), Stop> {
-        match self.ask(text).await {
-            Err(Stop::Failed(why)) => {
-                say(terminal::escaped(&why));
+    /// Runs statements like `execute`, but prints a failure instead of returning it.
+    async fn execute_or_report(&mut self, text: &str) -> Result<(), Stop> {
+        match self.execute(text).await {
+            Err(Stop::Failed(reason)) => {
+                say(terminal::escaped(&reason));
                 Ok(())
             }
-            asked => asked,
+            result => result,
         }
     }
 }

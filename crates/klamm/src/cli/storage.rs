@@ -1,4 +1,4 @@
-//! `klamm storage`: what the stores hold, and what they cost.
+//! `klamm storage`: checks the stores, measures their cost, and salvages a damaged data directory.
 
 mod cost;
 
@@ -12,7 +12,7 @@ use super::{
     recovery::{self, RepairArgs},
 };
 
-/// What to do with the stores.
+/// The subcommands of `klamm storage`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum StorageCommand {
     /// Check the stores for missing and left over blobs
@@ -27,7 +27,7 @@ a broker did not finish before it was killed. A broker removes them about a minu
     Check(Box<CheckArgs>),
     /// Measure what records cost in an object store: requests, and their prices
     Cost(cost::CostArgs),
-    /// Make a single broker start again whose data directory is damaged, at the cost of what is damaged
+    /// Let a single broker with a damaged data directory start again, by giving up the damaged data
     #[command(after_help = "\
 Stop the broker first, and give the flags that name its directories. The command verifies every file, prints what is lost, and asks before
 it changes anything. The damaged files are kept. See docs/operate/recovery.md.
@@ -38,7 +38,7 @@ Examples:
     Salvage(Box<RepairArgs>),
 }
 
-/// Which stores, and how to show it.
+/// The arguments of `klamm storage check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
     #[command(flatten)]
@@ -47,7 +47,7 @@ pub(crate) struct CheckArgs {
     list: ListArgs,
 }
 
-/// Runs it.
+/// Runs `klamm storage`.
 pub(super) async fn run(command: StorageCommand) -> Result<(), Stop> {
     match command {
         StorageCommand::Check(args) => check(*args).await,

@@ -1,4 +1,5 @@
-//! `klamm team`: a role that owns a prefix, with its members and its quota. The cluster knows only the role, so each step can be repeated.
+//! `klamm team`: creates a role that owns a prefix, with its members and its quota. The cluster has no separate record of a team, so each
+//! step can be repeated.
 
 use clap::{Args, Subcommand};
 use klamm_access_api::Access;
@@ -9,7 +10,7 @@ use klamm_security::{
 
 use super::{Remote, Stop, acl::principal, listing::print};
 
-/// The rights on a topic cover its schema subjects.
+/// The resource types that a team owns. Permissions on a topic also cover its schema subjects.
 const RESOURCES: [ResourceType; 3] =
     [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
 
@@ -26,7 +27,7 @@ Running it again adds members and changes quotas. `klamm role` lists, changes an
     Create(Team),
 }
 
-/// A team.
+/// The arguments of `klamm team create`.
 #[derive(Debug, Args)]
 pub(crate) struct Team {
     /// The name of the team's role
@@ -48,7 +49,7 @@ pub(crate) struct Team {
     requests: Option<f64>,
 }
 
-/// Runs the command.
+/// Runs `klamm team`.
 pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote) -> Result<(), Stop> {
     let role = role_principal(&team.name).map_err(Stop::failed)?;
     let prefix = team.prefix.unwrap_or_else(|| format!("{}.", team.name));
@@ -71,7 +72,7 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote)
 
     let client = remote.client().await?;
     let access = Access::of(&client);
-    // Unlike Kafka's APIs, this call names the remedy if the cluster has no authorizer or no roles API.
+    // List the roles only for the error: unlike Kafka's APIs, this call names the remedy if the cluster has no authorizer or no roles API.
     access.roles().await?;
     let existing = client.acls(&AclFilter::default()).await?;
     if let Some(other) = existing.iter().find(|acl| is_overlapping_team(acl, &role, &prefix)) {
@@ -81,7 +82,7 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote)
             other.principal
         )));
     }
-    // The rights come last, so a step that fails leaves no team without its quota.
+    // The ACLs are added last, so a failed step never leaves a team with permissions but without its quota.
     access.add_members(&team.name, members).await?;
     if !rates.is_empty() {
         let owner = QuotaOwner { user: Some(Named::Exactly(role.clone())), ..QuotaOwner::default() };
@@ -103,7 +104,7 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote)
     ))
 }
 
-/// Whether an ACL gives another role all rights on some names with this prefix.
+/// Returns true if the ACL gives another role all permissions on a prefix that overlaps this one.
 fn is_overlapping_team(acl: &Acl, role: &str, prefix: &str) -> bool {
     let is_team = acl.principal.starts_with(ROLE_PREFIX)
         && RESOURCES.contains(&acl.resource)

@@ -1,4 +1,4 @@
-//! Command lines and what they mean.
+//! Tests of command-line parsing and of the help texts.
 
 use klamm_env::Env;
 
@@ -12,11 +12,11 @@ fn serve(line: &str) -> ServeArgs {
     match parse(line.split_whitespace().map(OsString::from)) {
         Ok(Invocation { command: Command::Serve(serve), .. }) => serve,
         Ok(other) => panic!("{other:?}"),
-        Err(stop) => panic!("{stop}"),
+        Err(exit_message) => panic!("{exit_message}"),
     }
 }
 
-fn stop(line: &str) -> String {
+fn exit_message(line: &str) -> String {
     parse(line.split_whitespace().map(OsString::from)).expect_err("it stops").to_string()
 }
 
@@ -26,14 +26,14 @@ async fn load(line: &str, environment: &[(&str, &str)]) -> Result<Config, String
 }
 
 #[test]
-fn alone_is_serve() {
+fn no_command_means_serve() {
     for line in ["klamm", "klamm serve", "klamm --listen a:1 --data d", "klamm serve --listen a:1 -c x=y"] {
         serve(line);
     }
 }
 
 #[tokio::test]
-async fn flags_go_before_the_environment() {
+async fn flags_override_the_environment() {
     let line =
         "klamm --listen 0.0.0.0:1 --insecure --data d -c num.partitions=6 --set klamm.storage.class=memory";
     let config = load(line, &[("KLAMM_LISTEN", "a:2"), ("KLAMM_NODE_ID", "7")]).await.unwrap();
@@ -43,46 +43,46 @@ async fn flags_go_before_the_environment() {
 }
 
 #[tokio::test]
-async fn refusals() {
+async fn rejects_invalid_command_lines() {
     let error = load("klamm --config /nowhere/klamm.toml", &[]).await.unwrap_err();
     assert!(error.starts_with("klamm: can't read the configuration file /nowhere/klamm.toml: "), "{error}");
     let error = load("klamm", &[("KLAMM_CONFIG", "/nowhere/k.toml")]).await.unwrap_err();
     assert!(error.contains("/nowhere/k.toml"), "{error}");
     let error = load("klamm --listen 9092", &[]).await.unwrap_err();
     assert!(error.starts_with("klamm: listen is \"9092\" (flag --listen); expected HOST:PORT"), "{error}");
-    assert!(stop("klamm --lisen x").starts_with("klamm: unexpected argument '--lisen' found"));
-    assert!(stop("klamm -c x").contains("expected KEY=VALUE"));
-    assert!(stop("klamm --listen a:1 topic list").contains("go after the command"));
+    assert!(exit_message("klamm --lisen x").starts_with("klamm: unexpected argument '--lisen' found"));
+    assert!(exit_message("klamm -c x").contains("expected KEY=VALUE"));
+    assert!(exit_message("klamm --listen a:1 topic list").contains("go after the command"));
     assert!(
-        stop("klamm -b a:1").contains("--listen HOST:PORT")
-            && stop("klamm serve -b a:1").contains("--listen")
+        exit_message("klamm -b a:1").contains("--listen HOST:PORT")
+            && exit_message("klamm serve -b a:1").contains("--listen")
     );
-    assert!(stop("klamm consume t -o x").contains("expected beginning, end, stored"));
-    assert!(stop("klamm consume t -p 1 --group g").contains("cannot be used with"));
-    assert!(stop("klamm consume t --share-group g --instance-id a").contains("cannot be used with"));
-    assert!(stop("klamm consume t --group g --max-records 1").contains("cannot be used with"));
-    assert!(stop("klamm group list --type queue").contains("expected classic, consumer or share"));
-    assert!(stop("klamm topic").starts_with("klamm: a command is missing\n\nCreate, list,"));
-    assert!(stop("klamm sreve").starts_with("klamm: unrecognized subcommand"));
+    assert!(exit_message("klamm consume t -o x").contains("expected beginning, end, stored"));
+    assert!(exit_message("klamm consume t -p 1 --group g").contains("cannot be used with"));
+    assert!(exit_message("klamm consume t --share-group g --instance-id a").contains("cannot be used with"));
+    assert!(exit_message("klamm consume t --group g --max-records 1").contains("cannot be used with"));
+    assert!(exit_message("klamm group list --type queue").contains("expected classic, consumer or share"));
+    assert!(exit_message("klamm topic").starts_with("klamm: a command is missing\n\nCreate, list,"));
+    assert!(exit_message("klamm sreve").starts_with("klamm: unrecognized subcommand"));
 }
 
 #[test]
-fn json_is_asked_for_in_two_ways() {
-    for (line, right) in [
+fn suggests_the_right_json_flag() {
+    for (line, suggestion) in [
         ("klamm consume t -o json", "--json"),
         ("klamm consume t --output json", "--json"),
         ("klamm -b a:1 topic list --json", "--output json"),
         ("klamm config print --json", "--output json"),
     ] {
-        let said = stop(line);
-        assert!(said.contains(right), "{line}: {said}");
+        let message = exit_message(line);
+        assert!(message.contains(suggestion), "{line}: {message}");
     }
-    let said = stop("klamm topic create t --json");
-    assert!(!said.contains("--output"), "{said}");
+    let message = exit_message("klamm topic create t --json");
+    assert!(!message.contains("--output"), "{message}");
 }
 
 #[test]
-fn commands_are_understood() {
+fn parses_valid_command_lines() {
     for line in [
         "klamm topic create t -p 3 -r 1 -c a=b -c c=d",
         "klamm -b a:1 topic list --all -o json",
@@ -108,14 +108,14 @@ fn commands_are_understood() {
         "klamm config print --config f -c a=b -o json",
         "klamm dev --listen a:0 -c num.partitions=3",
     ] {
-        if let Err(stop) = parse(line.split_whitespace().map(OsString::from)) {
-            panic!("{line}: {stop}");
+        if let Err(exit_message) = parse(line.split_whitespace().map(OsString::from)) {
+            panic!("{line}: {exit_message}");
         }
     }
 }
 
 #[test]
-fn help_teaches() {
+fn help_has_examples_and_all_configuration_keys() {
     for command in [
         "topic create",
         "topic list",
@@ -138,16 +138,16 @@ fn help_teaches() {
         "config check",
         "dev",
     ] {
-        assert!(stop(&format!("klamm {command} --help")).contains("Examples:"), "{command}");
+        assert!(exit_message(&format!("klamm {command} --help")).contains("Examples:"), "{command}");
     }
     // Whether lines are wrapped depends on the features that clap is built with.
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let help = words(&stop("klamm serve --help"));
+    let help = words(&exit_message("klamm serve --help"));
     for key in KEYS {
         assert!(help.contains(key.name) && help.contains(&words(key.doc())), "{}", key.name);
     }
-    assert!(stop("klamm --help").contains("Examples:"));
-    let version = stop("klamm --version");
+    assert!(exit_message("klamm --help").contains("Examples:"));
+    let version = exit_message("klamm --version");
     for part in [env!("CARGO_PKG_VERSION"), "(commit: ", "; features: grpc", "; format levels: 1 to "] {
         assert!(version.contains(part), "{version}");
     }

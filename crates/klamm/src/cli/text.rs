@@ -1,4 +1,4 @@
-//! The text of a script or a schema, as editors and PowerShell save it: UTF-8, or UTF-16 with a byte order mark. Pure.
+//! Decodes a script or a schema as editors and PowerShell save it: UTF-8, or UTF-16 with a byte order mark. No I/O.
 //!
 //! Contract: no character is guessed or replaced.
 

@@ -1,4 +1,5 @@
-//! A client's certificates and keys: files in PEM, PKCS12 or JKS, with their passwords in variables, as PEM.
+//! Reads a client's certificates and keys from PEM, PKCS12 or JKS files, and converts them to PEM. Passwords come from environment
+//! variables.
 
 use std::path::Path;
 
@@ -7,36 +8,36 @@ use klamm_tls::{KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_stor
 
 use super::{Stop, text};
 
-/// The variables that have the passwords of one connection's files.
+/// The names of the environment variables that hold the passwords of one connection's TLS files.
 pub(super) struct PasswordVariables {
     key_store: &'static str,
     key: &'static str,
     trust_store: &'static str,
 }
 
-/// For the broker that a command talks to.
-pub(super) const OF_COMMAND: PasswordVariables = PasswordVariables {
+/// The variables for a command's connection to the broker.
+pub(super) const COMMAND_PASSWORDS: PasswordVariables = PasswordVariables {
     key_store: "KLAMM_TLS_KEYSTORE_PASSWORD",
     key: "KLAMM_TLS_KEY_PASSWORD",
     trust_store: "KLAMM_TLS_TRUSTSTORE_PASSWORD",
 };
 
-/// For the source of a mirror.
-pub(super) const OF_MIRROR: PasswordVariables = PasswordVariables {
+/// The variables for a mirror's connection to its source.
+pub(super) const MIRROR_PASSWORDS: PasswordVariables = PasswordVariables {
     key_store: "KLAMM_MIRROR_KEYSTORE_PASSWORD",
     key: "KLAMM_MIRROR_KEY_PASSWORD",
     trust_store: "KLAMM_MIRROR_TRUSTSTORE_PASSWORD",
 };
 
 impl PasswordVariables {
-    /// The certificates that a file trusts.
+    /// Reads a trust store, and returns its certificates as PEM.
     pub(super) async fn roots(&self, env: &Env, file: Option<&Path>) -> Result<Option<Vec<u8>>, Stop> {
         let Some(file) = file else { return Ok(None) };
         let roots = open_trust_store(&read(env, file).await?, &password(self.trust_store));
-        roots.map(Some).map_err(|error| self.unusable(file, &error, self.trust_store))
+        roots.map(Some).map_err(|error| self.store_error(file, &error, self.trust_store))
     }
 
-    /// A certificate and its key. Without a file for the key, the certificate's is a key store.
+    /// Reads a certificate and its private key. Without a key file, the certificate file must be a key store.
     pub(super) async fn key_pair(
         &self,
         env: &Env,
@@ -54,17 +55,17 @@ impl PasswordVariables {
             }),
             None => open_key_store(&bytes, passwords, Role::Client),
         };
-        opened.map(Some).map_err(|error| self.unusable(key.unwrap_or(certificate), &error, self.key_store))
+        opened.map(Some).map_err(|error| self.store_error(key.unwrap_or(certificate), &error, self.key_store))
     }
 
-    fn unusable(&self, file: &Path, error: &StoreError, store_password: &str) -> Stop {
+    fn store_error(&self, file: &Path, error: &StoreError, store_password: &str) -> Stop {
         let variable = error.password_to_correct(store_password, self.key);
         let hint = variable.map(|variable| format!("; check {variable}")).unwrap_or_default();
         Stop::failed(format!("can't use these certificates: {}: {error}{hint}", file.display()))
     }
 }
 
-/// PEM that was saved with a byte order mark becomes plain UTF-8.
+/// Reads a file that must not be empty. PEM with a byte order mark is converted to plain UTF-8.
 async fn read(env: &Env, file: &Path) -> Result<Vec<u8>, Stop> {
     let bytes = env.disk.read_input(file).await;
     let bytes = bytes.map_err(|error| Stop::failed(format!("can't read {}: {error}", file.display())))?;
@@ -72,7 +73,7 @@ async fn read(env: &Env, file: &Path) -> Result<Vec<u8>, Stop> {
         [] => Err(Stop::failed(format!("{} is empty", file.display()))),
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
             let text =
-                text::decode(&bytes).map_err(|why| Stop::failed(format!("{} {why}", file.display())))?;
+                text::decode(&bytes).map_err(|cause| Stop::failed(format!("{} {cause}", file.display())))?;
             Ok(text.into_bytes())
         }
         _ => Ok(bytes),

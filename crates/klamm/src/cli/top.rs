@@ -1,4 +1,4 @@
-//! `klamm top`: what happens at the moment, topic by topic and group by group.
+//! `klamm top`: shows the current throughput of each topic and the lag of each group.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +13,7 @@ use super::{
     signals::Signals,
 };
 
-/// How to look.
+/// The arguments of `klamm top`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -32,56 +32,56 @@ pub(crate) struct TopArgs {
     once: bool,
 }
 
-/// Clears the terminal, and begins at its top.
+/// The escape sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
-/// Where everything was at a moment.
-struct Look {
+/// The end offsets and the groups' progress at one point in time.
+struct Sample {
     at: Duration,
     ends: BTreeMap<TopicPartition, i64>,
-    /// By group: what it has committed in all, and how far it is behind.
+    /// For each group, the sum of its committed offsets and its total lag.
     groups: BTreeMap<String, (i64, i64)>,
     brokers: usize,
 }
 
-/// Runs it.
+/// Runs `klamm top`.
 pub(super) async fn run(args: &TopArgs, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     let mut signals = Signals::new()?;
-    let looking = async {
-        let mut last = Look::take(&client).await?;
+    let sampling = async {
+        let mut previous = Sample::take(&client).await?;
         loop {
             sleep(Duration::from_secs(args.every)).await;
-            let now = Look::take(&client).await?;
-            let text = now.text(&last, args.rows);
+            let now = Sample::take(&client).await?;
+            let text = now.text(&previous, args.rows);
             if args.once {
                 return print(&text);
             }
             print(&format!("{CLEAR}{text}\nCtrl-C ends it.\n"))?;
-            last = now;
+            previous = now;
         }
     };
     tokio::select! { biased;
         _ = signals.next() => Ok(()),
-        done = looking => done,
+        done = sampling => done,
     }
 }
 
-impl Look {
+impl Sample {
     async fn take(client: &Client) -> Result<Self, Stop> {
         let mut topics = client.topics().await?;
         topics.retain(|topic| !topic.internal);
-        let known = client.known();
+        let metadata = client.known();
         let partitions = topics.iter().flat_map(|topic| {
-            // Those that nobody leads have no end to tell.
-            let led = topic.partitions.iter().filter(|one| known.brokers.contains_key(&one.leader));
+            // Skip partitions without a leader, whose end offset is not available.
+            let led = topic.partitions.iter().filter(|one| metadata.brokers.contains_key(&one.leader));
             led.map(|one| TopicPartition::new(&topic.name, one.index))
         });
         let partitions: Vec<_> = partitions.collect();
         let ends = client.offsets(&partitions, At::Latest, false).await?;
         let mut groups = BTreeMap::new();
         for group in client.groups().await? {
-            // It may be gone meanwhile.
+            // The group may have been deleted since it was listed, so errors skip it.
             if group.group_type() == Some(GroupType::Share) {
                 let Ok(offsets) = client.share_offsets(&group.id).await else { continue };
                 let starts: i64 = offsets.iter().map(|one| one.start).sum();
@@ -94,20 +94,20 @@ impl Look {
             groups.insert(group.id, (committed.values().sum(), behind.sum()));
         }
         let at = client.env().clock.monotonic();
-        Ok(Self { at, ends, groups, brokers: known.brokers.len() })
+        Ok(Self { at, ends, groups, brokers: metadata.brokers.len() })
     }
 
-    /// What happened since another look: the busiest topics, and the groups that are furthest behind.
-    fn text(&self, last: &Self, rows: usize) -> String {
-        let seconds = (self.at - last.at).as_secs_f64().max(0.001);
+    /// Formats the changes since the previous sample: the busiest topics, and the groups with the largest lag.
+    fn text(&self, previous: &Self, rows: usize) -> String {
+        let seconds = (self.at - previous.at).as_secs_f64().max(0.001);
         let rate = |records: i64| (records.max(0) as f64 / seconds).round() as i64;
         let mut topics = BTreeMap::<&str, (i64, i64)>::new();
         for (of, end) in &self.ends {
             let topic = topics.entry(&of.topic).or_default();
-            topic.0 += rate(end - last.ends.get(of).copied().unwrap_or(*end));
+            topic.0 += rate(end - previous.ends.get(of).copied().unwrap_or(*end));
             topic.1 += 1;
         }
-        let all: i64 = topics.values().map(|(rate, _)| rate).sum();
+        let total_rate: i64 = topics.values().map(|(rate, _)| rate).sum();
         let mut topics: Vec<_> = topics.into_iter().collect();
         topics.sort_by_key(|(_, (rate, _))| -rate);
         let mut listing = Listing::new(&["topic", "partitions", "records/s"]);
@@ -116,15 +116,15 @@ impl Look {
         }
         let mut groups: Vec<_> = self.groups.iter().collect();
         groups.sort_by_key(|(_, (_, lag))| -lag);
-        let mut behind = Listing::new(&["group", "lag", "committed/s"]);
+        let mut group_listing = Listing::new(&["group", "lag", "committed/s"]);
         for (name, (committed, lag)) in groups.into_iter().take(rows) {
-            let before = last.groups.get(name).map_or(*committed, |(before, _)| *before);
-            behind.push(vec![json!(name), json!(lag), json!(rate(committed - before))]);
+            let before = previous.groups.get(name).map_or(*committed, |(before, _)| *before);
+            group_listing.push(vec![json!(name), json!(lag), json!(rate(committed - before))]);
         }
-        let head = format!("brokers {}   topics {}   records/s {all}", self.brokers, topics.len());
+        let head = format!("brokers {}   topics {}   records/s {total_rate}", self.brokers, topics.len());
         let mut text = format!("{head}\n\n{}", listing.table());
-        if !behind.is_empty() {
-            text.push_str(&format!("\n{}", behind.table()));
+        if !group_listing.is_empty() {
+            text.push_str(&format!("\n{}", group_listing.table()));
         }
         text
     }
@@ -135,8 +135,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_busiest_come_first() {
-        let look = |seconds, ends: [i64; 3], committed| Look {
+    fn lists_the_busiest_topics_first() {
+        let sample = |seconds, ends: [i64; 3], committed| Sample {
             at: Duration::from_secs(seconds),
             ends: [("a", 0), ("b", 0), ("b", 1)]
                 .map(|(topic, partition)| TopicPartition::new(topic, partition))
@@ -146,7 +146,7 @@ mod tests {
             groups: BTreeMap::from([("g".to_owned(), (committed, 5))]),
             brokers: 1,
         };
-        let text = look(4, [10, 30, 40], 8).text(&look(2, [0, 0, 0], 0), 10);
+        let text = sample(4, [10, 30, 40], 8).text(&sample(2, [0, 0, 0], 0), 10);
         assert_eq!(
             text,
             "brokers 1   topics 2   records/s 40\n\n\

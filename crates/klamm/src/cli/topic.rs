@@ -1,4 +1,4 @@
-//! `klamm topic`: create, list, describe, alter, delete; `topic/` has move and fork.
+//! `klamm topic`: creates, lists, describes, alters and deletes topics. The submodules move and fork them.
 
 mod fork;
 mod relocate;
@@ -15,7 +15,7 @@ use super::{
     say::plural,
 };
 
-/// What to do with topics.
+/// The subcommands of `klamm topic`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
     /// Create a topic
@@ -79,7 +79,7 @@ Examples:
     },
 }
 
-/// A topic to be.
+/// The arguments of `klamm topic create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
     /// The topic
@@ -98,7 +98,7 @@ pub(crate) struct CreateArgs {
     if_not_exists: bool,
 }
 
-/// What to show.
+/// The arguments of `klamm topic describe`.
 #[derive(Debug, Args)]
 pub(crate) struct DescribeArgs {
     /// The topic [default: all]
@@ -110,7 +110,7 @@ pub(crate) struct DescribeArgs {
     list: ListArgs,
 }
 
-/// What to change.
+/// The arguments of `klamm topic alter`.
 #[derive(Debug, Args)]
 pub(crate) struct AlterArgs {
     /// The topic
@@ -126,7 +126,7 @@ pub(crate) struct AlterArgs {
     delete_config: Vec<String>,
 }
 
-/// Where a topic shall go.
+/// The arguments of `klamm topic move`.
 #[derive(Debug, Args)]
 pub(crate) struct MoveArgs {
     /// The topic
@@ -139,7 +139,7 @@ pub(crate) struct MoveArgs {
     pub(super) no_wait: bool,
 }
 
-/// A fork to be.
+/// The arguments of `klamm topic fork`.
 #[derive(Debug, Args)]
 pub(crate) struct ForkArgs {
     /// The topic to fork, with the offset or the time before which its records are taken
@@ -152,7 +152,7 @@ pub(crate) struct ForkArgs {
     pub(super) config: Vec<(String, String)>,
 }
 
-/// Runs it.
+/// Runs `klamm topic`.
 pub(super) async fn run(command: TopicCommand, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     match command {
@@ -241,21 +241,21 @@ async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), Stop> {
 }
 
 async fn partitions(client: &Client, topic: &Topic) -> Result<Listing, Error> {
-    let of = |index| TopicPartition::new(topic.name.clone(), index);
+    let topic_partition = |index| TopicPartition::new(topic.name.clone(), index);
     let led: Vec<_> =
-        topic.partitions.iter().filter(|one| one.leader >= 0).map(|one| of(one.index)).collect();
+        topic.partitions.iter().filter(|partition| partition.leader >= 0).map(|partition| topic_partition(partition.index)).collect();
     let begins = client.offsets(&led, At::Earliest, false).await?;
     let ends = client.offsets(&led, At::Latest, false).await?;
     let mut listing = Listing::new(&["partition", "leader", "epoch", "replicas", "isr", "begin", "end"]);
-    for one in &topic.partitions {
-        let leader = (one.leader >= 0).then_some(one.leader);
-        let (begin, end) = (begins.get(&of(one.index)), ends.get(&of(one.index)));
+    for partition in &topic.partitions {
+        let leader = (partition.leader >= 0).then_some(partition.leader);
+        let (begin, end) = (begins.get(&topic_partition(partition.index)), ends.get(&topic_partition(partition.index)));
         listing.push(vec![
-            json!(one.index),
+            json!(partition.index),
             json!(leader),
-            json!(one.leader_epoch),
-            json!(one.replicas),
-            json!(one.isr),
+            json!(partition.leader_epoch),
+            json!(partition.replicas),
+            json!(partition.isr),
             json!(begin),
             json!(end),
         ]);
@@ -271,7 +271,7 @@ async fn alter(client: &Client, args: AlterArgs) -> Result<(), Stop> {
         return Err(Stop::failed("nothing to alter: give -p N, -c KEY=VALUE or --delete-config KEY"));
     }
     client.topic(&args.name, false).await?;
-    // Brokers delete what was never there, and a mistyped key would seem done.
+    // Brokers accept the deletion of an unknown key, so a mistyped key would appear to succeed.
     if !args.delete_config.is_empty() && client.serves(ApiKey::DescribeConfigs).await? {
         let known = client.configs(&ConfigOwner::Topic(args.name.clone())).await?;
         let is_known = |key: &&String| known.iter().any(|config| config.name == **key);
@@ -292,7 +292,7 @@ async fn alter(client: &Client, args: AlterArgs) -> Result<(), Stop> {
             text += &format!("topic {}: {} changed\n", args.name, plural(changes.len(), "configuration"));
         }
     }
-    // Printed last: a reader who went away must not stop a change.
+    // Print last, so that a closed standard output can't prevent a change.
     let printed = print(&text);
     altered?;
     printed
@@ -300,8 +300,8 @@ async fn alter(client: &Client, args: AlterArgs) -> Result<(), Stop> {
 
 async fn delete(client: &Client, names: &[String]) -> Result<(), Stop> {
     let (mut text, mut failed) = (String::new(), Vec::new());
-    for (name, done) in client.delete_topics(names).await? {
-        match done {
+    for (name, result) in client.delete_topics(names).await? {
+        match result {
             Ok(()) => text += &format!("deleted topic {name}\n"),
             Err(error) => failed.push(error.to_string()),
         }

@@ -1,4 +1,4 @@
-//! Traces: a span for each request, for a collector that speaks OTLP over HTTP. Only in binaries with the feature `traces`.
+//! Exports a span for each request to a collector, with OTLP over HTTP. It needs the feature `traces`.
 
 use std::sync::OnceLock;
 
@@ -17,11 +17,11 @@ pub(super) struct ExporterError {
     error: ExporterBuildError,
 }
 
-/// Sends spans to the collector at `endpoint`, such as `http://localhost:4318`. OpenTelemetry's own variables (`OTEL_…`) say the rest, such as
-/// which part of the requests is traced.
+/// Returns a layer that sends spans to the collector at `endpoint`, such as `http://localhost:4318`. OpenTelemetry's own variables
+/// (`OTEL_…`) configure the rest, such as the sampling rate.
 ///
 /// # Errors
-/// When there can't be a collector at such an address.
+/// Fails if `endpoint` is not a valid collector address.
 pub(super) fn layer(endpoint: &str) -> Result<impl Layer<Registry> + Send + Sync + use<>, ExporterError> {
     let endpoint = format!("{}/v1/traces", endpoint.trim_end_matches('/'));
     let exporter = SpanExporter::builder().with_http().with_endpoint(&endpoint).build();
@@ -33,18 +33,18 @@ pub(super) fn layer(endpoint: &str) -> Result<impl Layer<Registry> + Send + Sync
     let provider =
         SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource.build()).build();
     let tracer = PROVIDER.get_or_init(|| provider).tracer("klamm");
-    let own = filter_fn(|metadata| metadata.is_span() && metadata.target().starts_with("klamm"));
+    let only_klamm_spans = filter_fn(|metadata| metadata.is_span() && metadata.target().starts_with("klamm"));
     Ok(tracing_opentelemetry::layer()
         .with_tracer(tracer)
         .with_location(false)
         .with_threads(false)
-        .with_filter(own))
+        .with_filter(only_klamm_spans))
 }
 
-/// Sends what was not sent yet.
-pub(super) fn end() {
+/// Sends the remaining spans, and shuts the exporter down.
+pub(super) fn shutdown() {
     if let Some(provider) = PROVIDER.get() {
-        // Nobody hears of an error any more.
+        // The process is exiting, so an error can't be reported.
         let _ = provider.shutdown();
     }
 }

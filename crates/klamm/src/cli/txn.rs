@@ -1,4 +1,4 @@
-//! `klamm txn`: list, describe, abort. It shows which transaction holds back the readers of a topic, and ends it.
+//! `klamm txn`: lists, describes and aborts transactions, for example one that blocks the `read_committed` consumers of a topic.
 
 use clap::{Args, Subcommand};
 use klamm_client::{Client, OpenTransaction};
@@ -9,7 +9,7 @@ use super::{
     listing::{ListArgs, Listing, Shape, print, print_json},
 };
 
-/// What to do with transactions.
+/// The subcommands of `klamm txn`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TxnCommand {
     /// List transactional ids, or the transactions that block the consumers of a topic
@@ -44,7 +44,7 @@ Examples:
     Abort(AbortArgs),
 }
 
-/// Which transaction.
+/// The arguments of `klamm txn abort`: a transactional id, or a partition and a producer id.
 #[derive(Debug, Args)]
 pub(crate) struct AbortArgs {
     /// The transactional id
@@ -61,7 +61,7 @@ pub(crate) struct AbortArgs {
     producer: Option<i64>,
 }
 
-/// Runs it.
+/// Runs `klamm txn`.
 pub(super) async fn run(command: TxnCommand, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     match command {
@@ -74,8 +74,8 @@ pub(super) async fn run(command: TxnCommand, remote: &Remote) -> Result<(), Stop
 
 async fn list(client: &Client, args: &ListArgs) -> Result<(), Stop> {
     let mut listing = Listing::new(&["id", "producer", "state"]);
-    for one in client.transactions().await? {
-        listing.push(vec![json!(one.id), json!(one.producer), json!(one.state)]);
+    for transaction in client.transactions().await? {
+        listing.push(vec![json!(transaction.id), json!(transaction.producer), json!(transaction.state)]);
     }
     listing.print(args)
 }
@@ -88,14 +88,14 @@ async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), Stop>
     let open = client.open_transactions(topic).await?;
     let known = if open.is_empty() { Vec::new() } else { client.transactions().await? };
     let mut listing = Listing::new(&["partition", "offset", "producer", "id", "silent_s"]);
-    for one in open {
-        let id = known.iter().find(|known| known.producer == one.producer).map(|known| known.id.as_str());
+    for transaction in open {
+        let id = known.iter().find(|known| known.producer == transaction.producer).map(|known| known.id.as_str());
         listing.push(vec![
-            json!(one.partition),
-            json!(one.first_offset),
-            json!(one.producer),
+            json!(transaction.partition),
+            json!(transaction.first_offset),
+            json!(transaction.producer),
             json!(id),
-            json!(seconds_since(client, one.last_ms)),
+            json!(seconds_since(client, transaction.last_ms)),
         ]);
     }
     if listing.is_empty() && args.output == Shape::Table {
@@ -105,27 +105,27 @@ async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), Stop>
 }
 
 async fn describe(client: &Client, id: &str, args: &ListArgs) -> Result<(), Stop> {
-    let Some(known) = client.describe_transaction(id).await? else {
-        let what = format!("there is no transactional id {id}; `klamm txn list` lists them");
-        return Err(Stop::failed(what));
+    let Some(transaction) = client.describe_transaction(id).await? else {
+        let message = format!("there is no transactional id {id}; `klamm txn list` lists them");
+        return Err(Stop::failed(message));
     };
-    let partitions: Vec<_> = known.partitions.iter().map(ToString::to_string).collect();
-    let is_open = known.started_ms >= 0 && !partitions.is_empty();
-    let open_s = is_open.then(|| seconds_since(client, known.started_ms));
+    let partitions: Vec<_> = transaction.partitions.iter().map(ToString::to_string).collect();
+    let is_open = transaction.started_ms >= 0 && !partitions.is_empty();
+    let open_s = is_open.then(|| seconds_since(client, transaction.started_ms));
     if args.output == Shape::Json {
         return print_json(&json!({
-            "id": id, "state": known.state, "producer": known.producer, "epoch": known.epoch,
-            "timeout_ms": known.timeout_ms, "open_s": open_s, "partitions": partitions,
+            "id": id, "state": transaction.state, "producer": transaction.producer, "epoch": transaction.epoch,
+            "timeout_ms": transaction.timeout_ms, "open_s": open_s, "partitions": partitions,
         }));
     }
     let since = open_s.map_or_else(String::new, |seconds| format!(", open for {seconds} s"));
-    let part = match partitions.is_empty() {
+    let partitions_line = match partitions.is_empty() {
         true => "no partition takes part".to_owned(),
         false => format!("partitions: {}", partitions.join(" ")),
     };
-    let (state, producer, epoch, timeout) = (known.state, known.producer, known.epoch, known.timeout_ms);
+    let (state, producer, epoch, timeout) = (transaction.state, transaction.producer, transaction.epoch, transaction.timeout_ms);
     print(&format!(
-        "{id}: {state}{since}\nproducer {producer}, epoch {epoch}, may take {} s\n{part}\n",
+        "{id}: {state}{since}\nproducer {producer}, epoch {epoch}, may take {} s\n{partitions_line}\n",
         timeout / 1000
     ))
 }
@@ -134,14 +134,14 @@ async fn abort(client: &Client, args: &AbortArgs) -> Result<(), Stop> {
     let (Some(topic), Some(partition), Some(producer)) = (&args.topic, args.partition, args.producer) else {
         let id = args.id.as_deref().unwrap_or_default();
         if client.describe_transaction(id).await?.is_none() {
-            let what = format!("there is no transactional id {id}; `klamm txn list` lists them");
-            return Err(Stop::failed(what));
+            let message = format!("there is no transactional id {id}; `klamm txn list` lists them");
+            return Err(Stop::failed(message));
         }
         client.abort_transaction(id).await?;
         return print(&format!("{id} has no open transaction any more; its producer has to begin anew\n"));
     };
-    let is_meant = |one: &OpenTransaction| (one.partition, one.producer) == (partition, producer);
-    let Some(open) = client.open_transactions(topic).await?.into_iter().find(is_meant) else {
+    let is_target = |transaction: &OpenTransaction| (transaction.partition, transaction.producer) == (partition, producer);
+    let Some(open) = client.open_transactions(topic).await?.into_iter().find(is_target) else {
         return Err(Stop::failed(format!(
             "producer {producer} has no open transaction in {topic}[{partition}]; `klamm txn list --topic {topic}` lists them"
         )));

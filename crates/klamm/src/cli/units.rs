@@ -1,4 +1,4 @@
-//! Reads rates and durations in flags, with the units of the configuration. Pure.
+//! Parses rates and durations in flags, with the same units as the configuration. No I/O.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use klamm::config::{Kind, Value};
 
 use super::InvalidValue;
 
-/// A size or a number of milliseconds.
+/// Parses a size in bytes or a duration in milliseconds, as `kind` specifies.
 pub(super) fn number(kind: Kind, text: &str) -> Option<u64> {
     match kind.read(text) {
         Some(Value::Int(number)) => number.try_into().ok(),
@@ -14,7 +14,7 @@ pub(super) fn number(kind: Kind, text: &str) -> Option<u64> {
     }
 }
 
-/// Bytes a second: with kB, MB and GB as powers of 1000, or as in the configuration.
+/// Parses a rate in bytes per second. kB, MB and GB are powers of 1000; other units are as in the configuration.
 pub(super) fn rate(text: &str) -> Result<u64, InvalidValue> {
     let bytes = text.trim().trim_end_matches("/s");
     let decimal = [("kB", 1_000), ("MB", 1_000_000), ("GB", 1_000_000_000)];
@@ -26,7 +26,7 @@ pub(super) fn rate(text: &str) -> Result<u64, InvalidValue> {
     read.filter(|rate| *rate > 0).ok_or(InvalidValue::Rate)
 }
 
-/// A duration of up to 30 days. It needs a unit: who writes `60` hardly means milliseconds.
+/// Parses a duration of up to 30 days. A unit is required, because a bare `60` rarely means milliseconds.
 pub(super) fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let millis = number(Kind::Millis { min: 0, max: 30 * 86_400_000 }, text);
     let millis = millis.filter(|_| text.trim().ends_with(char::is_alphabetic));

@@ -1,4 +1,4 @@
-//! `klamm user`: who can log in.
+//! `klamm user`: manages users and their passwords.
 
 use std::io::Read as _;
 
@@ -10,7 +10,7 @@ use super::{
     listing::{ListArgs, Listing, print},
 };
 
-/// What to do with users.
+/// The subcommands of `klamm user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// List users
@@ -36,7 +36,7 @@ The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm ac
     },
 }
 
-/// Runs it.
+/// Runs `klamm user`.
 pub(super) async fn run(command: UserCommand, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     match command {

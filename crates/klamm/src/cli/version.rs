@@ -1,4 +1,4 @@
-//! What `klamm --version` says after the program's name.
+//! The text that `klamm --version` prints after the program's name.
 
 use std::sync::LazyLock;
 
@@ -14,7 +14,7 @@ const FEATURES: [(&str, bool); 7] = [
     ("traces", cfg!(feature = "traces")),
 ];
 
-/// One line, whose first word is the version.
+/// Returns the version line: the version, followed by the commit, the features and the format levels.
 pub(super) fn line() -> &'static str {
     static LINE: LazyLock<String> = LazyLock::new(|| {
         let features: Vec<_> = FEATURES.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name).collect();

@@ -9,7 +9,7 @@ use std::{
 use klamm_client::{Client, ConfigOwner, TopicPartition};
 use klamm_model::ShardId;
 
-use super::{BalanceArgs, served::served};
+use super::{BalanceArgs, served::served_shards};
 use crate::cli::{
     Stop,
     listing::print,
@@ -78,7 +78,7 @@ fn plan(leaders: &Leaders, brokers: &BTreeSet<i32>) -> Leaders {
 pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop> {
     let mut brokers = BTreeMap::<String, BTreeSet<i32>>::new();
     for broker in client.refresh(Some(&[]), false).await?.brokers.keys() {
-        let shards = served(client, *broker).await.unwrap_or_default();
+        let shards = served_shards(client, *broker).await.unwrap_or_default();
         // A drained broker keeps its single-replica shards, so these do not show that a broker accepts partitions.
         for shard in shards.into_iter().filter(|shard| !ShardId(shard.id).is_single()) {
             brokers.entry(shard.contents).or_default().insert(*broker);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions, GroupProtocol};
 use tokio::time::{Interval, interval, timeout};
 
-use super::{ConsumeArgs, UnfinishedPartitions, FLUSH_GRACE, LEAVE_WAIT_MAX, Protocol, printer::Printer, start::Start};
+use super::{ConsumeArgs, UnfinishedPartitions, FLUSH_GRACE, LEAVE_WAIT_MAX, Protocol, printer::Printer, start::StartPosition};
 use crate::cli::{Stop, say::say, signals::Signals};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -150,10 +150,10 @@ impl GroupReader<'_> {
 fn offset_reset(args: &ConsumeArgs, group: &str) -> Result<At, Stop> {
     Ok(match args.offset {
         _ if args.from_beginning => At::Earliest,
-        None | Some(Start::Stored | Start::End) => At::Latest,
-        Some(Start::Beginning) => At::Earliest,
-        Some(Start::Time(ms)) => At::Time(ms),
-        Some(Start::Offset(_) | Start::Back(_)) => {
+        None | Some(StartPosition::Stored | StartPosition::End) => At::Latest,
+        Some(StartPosition::Beginning) => At::Earliest,
+        Some(StartPosition::Time(ms)) => At::Time(ms),
+        Some(StartPosition::Offset(_) | StartPosition::Back(_)) => {
             let hint = format!("`klamm group reset {group} --topic {} --to offset N` sets it", args.topic);
             return Err(Stop::failed(format!(
                 "a group resumes from its committed offsets, not from -o; {hint}"

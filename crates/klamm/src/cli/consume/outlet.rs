@@ -49,7 +49,7 @@ impl StdoutWriter {
             return self.out.flush();
         }
         while !bytes.is_empty() {
-            self.room().await?;
+            self.wait_writable().await?;
             // A writable pipe accepts `PIPE_BUF` bytes without blocking.
             match write(&self.out, &bytes[..bytes.len().min(PIPE_BUF)]) {
                 Ok(written) => bytes.advance(written),
@@ -68,7 +68,7 @@ impl StdoutWriter {
             return Ok(());
         }
         loop {
-            self.room().await?;
+            self.wait_writable().await?;
             if ioctl_fionread(&self.out)? == 0 {
                 return Ok(());
             }
@@ -88,7 +88,7 @@ impl StdoutWriter {
     }
 
     /// Waits until the pipe is writable, or its reader has closed it.
-    async fn room(&self) -> io::Result<()> {
+    async fn wait_writable(&self) -> io::Result<()> {
         while busy(|| self.poll_events(PollFlags::OUT, POLL_TIMEOUT))?.is_empty() {
             tokio::task::yield_now().await;
         }

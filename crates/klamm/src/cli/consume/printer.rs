@@ -20,7 +20,7 @@ pub(super) struct Printer {
     /// The record format. `None` selects JSON.
     format: Option<Format>,
     decoder: Option<Decoder>,
-    left: Option<u64>,
+    records_left: Option<u64>,
     undecoded: usize,
 }
 
@@ -35,7 +35,7 @@ impl Printer {
             buffer: BytesMut::new(),
             format,
             decoder,
-            left: count,
+            records_left: count,
             undecoded: 0,
         })
     }
@@ -52,12 +52,12 @@ impl Printer {
 
     /// Returns the number of records left before the limit, or `usize::MAX` without a limit.
     pub(super) fn remaining(&self) -> usize {
-        self.left.and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX)
+        self.records_left.and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX)
     }
 
     /// Returns true if the limit of `--count` is reached.
     pub(super) fn is_at_limit(&self) -> bool {
-        self.left == Some(0)
+        self.records_left == Some(0)
     }
 
     /// Returns true if the limit is reached, or the reader has closed standard output.
@@ -94,7 +94,7 @@ impl Printer {
             Some(decoder) => Some(decoder.decode(record).await?),
             None => None,
         };
-        self.left = self.left.map(|left| left - 1);
+        self.records_left = self.records_left.map(|left| left - 1);
         let mut out = (&mut self.buffer).writer();
         match (decoded, &self.format) {
             (Some(decoded), _) if !decoded.failures.is_empty() => {

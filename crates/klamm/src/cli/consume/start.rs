@@ -8,7 +8,7 @@ use crate::cli::{InvalidValue, Stop, datetime};
 
 /// The position at which consuming starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Start {
+pub(crate) enum StartPosition {
     /// The earliest available record.
     Beginning,
     /// The end of the log, so that only new records are read.
@@ -23,7 +23,7 @@ pub(crate) enum Start {
     Time(i64),
 }
 
-impl FromStr for Start {
+impl FromStr for StartPosition {
     type Err = InvalidValue;
 
     fn from_str(text: &str) -> Result<Self, InvalidValue> {
@@ -48,7 +48,7 @@ impl FromStr for Start {
     }
 }
 
-impl Start {
+impl StartPosition {
     /// Resolves the position to an offset for each partition.
     pub(super) async fn positions(
         self,
@@ -97,15 +97,15 @@ mod tests {
 
     #[test]
     fn parses_start_positions() {
-        let check = |text: &str, expected: Option<Start>| assert_eq!(text.parse().ok(), expected, "{text}");
-        check("beginning", Some(Start::Beginning));
-        check("latest", Some(Start::End));
-        check("stored", Some(Start::Stored));
-        check("0", Some(Start::Offset(0)));
-        check("-0", Some(Start::Back(0)));
-        check("-12", Some(Start::Back(12)));
-        check("s@5", Some(Start::Time(5)));
-        check("s@1970-01-01T00:00:01", Some(Start::Time(1000)));
+        let check = |text: &str, expected: Option<StartPosition>| assert_eq!(text.parse().ok(), expected, "{text}");
+        check("beginning", Some(StartPosition::Beginning));
+        check("latest", Some(StartPosition::End));
+        check("stored", Some(StartPosition::Stored));
+        check("0", Some(StartPosition::Offset(0)));
+        check("-0", Some(StartPosition::Back(0)));
+        check("-12", Some(StartPosition::Back(12)));
+        check("s@5", Some(StartPosition::Time(5)));
+        check("s@1970-01-01T00:00:01", Some(StartPosition::Time(1000)));
         for bad in ["", "x", "-", "1.5", "s@", "s@-1", "-9223372036854775808"] {
             check(bad, None);
         }

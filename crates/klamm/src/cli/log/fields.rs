@@ -1,5 +1,5 @@
-//! Formats the fields of an event as text: the message, then ` name=value` for each field. A value is quoted if it
-//! has a space or anything else that could end it.
+//! Formats the fields of an event as text: the message, then ` name=value` for each field. A value is quoted if it contains a space or
+//! another character that could be mistaken for its end.
 
 use std::fmt::{self, Debug, Write as _};
 
@@ -9,7 +9,7 @@ use tracing_subscriber::{
     fmt::{FormatFields, format::Writer},
 };
 
-/// Formats fields.
+/// The field formatter of the text log.
 pub(super) struct Fields;
 
 impl<'writer> FormatFields<'writer> for Fields {
@@ -40,13 +40,13 @@ impl Visit for Text<'_> {
     }
 }
 
-/// A value, in quotes if need be.
+/// A field's value, which is displayed in quotes if necessary.
 struct Value<'a>(&'a str);
 
 impl fmt::Display for Value<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ends = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '"' | '\\' | '=');
-        if !self.0.is_empty() && !self.0.contains(ends) {
+        let needs_quotes = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '"' | '\\' | '=');
+        if !self.0.is_empty() && !self.0.contains(needs_quotes) {
             return f.write_str(self.0);
         }
         f.write_char('"')?;
@@ -62,7 +62,7 @@ impl fmt::Display for Value<'_> {
 
 #[cfg(test)]
 #[test]
-fn values_end_where_they_end() {
+fn quotes_values_with_separators() {
     let shown = |value| Value(value).to_string();
     assert_eq!(["orders", "127.0.0.1:9092", "ä"].map(shown), ["orders", "127.0.0.1:9092", "ä"]);
     assert_eq!(["", "a b", "x topic=y"].map(shown), ["\"\"", "\"a b\"", "\"x topic=y\""]);

@@ -1,4 +1,4 @@
-//! Lines of the log. Invariant: an event is one line, and has no control character but the line feed at its end.
+//! Escapes log lines. Invariant: an event is one line, whose only control character is the final line feed.
 
 use std::{
     borrow::Cow,
@@ -6,10 +6,10 @@ use std::{
     io::{self, Write},
 };
 
-/// Takes each event as one write, and escapes it.
-pub(super) struct Line<W>(pub(super) W);
+/// A writer that escapes control characters. Each `write` call must contain one complete event.
+pub(super) struct EscapingWriter<W>(pub(super) W);
 
-impl<W: Write> Write for Line<W> {
+impl<W: Write> Write for EscapingWriter<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         self.0.write_all(escape(&String::from_utf8_lossy(event)).as_bytes())?;
         Ok(event.len())
@@ -20,7 +20,7 @@ impl<W: Write> Write for Line<W> {
     }
 }
 
-/// Escapes are JSON's, so that they are right inside its strings, too.
+/// Escapes an event's control characters with JSON's escapes, so that the result is also valid inside JSON strings.
 fn escape(event: &str) -> Cow<'_, str> {
     let (text, end) = event.strip_suffix('\n').map_or((event, ""), |text| (text, "\n"));
     if !text.contains(is_escaped) {
@@ -41,7 +41,7 @@ fn escape(event: &str) -> Cow<'_, str> {
     Cow::Owned(line + end)
 }
 
-/// Control characters, other ends of lines, and what turns the direction of writing.
+/// Returns true for control characters, Unicode line separators and bidirectional text controls.
 fn is_escaped(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -52,13 +52,13 @@ mod tests {
     use super::*;
 
     fn written(event: &str) -> String {
-        let mut line = Line(Vec::new());
+        let mut line = EscapingWriter(Vec::new());
         line.write_all(event.as_bytes()).unwrap();
         String::from_utf8(line.0).unwrap()
     }
 
     #[test]
-    fn control_characters_are_escaped_but_for_the_end() {
+    fn escapes_control_characters_except_the_final_line_feed() {
         assert_eq!(written("plain “ä” 日本\n"), "plain “ä” 日本\n");
         assert_eq!(written("a\x1b[31m\r\nfake line\n"), "a\\u001b[31m\\r\\nfake line\n");
         assert_eq!(written("\u{9b}\u{2028}\u{202e}\t\0\n\n"), "\\u009b\\u2028\\u202e\\t\\u0000\\n\n");

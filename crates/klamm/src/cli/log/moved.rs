@@ -1,6 +1,6 @@
-//! `klamm.log` sets levels by module. A module that a release had under another name still obeys that name.
+//! `klamm.log` sets levels by module. If a module has been renamed since a release, directives with its old name still apply to it.
 
-/// The released name and the present one. The first row that fits counts.
+/// Each module's released name and current name. The first matching row applies.
 const MOVED: [(&str, &str); 13] = [
     ("klamm::issuer", "klamm_node::jwks"),
     ("klamm::tuning", "klamm_node::dynamic_config"),
@@ -17,8 +17,8 @@ const MOVED: [(&str, &str); 13] = [
     ("klamm_sql::table=", "klamm_sql::delta="),
 ];
 
-/// The directives, each followed by the same for its module's present name.
-pub(super) fn with_present_names(directives: &str) -> String {
+/// Returns the directives, and adds a copy with the current module name after each one that uses an old name.
+pub(super) fn with_current_names(directives: &str) -> String {
     let both = |directive: &str| {
         let moved =
             MOVED.iter().find_map(|(old, new)| Some(format!(",{new}{}", directive.strip_prefix(old)?)));
@@ -30,9 +30,9 @@ pub(super) fn with_present_names(directives: &str) -> String {
 #[cfg(test)]
 #[test]
 fn released_names_still_select_their_modules() {
-    assert_eq!(with_present_names("warn,klamm_net=debug"), "warn,klamm_net=debug");
+    assert_eq!(with_current_names("warn,klamm_net=debug"), "warn,klamm_net=debug");
     assert_eq!(
-        with_present_names("klamm::node=info,klamm::issuer=off"),
+        with_current_names("klamm::node=info,klamm::issuer=off"),
         "klamm::node=info,klamm_node::node=info,klamm::issuer=off,klamm_node::jwks=off"
     );
 }

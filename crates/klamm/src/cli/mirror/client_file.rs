@@ -1,4 +1,5 @@
-//! `--from-config`: a mirror's source, as the `client.properties` of Kafka's tools describes it. Its stores become PEM.
+//! `--from-config`: reads a mirror's source settings from a `client.properties` file of Kafka's tools. Key stores and trust stores are
+//! converted to PEM.
 
 use std::path::Path;
 
@@ -18,7 +19,7 @@ const KEY_PASSWORD: &str = "ssl.key.password";
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
 
-/// The source without its addresses, and the file's `bootstrap.servers`.
+/// Reads the file. Returns the source's settings without addresses, and the file's `bootstrap.servers`.
 pub(super) async fn read(env: &Env, path: &Path) -> Result<(Source, Option<String>), Stop> {
     let text = decode(path, &bytes(env, path).await?)?;
     let file = ClientFile::read(path, &text).map_err(Stop::failed)?;
@@ -41,7 +42,7 @@ async fn roots(env: &Env, file: &ClientFile) -> Result<Option<Vec<u8>>, Stop> {
         (Some(store), None) => {
             let password = file.get(TRUSTSTORE_PASSWORD).unwrap_or_default();
             let roots = open_trust_store(&bytes(env, Path::new(store)).await?, password);
-            roots.map(Some).map_err(|error| unusable(store, &error, TRUSTSTORE_PASSWORD))
+            roots.map(Some).map_err(|error| store_error(store, &error, TRUSTSTORE_PASSWORD))
         }
         _ => Err(Stop::failed("keep either ssl.truststore.location or ssl.truststore.certificates")),
     }
@@ -66,7 +67,7 @@ async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, Stop>
             ));
         }
     };
-    opened.map(Some).map_err(|error| unusable(name, &error, KEYSTORE_PASSWORD))
+    opened.map(Some).map_err(|error| store_error(name, &error, KEYSTORE_PASSWORD))
 }
 
 async fn bytes(env: &Env, path: &Path) -> Result<Vec<u8>, Stop> {
@@ -74,25 +75,26 @@ async fn bytes(env: &Env, path: &Path) -> Result<Vec<u8>, Stop> {
     env.disk.read_input(path).await.map_err(failed)
 }
 
-/// The settings for these trusted certificates, and this client certificate.
-pub(super) fn tls(roots: Option<Vec<u8>>, own: Option<KeyPair>) -> Tls {
-    // Only comments between the sections of PEM can be other than ASCII.
+/// Builds the TLS settings from the trusted certificates and the client's key pair.
+pub(super) fn tls(roots: Option<Vec<u8>>, key_pair: Option<KeyPair>) -> Tls {
+    // The lossy conversion is safe: in PEM, only comments between sections can be non-ASCII.
     let text = |pem: &[u8]| String::from_utf8_lossy(pem).into_owned();
     Tls {
         ca: roots.map(|roots| only_certificates(&text(&roots))),
-        certificate: own.as_ref().map(|own| only_certificates(&text(&own.certificates))),
-        key: own.map(|own| Secret(text(&own.key))),
+        certificate: key_pair.as_ref().map(|key_pair| only_certificates(&text(&key_pair.certificates))),
+        key: key_pair.map(|key_pair| Secret(text(&key_pair.key))),
     }
 }
 
-/// A store in PEM has its key beside the certificates, and these are not kept as a secret.
+/// Returns only the certificate sections of a PEM text. A PEM store may also contain the private key, and certificates are not stored as
+/// secrets.
 fn only_certificates(pem: &str) -> String {
     const END: &str = "-----END CERTIFICATE-----";
     let sections = pem.split_inclusive(END).filter(|section| section.ends_with(END));
     sections.filter_map(|section| Some(format!("{}\n", &section[section.rfind("-----BEGIN ")?..]))).collect()
 }
 
-fn unusable(name: &str, error: &StoreError, store_password: &str) -> Stop {
+fn store_error(name: &str, error: &StoreError, store_password: &str) -> Stop {
     let key = error.password_to_correct(store_password, KEY_PASSWORD);
     let hint = key.map(|key| format!("; check {key}")).unwrap_or_default();
     Stop::failed(format!("can't use {}: {error}{hint}", printable(name)))

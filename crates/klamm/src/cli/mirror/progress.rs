@@ -1,4 +1,5 @@
-//! The pauses of a command that waits, and its progress on standard error: one line in a terminal, and few in a log.
+//! Paces the polls of a waiting command, and prints its progress on standard error: one updating line on a terminal, and occasional lines
+//! otherwise.
 
 use std::{
     io::{IsTerminal as _, Write as _},
@@ -12,12 +13,12 @@ use super::report::printable;
 
 /// The delay between polls. It starts short, so that the command returns soon after short work.
 const POLL_BACKOFF: Backoff = Backoff::BROKER;
-/// A log gets a line of progress this often.
+/// The interval between progress lines if standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Goes back to the start of the line, and erases it.
+/// The escape sequence that returns to the start of the line and erases it.
 const ERASE: &str = "\r\x1b[K";
 
-/// A wait. Its line in a terminal is erased with the value.
+/// The state of a polling wait. Dropping it erases its progress line from the terminal.
 pub(super) struct Progress {
     env: Env,
     deadline: Option<Duration>,
@@ -33,16 +34,16 @@ impl Progress {
         Self { env: env.clone(), deadline, polls: 0, logged_at: now, is_shown: false }
     }
 
-    /// Says what is waited for, and pauses. Returns false at once if the time is up.
-    pub(super) async fn pause(&mut self, line: &str) -> bool {
+    /// Shows the progress line, and sleeps until the next poll. Returns false immediately if the deadline has passed.
+    pub(super) async fn wait_for_next_poll(&mut self, line: &str) -> bool {
         let now = self.env.clock.monotonic();
-        let left = self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_sub(now));
-        if left.is_zero() {
+        let remaining = self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_sub(now));
+        if remaining.is_zero() {
             return false;
         }
         let mut stderr = std::io::stderr();
         if stderr.is_terminal() {
-            // Without wrapping, or a long line could not be erased.
+            // Turn line wrapping off, because a wrapped line could not be erased.
             let _ = write!(stderr, "{ERASE}\x1b[?7l{}\x1b[?7h", printable(line));
             self.is_shown = true;
         } else if now >= self.logged_at + LOG_INTERVAL {
@@ -50,7 +51,7 @@ impl Progress {
             self.logged_at = now;
         }
         self.polls = self.polls.saturating_add(1);
-        tokio::time::sleep(POLL_BACKOFF.delay(self.polls).min(left)).await;
+        tokio::time::sleep(POLL_BACKOFF.delay(self.polls).min(remaining)).await;
         true
     }
 }

@@ -1,23 +1,23 @@
-//! What the mirror's commands tell people. Pure.
+//! Formats the text output of the mirror commands. No I/O.
 //!
-//! Contract: the source chooses names and messages, so no control character of theirs reaches a terminal.
+//! Contract: the source cluster controls names and messages, so their control characters never reach a terminal.
 
 use klamm_mirror_api::{DEFAULT_NAME, Plan, Promotion, Verification};
 use serde_json::json;
 
 use crate::cli::{listing::Listing, say::plural};
 
-/// A text of the cluster's or the source's, for a terminal.
+/// Replaces the control characters in text from a cluster, so that it is safe to print on a terminal.
 pub(super) fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 
-/// A line for each text, behind a label.
+/// Formats each text as a line that starts with `label`.
 pub(super) fn labelled<'a>(label: &str, texts: impl IntoIterator<Item = &'a String>) -> String {
     texts.into_iter().map(|text| format!("{label}{}\n", printable(text))).collect()
 }
 
-/// A command about this mirror, as it is typed.
+/// Formats a `klamm mirror` command for this mirror, as a hint that the user can copy.
 pub(super) fn command(words: &str, name: &str) -> String {
     match name {
         DEFAULT_NAME => format!("`klamm mirror {words}`"),
@@ -25,12 +25,12 @@ pub(super) fn command(words: &str, name: &str) -> String {
     }
 }
 
-/// `1 offset`, `2 offsets`.
-pub(super) fn count(count: u64, what: &str) -> String {
-    plural(usize::try_from(count).unwrap_or(usize::MAX), what)
+/// Formats a `u64` count with its noun: `1 offset`, `2 offsets`.
+pub(super) fn count(count: u64, noun: &str) -> String {
+    plural(usize::try_from(count).unwrap_or(usize::MAX), noun)
 }
 
-/// Bytes in the largest unit of which there is one.
+/// Formats a size in the largest binary unit that gives a value of at least 1.
 pub(super) fn size(bytes: u64) -> String {
     let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
@@ -39,7 +39,7 @@ pub(super) fn size(bytes: u64) -> String {
     }
 }
 
-/// The table, or nothing if it has no rows.
+/// Formats the table, or returns an empty string if it has no rows.
 pub(super) fn table(listing: &Listing) -> String {
     if listing.is_empty() { String::new() } else { listing.table() }
 }
@@ -74,8 +74,8 @@ pub(super) fn verifying(so_far: &Verification) -> String {
 
 pub(super) fn verification(found: &Verification) -> String {
     let mut listing = Listing::new(&["topic", "partition", "difference"]);
-    for one in &found.differences {
-        listing.push(vec![json!(one.topic), json!(one.partition), json!(one.reason)]);
+    for difference in &found.differences {
+        listing.push(vec![json!(difference.topic), json!(difference.partition), json!(difference.reason)]);
     }
     let result = match found.differences.len() {
         0 if found.partitions == 0 => "the mirror has no topic".to_owned(),
@@ -96,7 +96,7 @@ pub(super) fn verification(found: &Verification) -> String {
     )
 }
 
-/// All but the obstacles, which are the command's error.
+/// Formats the result of a promotion. The obstacles are omitted, because they become the command's error.
 pub(super) fn promotion(promotion: &Promotion) -> String {
     let mut listing = Listing::new(&["topic", "partition", "missing offsets"]);
     for gap in &promotion.missing {
@@ -121,8 +121,8 @@ pub(super) fn obstacles(promotion: &Promotion, has_waited: bool) -> String {
     )
 }
 
-pub(super) fn after_promotion(name: &str, is_whole: bool) -> String {
-    match is_whole {
+pub(super) fn after_promotion(name: &str, is_complete: bool) -> String {
+    match is_complete {
         true => format!(
             "start the clients on this cluster; {} removes the mirror and its secrets",
             command("stop", name)
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_offsets_are_inclusive_and_foreign_text_is_inert() {
+    fn prints_inclusive_offset_ranges_and_replaces_control_characters() {
         let gap = |partition, source_end| Gap { topic: "a".to_owned(), partition, from: 5, source_end };
         let text = promotion(&Promotion {
             promoted: vec!["a".to_owned()],

@@ -1,6 +1,6 @@
-//! The flags of `klamm mirror start`, and the files and variables that they name, as a mirror's settings.
+//! Builds a mirror's settings from the flags of `klamm mirror start`, and from the files and environment variables that they refer to.
 //!
-//! Contract: no error quotes an address, a URL, a user or the contents of a file; any of them may hold a password.
+//! Contract: no error quotes an address, a URL, a user or the contents of a file, because any of them may contain a password.
 
 use std::{
     path::{Path, PathBuf},
@@ -15,14 +15,14 @@ use klamm::Env;
 use klamm_mirror_api::{Part, Registry, Sasl, Secret, Settings, Source, Tls};
 
 use super::client_file;
-use crate::cli::{InvalidValue, Stop, remote::addresses, say::say, text, tls_files::OF_MIRROR, units};
+use crate::cli::{InvalidValue, Stop, remote::addresses, say::say, text, tls_files::MIRROR_PASSWORDS, units};
 
-/// The variable that has the password of `--from-user`.
-const PASSWORD: &str = "KLAMM_MIRROR_PASSWORD";
-/// The variable that names the source's schema registry.
-const REGISTRY: &str = "KLAMM_MIRROR_REGISTRY";
+/// The environment variable with the password of `--from-user`.
+const PASSWORD_VARIABLE: &str = "KLAMM_MIRROR_PASSWORD";
+/// The environment variable with the URL of the source's schema registry.
+const REGISTRY_VARIABLE: &str = "KLAMM_MIRROR_REGISTRY";
 
-/// What to copy, and from where.
+/// The flags of `klamm mirror start`: the source cluster, and the data to copy.
 #[derive(Debug, Args)]
 pub(super) struct SettingsArgs {
     /// Brokers of the cluster to copy from
@@ -74,13 +74,13 @@ pub(super) struct SettingsArgs {
     /// Log in at the source with the OAUTHBEARER token in this file, which is read once
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from_user", "from_password_file", "from_mechanism"])]
     from_token_file: Option<PathBuf>,
-    /// Connect and log in as this client.properties of Kafka's says; without --from, at its bootstrap.servers
+    /// Connect and log in with the settings of this Kafka client.properties; without --from, at its bootstrap.servers
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from_tls", "from_tls_ca", "from_tls_cert", "from_tls_key",
         "from_user", "from_password_file", "from_mechanism", "from_token_file"])]
     from_config: Option<PathBuf>,
 }
 
-/// A topic's name, or a pattern. An empty one, as from an unset variable of a script, must not come to mean all topics.
+/// Parses a topic name or pattern. An empty value, as from an unset shell variable, is rejected so that it can't select all topics.
 pub(super) fn pattern(text: &str) -> Result<String, InvalidValue> {
     let text = text.trim();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte));
@@ -126,7 +126,7 @@ impl SettingsArgs {
                 None,
             ),
         };
-        let (text, place) = match (&self.from, &in_file) {
+        let (text, origin) = match (&self.from, &in_file) {
             (Some(text), _) => (text, "--from"),
             (None, Some(text)) => (text, "bootstrap.servers"),
             (None, None) => {
@@ -135,24 +135,24 @@ impl SettingsArgs {
         };
         let bootstrap = addresses(text).filter(|_| !text.contains('@')).ok_or_else(|| {
             Stop::failed(format!(
-                "{place} expects HOST:PORT, or several with commas, such as kafka-1:9092,kafka-2:9092"
+                "{origin} expects HOST:PORT, or several with commas, such as kafka-1:9092,kafka-2:9092"
             ))
         })?;
         Ok(Source { bootstrap, ..source })
     }
 
     async fn tls(&self, env: &Env) -> Result<Option<Tls>, Stop> {
-        let own =
-            OF_MIRROR.key_pair(env, self.from_tls_cert.as_deref(), self.from_tls_key.as_deref()).await?;
-        let tls = client_file::tls(OF_MIRROR.roots(env, self.from_tls_ca.as_deref()).await?, own);
+        let key_pair =
+            MIRROR_PASSWORDS.key_pair(env, self.from_tls_cert.as_deref(), self.from_tls_key.as_deref()).await?;
+        let tls = client_file::tls(MIRROR_PASSWORDS.roots(env, self.from_tls_ca.as_deref()).await?, key_pair);
         Ok((self.from_tls || tls != Tls::default()).then_some(tls))
     }
 
     async fn sasl(&self, env: &Env) -> Result<Option<Sasl>, Stop> {
-        let in_variable = variable(PASSWORD)?.map(Secret);
+        let in_variable = variable(PASSWORD_VARIABLE)?.map(Secret);
         let Some(user) = self.from_user.clone() else {
             if in_variable.is_some() {
-                say(format_args!("note: {PASSWORD} is not used without --from-user"));
+                say(format_args!("note: {PASSWORD_VARIABLE} is not used without --from-user"));
             }
             let token = read_secret(env, self.from_token_file.as_deref()).await?;
             let mechanism = "OAUTHBEARER".to_owned();
@@ -161,7 +161,7 @@ impl SettingsArgs {
         let password = read_secret(env, self.from_password_file.as_deref()).await?.or(in_variable);
         let password = password.ok_or_else(|| {
             Stop::failed(format!(
-                "--from-user needs a password, in {PASSWORD} or in --from-password-file FILE"
+                "--from-user needs a password, in {PASSWORD_VARIABLE} or in --from-password-file FILE"
             ))
         })?;
         let mechanism = self.from_mechanism.as_deref().unwrap_or("PLAIN").to_ascii_uppercase();
@@ -170,33 +170,33 @@ impl SettingsArgs {
 
     async fn registry(&self, env: &Env) -> Result<Option<Registry>, Stop> {
         let has_flag = self.registry.is_some() || self.registry_ca.is_some();
-        let (url, place) = match (&self.registry, variable(REGISTRY)?) {
+        let (url, origin) = match (&self.registry, variable(REGISTRY_VARIABLE)?) {
             _ if self.skip.contains(&Part::Schemas) && has_flag => {
                 return Err(Stop::failed("--skip schemas can't be used with --registry or --registry-ca"));
             }
             _ if self.skip.contains(&Part::Schemas) => return Ok(None),
             (Some(url), _) => (url.clone(), "--registry"),
-            (None, Some(url)) => (url, REGISTRY),
+            (None, Some(url)) => (url, REGISTRY_VARIABLE),
             (None, None) if has_flag => {
-                return Err(Stop::failed(format!("--registry-ca needs --registry or {REGISTRY}")));
+                return Err(Stop::failed(format!("--registry-ca needs --registry or {REGISTRY_VARIABLE}")));
             }
             (None, None) => return Ok(None),
         };
-        klamm_registry_client::check_url(&url).map_err(|why| {
+        klamm_registry_client::check_url(&url).map_err(|cause| {
             Stop::failed(format!(
-                "{place} is malformed: {why}; expected http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]"
+                "{origin} is malformed: {cause}; expected http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]"
             ))
         })?;
         if self.registry.is_some() && url.contains('@') {
             say(format_args!(
-                "note: a password in --registry is visible in the process list; prefer {REGISTRY}"
+                "note: a password in --registry is visible in the process list; prefer {REGISTRY_VARIABLE}"
             ));
         }
         Ok(Some(Registry { url: Secret(url), ca: read(env, self.registry_ca.as_deref()).await? }))
     }
 }
 
-/// An empty variable counts as unset.
+/// Reads an environment variable. An empty one counts as unset.
 fn variable(name: &str) -> Result<Option<String>, Stop> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     value
@@ -211,11 +211,11 @@ async fn read(env: &Env, file: Option<&Path>) -> Result<Option<String>, Stop> {
     match text::decode(&bytes) {
         Ok(text) if text.trim().is_empty() => Err(Stop::failed(format!("{} is empty", file.display()))),
         Ok(text) => Ok(Some(text)),
-        Err(why) => Err(Stop::failed(format!("{} {why}", file.display()))),
+        Err(cause) => Err(Stop::failed(format!("{} {cause}", file.display()))),
     }
 }
 
-/// A password or a token, without the end of its line.
+/// Reads a password or a token from a file, and removes the trailing line break.
 async fn read_secret(env: &Env, file: Option<&Path>) -> Result<Option<Secret>, Stop> {
     Ok(read(env, file).await?.map(|text| Secret(text.trim_end_matches(['\r', '\n']).to_owned())))
 }

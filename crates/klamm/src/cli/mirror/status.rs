@@ -1,4 +1,4 @@
-//! `klamm mirror status`: how far the mirrors are, what holds them up, and what to do next.
+//! `klamm mirror status`: shows each mirror's progress, its errors and the next step.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -16,15 +16,15 @@ use crate::cli::{
     say::{plural, say},
 };
 
-/// Why a mirror has not caught up.
-enum Behind {
-    /// Waiting may help.
-    Still(String),
-    /// Somebody has to act.
+/// The reason why a mirror has not caught up.
+enum LagReason {
+    /// The mirror may still catch up by itself.
+    Transient(String),
+    /// An operator has to intervene.
     Stuck(String),
 }
 
-/// Shows one mirror, or all.
+/// Shows the named mirror, or all mirrors. With `wait`, it first polls until they have caught up.
 pub(super) async fn run(
     env: &Env,
     mirrors: &Mirrors,
@@ -38,12 +38,12 @@ pub(super) async fn run(
             Some(name) => vec![mirrors.status(name).await?],
             None => mirrors.list().await?,
         };
-        let failure = match all.iter().filter_map(behind).min_by_key(|why| matches!(why, Behind::Still(_))) {
+        let failure = match all.iter().filter_map(lag_reason).min_by_key(|reason| matches!(reason, LagReason::Transient(_))) {
             _ if wait.is_none() => None,
             None => all.is_empty().then(|| "there is no mirror to wait for".to_owned()),
-            Some(Behind::Stuck(why)) => Some(why),
-            Some(Behind::Still(why)) if progress.pause(&format!("waiting: {why}")).await => continue,
-            Some(Behind::Still(why)) => Some(format!("the time is up: {why}")),
+            Some(LagReason::Stuck(reason)) => Some(reason),
+            Some(LagReason::Transient(reason)) if progress.wait_for_next_poll(&format!("waiting: {reason}")).await => continue,
+            Some(LagReason::Transient(reason)) => Some(format!("the time is up: {reason}")),
         };
         break (all, failure);
     };
@@ -57,42 +57,42 @@ pub(super) async fn run(
             for (index, mirror) in all.iter().enumerate() {
                 let gap = if index == 0 { "" } else { "\n" };
                 print(&format!("{gap}{}", describe(mirror, env.clock.wall_ms())))?;
-                say(format_args!("next: {}", advice(mirror)));
+                say(format_args!("next: {}", next_step(mirror)));
             }
         }
     }
-    failure.map_or(Ok(()), |why| Err(Stop::failed(printable(&why))))
+    failure.map_or(Ok(()), |reason| Err(Stop::failed(printable(&reason))))
 }
 
-fn behind(mirror: &MirrorStatus) -> Option<Behind> {
+fn lag_reason(mirror: &MirrorStatus) -> Option<LagReason> {
     let name = &mirror.name;
     if let Some(topic) = mirror.topics.iter().find(|topic| topic.state == TopicState::Failed) {
-        let why = topic.error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
-        return Some(Behind::Stuck(format!("topic {} of mirror {name} has failed{why}", topic.name)));
+        let reason = topic.error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
+        return Some(LagReason::Stuck(format!("topic {} of mirror {name} has failed{reason}", topic.name)));
     }
     Some(match (mirror.state, &mirror.error, mirror.synced_at_ms, mirror.lag) {
         (MirrorState::Promoted, ..) | (MirrorState::Running, None, Some(_), Some(0)) => return None,
-        (MirrorState::Stopped, ..) => Behind::Stuck(format!("mirror {name} is stopped")),
-        // The lag is then only what was last heard of.
-        (_, Some(error), ..) => Behind::Still(format!("mirror {name} can't sync: {error}")),
-        (_, _, None, Some(0)) => Behind::Still(format!("mirror {name} has not been synced yet")),
-        _ => Behind::Still(format!("mirror {name}: {}", pace(mirror))),
+        (MirrorState::Stopped, ..) => LagReason::Stuck(format!("mirror {name} is stopped")),
+        // While the mirror can't sync, its lag is only the last known value.
+        (_, Some(error), ..) => LagReason::Transient(format!("mirror {name} can't sync: {error}")),
+        (_, _, None, Some(0)) => LagReason::Transient(format!("mirror {name} has not been synced yet")),
+        _ => LagReason::Transient(format!("mirror {name}: {}", format_progress(mirror))),
     })
 }
 
-/// The lag, the rate and the time left.
-fn pace(mirror: &MirrorStatus) -> String {
+/// Formats the lag, the copy rate and the estimated time left.
+fn format_progress(mirror: &MirrorStatus) -> String {
     let lag = mirror.lag.map_or_else(|| "not known".to_owned(), |lag| count(lag, "offset"));
     let throttle = mirror.throttle.map_or_else(String::new, |bytes| format!(" (throttle {}/s)", size(bytes)));
     let left = match (mirror.lag, mirror.seconds_left) {
         (None | Some(0), _) => String::new(),
-        (_, Some(seconds)) if mirror.error.is_none() => format!(", about {} left", time(seconds.max(1))),
+        (_, Some(seconds)) if mirror.error.is_none() => format!(", about {} left", format_duration(seconds.max(1))),
         _ => ", time left not known".to_owned(),
     };
     format!("lag {lag}, copying {}/s{throttle}{left}", size(mirror.bytes_per_second))
 }
 
-fn time(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..3600 => format!("{} min", seconds / 60),
@@ -100,7 +100,7 @@ fn time(seconds: u64) -> String {
     }
 }
 
-/// The topics that need attention come first. The summary comes last, where it stays in sight below many topics.
+/// Formats a mirror's status. Topics that need attention come first. The summary comes last, so that it stays visible below a long list.
 fn describe(mirror: &MirrorStatus, now_ms: i64) -> String {
     let mut topics: Vec<_> = mirror.topics.iter().collect();
     topics.sort_by_key(|topic| {
@@ -139,8 +139,8 @@ fn describe(mirror: &MirrorStatus, now_ms: i64) -> String {
             let age =
                 mirror.synced_at_ms.map(|at| u64::try_from(now_ms.saturating_sub(at)).unwrap_or(0) / 1000);
             let synced =
-                age.map_or_else(|| "not synced yet".to_owned(), |age| format!("synced {} ago", time(age)));
-            format!("running, {synced}\n{}", pace(mirror))
+                age.map_or_else(|| "not synced yet".to_owned(), |age| format!("synced {} ago", format_duration(age)));
+            format!("running, {synced}\n{}", format_progress(mirror))
         }
         MirrorState::Stopped => "stopped".to_owned(),
         MirrorState::Promoted => "promoted".to_owned(),
@@ -154,7 +154,7 @@ fn describe(mirror: &MirrorStatus, now_ms: i64) -> String {
     )
 }
 
-fn advice(mirror: &MirrorStatus) -> String {
+fn next_step(mirror: &MirrorStatus) -> String {
     let name = &mirror.name;
     let failed = mirror.topics.iter().filter(|topic| topic.state == TopicState::Failed).count();
     let has_error = mirror.error.is_some() || mirror.topics.iter().any(|topic| topic.error.is_some());
@@ -177,7 +177,7 @@ fn advice(mirror: &MirrorStatus) -> String {
         MirrorState::Running if mirror.topics.is_empty() => {
             format!("it has no topic yet; {} chooses others", command("start --from … --topics …", name))
         }
-        MirrorState::Running if behind(mirror).is_some() => {
+        MirrorState::Running if lag_reason(mirror).is_some() => {
             format!("{} waits for a lag of 0", command("status --wait 1h", name))
         }
         MirrorState::Running => {

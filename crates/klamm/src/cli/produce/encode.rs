@@ -9,7 +9,7 @@ use crate::cli::{
     registry::{RegistryArgs, Sides},
 };
 
-/// How JSON is encoded.
+/// The flags that choose the schemas with which JSON input is encoded.
 #[derive(Debug, Args)]
 pub(super) struct EncodeArgs {
     /// Encode JSON with a schema of the registry, in Confluent's wire format [without a word: value]
@@ -38,7 +38,7 @@ pub(super) struct EncodeArgs {
 }
 
 impl EncodeArgs {
-    /// Fetches the schemas. `has_keys` is whether lines can have a key.
+    /// Validates the flags, fetches the schemas and returns their encoders. `has_keys` is true if input lines can have a key.
     pub(super) async fn encoders(
         &self,
         topic: &str,
@@ -46,7 +46,7 @@ impl EncodeArgs {
         remote: &Remote,
     ) -> Result<Encoders, Stop> {
         let sides = self.encode.map_or(&[][..], Sides::list);
-        let of = |side| match side {
+        let flags_of = |side| match side {
             Side::Key => (self.key_subject.clone(), self.key_schema_version, self.key_message.clone()),
             Side::Value => (self.subject.clone(), self.schema_version, self.message.clone()),
         };
@@ -54,7 +54,7 @@ impl EncodeArgs {
             (Side::Key, "--key-subject, --key-schema-version and --key-message"),
             (Side::Value, "--subject, --schema-version and --message"),
         ] {
-            if !sides.contains(&side) && of(side) != (None, None, None) {
+            if !sides.contains(&side) && flags_of(side) != (None, None, None) {
                 return Err(Stop::failed(format!("{flags} need --encode {} or --encode both", side.name())));
             }
         }
@@ -70,7 +70,7 @@ impl EncodeArgs {
         }
         let registry = self.registry.client(remote).await?;
         for side in sides {
-            let (subject, version, message) = of(*side);
+            let (subject, version, message) = flags_of(*side);
             let choice =
                 SchemaChoice { subject: subject.unwrap_or_else(|| side.subject(topic)), version, message };
             encoders.add(&registry, *side, choice).await.map_err(|error| {

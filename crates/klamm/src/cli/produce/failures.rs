@@ -1,4 +1,4 @@
-//! Names the lines that were not written, on standard error.
+//! Reports the input lines that were not written, on standard error.
 
 use std::{fmt::Display, io::Write as _, path::PathBuf};
 
@@ -6,29 +6,29 @@ use klamm_client::Origin;
 
 use crate::cli::say::say;
 
-/// Names lines that were not written.
+/// Reports failed lines by file name and line number.
 #[derive(Debug, Clone)]
-pub(super) struct Failures {
-    /// The inputs; none is standard input alone.
+pub(super) struct FailureReporter {
+    /// The input files. Empty if the only input is standard input.
     pub(super) files: Vec<PathBuf>,
-    /// Whether progress is shown, which must not stand in the way.
-    pub(super) over_progress: bool,
+    /// True if a progress line is shown, which must be erased before each report.
+    pub(super) has_progress_line: bool,
 }
 
-impl Failures {
-    /// Says which lines failed, and why.
-    pub(super) fn tell(&self, first: Origin, count: usize, why: impl Display) {
+impl FailureReporter {
+    /// Reports that `count` records failed, starting at the line `first`.
+    pub(super) fn report(&self, first: Origin, count: usize, reason: impl Display) {
         self.clear_progress();
-        say(format_args!("klamm: {}: {why}", self.place(first, count)));
+        say(format_args!("klamm: {}: {reason}", self.location(first, count)));
     }
 
     pub(super) fn clear_progress(&self) {
-        if self.over_progress {
+        if self.has_progress_line {
             let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
     }
 
-    fn place(&self, Origin { input, line }: Origin, count: usize) -> String {
+    fn location(&self, Origin { input, line }: Origin, count: usize) -> String {
         let file = self.files.get(input).map(|path| format!("{}, ", path.display())).unwrap_or_default();
         match count {
             1 => format!("{file}line {line}"),
@@ -42,10 +42,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places() {
+    fn formats_the_location_of_failed_lines() {
         let check = |files: &[&str], input, count, expected: &str| {
-            let failures = Failures { files: files.iter().map(Into::into).collect(), over_progress: false };
-            assert_eq!(failures.place(Origin { input, line: 7 }, count), expected);
+            let failures = FailureReporter { files: files.iter().map(Into::into).collect(), has_progress_line: false };
+            assert_eq!(failures.location(Origin { input, line: 7 }, count), expected);
         };
         check(&[], 0, 1, "line 7");
         check(&["a", "b"], 1, 1, "b, line 7");

@@ -1,4 +1,4 @@
-//! Feeds a producer with the records of standard input or files, and shows how far it is.
+//! Feeds a producer with records from standard input or files, and shows the progress.
 
 use std::{
     io::{ErrorKind, Write as _},
@@ -15,7 +15,7 @@ use tokio::{
     net::unix::pipe,
 };
 
-use super::{ProduceArgs, failures::Failures};
+use super::{ProduceArgs, failures::FailureReporter};
 use crate::cli::{
     Stop,
     lines::{LineError, LineFormat, Splitter, TooLong},
@@ -24,41 +24,41 @@ use crate::cli::{
 };
 
 const CHUNK_BYTES: usize = 256 << 10;
-const PROGRESS_EVERY: Duration = Duration::from_millis(500);
-/// A longer line is no record: brokers take requests of 100 MiB by default, and the line must be held in memory.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// The size limit of a line. Brokers accept requests of 100 MiB by default, and the line must be held in memory.
 const LINE_BYTES_MAX: usize = (100 << 20) - (64 << 10);
 
-/// Where records come from and go to.
+/// Reads the inputs, converts their lines to records and sends them to the producer.
 pub(super) struct Feed {
     client: Client,
     producer: Producer,
-    failures: Failures,
+    failures: FailureReporter,
     topic: String,
     partition: Option<i32>,
     format: LineFormat,
     splitter: Splitter,
     delimiter: Vec<u8>,
-    /// The line that was read last.
-    at: Origin,
-    /// Lines that are no records.
-    bad: u64,
-    began: Duration,
-    /// Whether to say more than what fails.
-    notes: bool,
-    /// When progress was shown last, if it is shown.
-    shown: Option<Duration>,
+    /// The input and number of the line that was read last.
+    origin: Origin,
+    /// The number of invalid lines, which were never passed to the producer's queue.
+    invalid_lines: u64,
+    started_at: Duration,
+    /// True if hints are printed in addition to failures. `--quiet` turns them off.
+    prints_hints: bool,
+    /// The time of the last progress update. `None` if progress is not shown.
+    progress_shown_at: Option<Duration>,
 }
 
 impl Feed {
     pub(super) fn new(
         client: Client,
         producer: Producer,
-        failures: Failures,
+        failures: FailureReporter,
         encoders: Encoders,
         args: &ProduceArgs,
     ) -> Self {
-        let began = client.env().clock.monotonic();
-        let shown = failures.over_progress.then_some(began);
+        let started_at = client.env().clock.monotonic();
+        let progress_shown_at = failures.has_progress_line.then_some(started_at);
         Self {
             client,
             producer,
@@ -74,26 +74,26 @@ impl Feed {
             },
             splitter: Splitter::new(args.delimiter.0.clone(), LINE_BYTES_MAX),
             delimiter: args.delimiter.0.clone(),
-            at: Origin::default(),
-            bad: 0,
-            began,
-            notes: !args.quiet,
-            shown,
+            origin: Origin::default(),
+            invalid_lines: 0,
+            started_at,
+            prints_hints: !args.quiet,
+            progress_shown_at,
         }
     }
 
-    /// Reads everything; a signal ends the reading, and what was read is still written.
-    pub(super) async fn all(&mut self, files: &[PathBuf], signals: &mut Signals) -> Result<(), Stop> {
+    /// Reads all inputs. A signal stops the reading, but the records that were already read are still sent.
+    pub(super) async fn read_all(&mut self, files: &[PathBuf], signals: &mut Signals) -> Result<(), Stop> {
         let reading = async {
             if files.is_empty() {
-                return self.standard_input().await;
+                return self.read_standard_input().await;
             }
             for (input, file) in files.iter().enumerate() {
-                self.at = Origin { input, line: 0 };
+                self.origin = Origin { input, line: 0 };
                 if file == Path::new("-") {
-                    self.standard_input().await?;
+                    self.read_standard_input().await?;
                 } else {
-                    self.file(file).await?;
+                    self.read_file(file).await?;
                 }
             }
             Ok(())
@@ -104,31 +104,31 @@ impl Feed {
         }
     }
 
-    /// Sends what was read, and waits for the fate of all of it: the counts, and how long it took.
+    /// Flushes the producer, and waits for the outcome of every record. Returns the totals and the elapsed time.
     pub(super) async fn finish(self) -> Result<(Summary, Duration), Stop> {
         let summary = self.producer.finish().await?;
         self.failures.clear_progress();
-        let took = self.client.env().clock.monotonic() - self.began;
-        Ok((Summary { failed: summary.failed + self.bad, ..summary }, took))
+        let took = self.client.env().clock.monotonic() - self.started_at;
+        Ok((Summary { failed: summary.failed + self.invalid_lines, ..summary }, took))
     }
 
-    async fn standard_input(&mut self) -> Result<(), Stop> {
-        self.stream(tokio::io::stdin(), "standard input").await
+    async fn read_standard_input(&mut self) -> Result<(), Stop> {
+        self.read_stream(tokio::io::stdin(), "standard input").await
     }
 
-    async fn stream(&mut self, mut input: impl AsyncRead + Unpin, name: &str) -> Result<(), Stop> {
+    async fn read_stream(&mut self, mut input: impl AsyncRead + Unpin, name: &str) -> Result<(), Stop> {
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let read = input.read(&mut chunk).await;
             let read = read.map_err(|error| Stop::failed(format!("can't read {name}: {error}")))?;
             if read == 0 {
-                return self.end().await;
+                return self.end_of_input().await;
             }
-            self.bytes(&chunk[..read]).await?;
+            self.push_chunk(&chunk[..read]).await?;
         }
     }
 
-    async fn file(&mut self, path: &Path) -> Result<(), Stop> {
+    async fn read_file(&mut self, path: &Path) -> Result<(), Stop> {
         let unreadable = |error| Stop::failed(format!("can't read {}: {error}", path.display()));
         let disk = self.client.env().disk.clone();
         let file = disk.open(path, OpenMode::Read).await.map_err(unreadable)?;
@@ -138,74 +138,74 @@ impl Feed {
                 // A pipe, such as `<(zcat log.gz)`.
                 Err(error) if error.kind() == ErrorKind::NotSeekable => {
                     let pipe = pipe::OpenOptions::new().open_receiver(path).map_err(unreadable)?;
-                    return self.stream(pipe, &path.display().to_string()).await;
+                    return self.read_stream(pipe, &path.display().to_string()).await;
                 }
                 chunk => chunk.map_err(unreadable)?,
             };
             if chunk.is_empty() {
-                return self.end().await;
+                return self.end_of_input().await;
             }
             position += chunk.len() as u64;
-            self.bytes(&chunk).await?;
+            self.push_chunk(&chunk).await?;
         }
     }
 
-    async fn bytes(&mut self, bytes: &[u8]) -> Result<(), Stop> {
+    async fn push_chunk(&mut self, bytes: &[u8]) -> Result<(), Stop> {
         self.splitter.push(bytes);
         while let Some(piece) = self.splitter.next_piece() {
-            self.piece(piece).await?;
+            self.send_line(piece).await?;
         }
-        self.progress();
+        self.show_progress();
         Ok(())
     }
 
-    async fn end(&mut self) -> Result<(), Stop> {
+    async fn end_of_input(&mut self) -> Result<(), Stop> {
         match self.splitter.take_remainder() {
-            // `printf 'a;b\n' | klamm produce -D ';'`: the line's end is not meant.
+            // Ignore a final line feed after a custom delimiter, as in `printf 'a;b;\n' | klamm produce -D ';'`.
             Some(Ok(rest)) if self.delimiter != b"\n" && rest == "\n" => Ok(()),
-            Some(rest) => self.piece(rest).await,
+            Some(rest) => self.send_line(rest).await,
             None => Ok(()),
         }
     }
 
-    async fn piece(&mut self, piece: Result<Bytes, TooLong>) -> Result<(), Stop> {
-        self.at.line += 1;
+    async fn send_line(&mut self, piece: Result<Bytes, TooLong>) -> Result<(), Stop> {
+        self.origin.line += 1;
         self.note_carriage_return(&piece);
         let now_ms = self.client.env().clock.wall_ms();
         let read = piece.map_err(LineError::from).and_then(|piece| self.format.read(&piece, now_ms));
-        let why = match read {
+        let reason = match read {
             Ok(None) => return Ok(()),
-            Ok(Some((record, own))) => {
-                let partition = own.or(self.partition);
-                match self.producer.send(&self.topic, partition, &record, self.at).await {
-                    // The line named it, not the user.
-                    Err(error @ Error::NoPartition { .. }) if own.is_some() => error.to_string(),
+            Ok(Some((record, line_partition))) => {
+                let partition = line_partition.or(self.partition);
+                match self.producer.send(&self.topic, partition, &record, self.origin).await {
+                    // The partition came from the line and not from `-p`, so only this line fails.
+                    Err(error @ Error::NoPartition { .. }) if line_partition.is_some() => error.to_string(),
                     sent => return Ok(sent?),
                 }
             }
             Err(error) => error.to_string(),
         };
-        self.bad += 1;
-        self.failures.tell(self.at, 1, &why);
+        self.invalid_lines += 1;
+        self.failures.report(self.origin, 1, &reason);
         Ok(())
     }
 
-    /// Records are kept byte by byte, so a file of Windows leaves a CR in each. Its first line tells.
+    /// Prints a hint if a file's first line ends with CR LF. Records are sent byte for byte, so each one would keep its CR.
     fn note_carriage_return(&self, piece: &Result<Bytes, TooLong>) {
-        let is_text = self.delimiter == b"\n" && !self.format.has_json() && self.notes;
-        if is_text && self.at.line == 1 && piece.as_ref().is_ok_and(|piece| piece.ends_with(b"\r")) {
+        let is_text = self.delimiter == b"\n" && !self.format.has_json() && self.prints_hints;
+        if is_text && self.origin.line == 1 && piece.as_ref().is_ok_and(|piece| piece.ends_with(b"\r")) {
             say("the lines end with CR LF, and each record keeps its CR; -D '\\r\\n' leaves it out");
         }
     }
 
-    fn progress(&mut self) {
+    fn show_progress(&mut self) {
         let now = self.client.env().clock.monotonic();
-        if self.shown.is_some_and(|shown| now - shown >= PROGRESS_EVERY) {
+        if self.progress_shown_at.is_some_and(|shown| now - shown >= PROGRESS_INTERVAL) {
             let records = self.producer.so_far().records;
-            let seconds = (now - self.began).as_secs_f64();
+            let seconds = (now - self.started_at).as_secs_f64();
             let rate = records as f64 / seconds;
             let _ = write!(std::io::stderr(), "\r{records} records, {seconds:.0} s, {rate:.0} records/s ");
-            self.shown = Some(now);
+            self.progress_shown_at = Some(now);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A schema in a file, as `register` and `check` take it.
+//! Reads the schema file of `klamm schema register` and `klamm schema check`.
 
 use std::{
     io::Read as _,
@@ -13,10 +13,10 @@ use klamm_schema::SchemaType;
 
 use crate::cli::{InvalidValue, Stop, text};
 
-/// No registry takes more, and a file of records is refused before it fills the memory.
+/// The size limit of a schema file. No registry accepts more, and a data file given by mistake is rejected before it fills the memory.
 const FILE_BYTES_MAX: usize = 8 << 20;
 
-/// A schema for a subject.
+/// The arguments that name a subject, and the file, type and references of its schema.
 #[derive(Debug, Args)]
 pub(super) struct SchemaFile {
     /// The subject, such as TOPIC-value
@@ -32,7 +32,8 @@ pub(super) struct SchemaFile {
     references: Vec<Reference>,
 }
 
-/// A name may be a URL with a query, and a subject with a context has colons.
+/// Parses `NAME=SUBJECT:VERSION`. It splits from the right, because a name may be a URL with a query, and a subject with a context contains
+/// colons.
 fn reference(text: &str) -> Result<Reference, InvalidValue> {
     let parts = text.rsplit_once('=').and_then(|(name, rest)| Some((name, rest.rsplit_once(':')?)));
     match parts.map(|(name, (subject, version))| (name, subject, version.parse())) {
@@ -44,7 +45,7 @@ fn reference(text: &str) -> Result<Reference, InvalidValue> {
 }
 
 impl SchemaFile {
-    /// What messages call it.
+    /// Returns the input's name for messages: its path, or `standard input`.
     pub(super) fn name(&self) -> String {
         if self.file == Path::new("-") {
             "standard input".to_owned()
@@ -63,11 +64,11 @@ impl SchemaFile {
             )));
         }
         let text =
-            text::decode(&bytes).map_err(|why| Stop::failed(format!("{name} {why}; save it as UTF-8")))?;
+            text::decode(&bytes).map_err(|cause| Stop::failed(format!("{name} {cause}; save it as UTF-8")))?;
         if text.trim().is_empty() {
             return Err(Stop::failed(format!("{name} is empty")));
         }
-        // The same file from another system is the same schema. No format allows a line break inside a string.
+        // Normalize line endings, so that a file gives the same schema on every system. No format allows a line break inside a string.
         let schema = text.replace("\r\n", "\n").replace('\r', "\n");
         let kind = self.kind.or_else(|| kind_of(&self.file, &schema)).ok_or_else(|| {
             Stop::failed(format!(
@@ -106,7 +107,7 @@ fn kind_of(file: &Path, text: &str) -> Option<SchemaType> {
     match file.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
         Some("avsc" | "avro") => Some(SchemaType::Avro),
         Some("proto") => Some(SchemaType::Protobuf),
-        // Avro's schemas are often saved so, and these forms are no JSON Schema.
+        // Avro schemas are often saved as `.json`, and these forms are not valid JSON Schema.
         Some("json") if is_avro() => Some(SchemaType::Avro),
         Some("json") => Some(SchemaType::Json),
         _ => None,

@@ -1,4 +1,4 @@
-//! `klamm schema import`: copies another registry, and says what came of it.
+//! `klamm schema import`: copies another registry into this one, and reports the result.
 
 use std::{
     path::PathBuf,
@@ -18,7 +18,7 @@ use crate::cli::{
     signals::Signals,
 };
 
-/// What to copy.
+/// The arguments of `klamm schema import`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -69,7 +69,7 @@ pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(),
     }
 }
 
-/// The first signal ends it with the modes as they were, and the second one at once.
+/// Runs the import. The first signal stops it gracefully, which restores the modes. The second signal stops it immediately.
 async fn copy(import: &Import) -> Result<Report, Stop> {
     let (mut signals, stop) = (Signals::new()?, AtomicBool::new(false));
     let mut running = pin!(import.run(&stop));

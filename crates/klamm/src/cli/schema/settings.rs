@@ -1,4 +1,4 @@
-//! `klamm schema config` and `klamm schema mode`. Each shows, sets or removes one value, of a subject, a context or the registry.
+//! `klamm schema config` and `klamm schema mode`. Each shows, sets or removes one setting of a subject, a context or the registry.
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use klamm_registry_client::{Api, Setting};
@@ -13,7 +13,7 @@ const LEVELS: [&str; 7] =
     ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
 const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
 
-/// Whose setting it is.
+/// The arguments that both commands share: the subject or context of the setting, `--unset` and the output format.
 #[derive(Debug, Args)]
 struct Scope {
     /// The subject, or a context as :.NAME: [default: the registry]
@@ -27,8 +27,8 @@ struct Scope {
 }
 
 impl Scope {
-    /// A value without its flag would be taken for a subject, and nothing would be set.
-    fn refuse_value(&self, has_value: bool, values: &[&str], flag: &str) -> Result<(), Stop> {
+    /// Fails if the subject looks like a value whose flag was forgotten. Otherwise the command would silently set nothing.
+    fn reject_value_as_subject(&self, has_value: bool, values: &[&str], flag: &str) -> Result<(), Stop> {
         match self.subject.as_deref().filter(|_| !has_value && !self.unset) {
             Some(word) if values.iter().any(|value| value.eq_ignore_ascii_case(word)) => {
                 Err(Stop::failed(format!("`{flag} {word}` sets it; a subject of that name is `:.:{word}`")))
@@ -38,7 +38,7 @@ impl Scope {
     }
 }
 
-/// What to do with a compatibility level.
+/// The arguments of `klamm schema config`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -53,7 +53,7 @@ pub(super) struct LevelArgs {
     value: Option<String>,
 }
 
-/// What to do with a mode.
+/// The arguments of `klamm schema mode`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -72,16 +72,16 @@ pub(super) struct ModeArgs {
 }
 
 pub(super) async fn level(args: LevelArgs, api: &Api) -> Result<(), Stop> {
-    args.scope.refuse_value(args.value.is_some(), &LEVELS, "--compatibility")?;
+    args.scope.reject_value_as_subject(args.value.is_some(), &LEVELS, "--compatibility")?;
     run(api, (Setting::Config, "compatibility"), &args.scope, args.value, false).await
 }
 
 pub(super) async fn mode(args: ModeArgs, api: &Api) -> Result<(), Stop> {
-    args.scope.refuse_value(args.value.is_some(), &MODES, "--set")?;
+    args.scope.reject_value_as_subject(args.value.is_some(), &MODES, "--set")?;
     run(api, (Setting::Mode, "mode"), &args.scope, args.value, args.force).await
 }
 
-/// Makes the change, if there is one, and shows what applies then.
+/// Applies the change, if there is one, and then prints the effective value.
 async fn run(
     api: &Api,
     (setting, key): (Setting, &'static str),
@@ -101,7 +101,7 @@ async fn run(
     let own = value_of(subject, false).await?;
     let is_inherited = own.is_none();
     let mut value = own;
-    // Some registries know nothing of a subject without versions.
+    // Some registries report no setting for a subject without versions, so fall back to the registry's.
     for from in [subject, None] {
         if value.is_none() {
             value = value_of(from, true).await?;

@@ -11,7 +11,7 @@ use crate::cli::{
     say::say,
 };
 
-/// What to list.
+/// The arguments of `klamm schema list`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -29,7 +29,7 @@ pub(super) struct ListSchemasArgs {
     list: ListArgs,
 }
 
-/// Which schema to print.
+/// The arguments of `klamm schema show`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -70,9 +70,9 @@ pub(super) async fn list(args: ListSchemasArgs, api: &Api) -> Result<(), Stop> {
         } else {
             api.versions(&subject, deleted).await?
         };
-        let rows = versions.iter().map(|one| {
-            let row = [json!(subject), json!(one.version), json!(one.id), json!(one.definition.type_name())];
-            row.into_iter().chain(deleted.then_some(json!(one.deleted))).collect::<Vec<_>>()
+        let rows = versions.iter().map(|version| {
+            let row = [json!(subject), json!(version.version), json!(version.id), json!(version.definition.type_name())];
+            row.into_iter().chain(deleted.then_some(json!(version.deleted))).collect::<Vec<_>>()
         });
         Ok(rows.collect::<Vec<_>>())
     };
@@ -111,7 +111,7 @@ pub(super) async fn show(args: ShowArgs, api: &Api) -> Result<(), Stop> {
         shown["schema"] = json!(definition.schema);
         return print_json(&shown);
     }
-    // Standard output is a file that `register` takes.
+    // References go to standard error, so that standard output is a valid file for `klamm schema register`.
     for Reference { name, subject, version } in &definition.references {
         say(format_args!("reference: {name}={subject}:{version}"));
     }

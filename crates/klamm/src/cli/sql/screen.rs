@@ -1,6 +1,7 @@
-//! Standard output as a terminal.
+//! A writer that escapes query results when standard output is a terminal.
 //!
-//! Contract: no control character but the line feed passes, whatever the form is and whichever broker has written it. JSON keeps its meaning.
+//! Contract: no control character except the line feed is written, whatever the format and whichever broker produced it. JSON keeps its
+//! meaning.
 
 use std::io::{Result, Write};
 
@@ -9,21 +10,21 @@ use klamm_sql::{
     terminal::{controls_escaped, escaped},
 };
 
-pub(super) struct Screen<W> {
+pub(super) struct TerminalWriter<W> {
     out: W,
-    form: ResultFormat,
-    /// What may end within a character or an escape. A flush writes it.
-    waiting: Vec<u8>,
+    format: ResultFormat,
+    /// The bytes after the last comma or line feed, which may end inside a UTF-8 character or an escape. A flush writes them.
+    pending: Vec<u8>,
 }
 
-impl<W: Write> Screen<W> {
-    pub(super) fn new(out: W, form: ResultFormat) -> Self {
-        Self { out, form, waiting: Vec::new() }
+impl<W: Write> TerminalWriter<W> {
+    pub(super) fn new(out: W, format: ResultFormat) -> Self {
+        Self { out, format, pending: Vec::new() }
     }
 
-    fn show_waiting(&mut self) -> Result<()> {
-        let bytes = std::mem::take(&mut self.waiting);
-        let escape = if matches!(self.form, ResultFormat::Csv | ResultFormat::SafeCsv) {
+    fn write_pending(&mut self) -> Result<()> {
+        let bytes = std::mem::take(&mut self.pending);
+        let escape = if matches!(self.format, ResultFormat::Csv | ResultFormat::SafeCsv) {
             escaped
         } else {
             controls_escaped
@@ -32,27 +33,27 @@ impl<W: Write> Screen<W> {
     }
 }
 
-impl<W: Write> Write for Screen<W> {
+impl<W: Write> Write for TerminalWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
-        let whole = bytes.iter().rposition(|byte| b"\n,".contains(byte)).map_or(0, |at| at + 1);
-        if whole > 0 {
-            self.waiting.extend(&bytes[..whole]);
-            self.show_waiting()?;
+        let complete = bytes.iter().rposition(|byte| b"\n,".contains(byte)).map_or(0, |at| at + 1);
+        if complete > 0 {
+            self.pending.extend(&bytes[..complete]);
+            self.write_pending()?;
         }
-        self.waiting.extend(&bytes[whole..]);
+        self.pending.extend(&bytes[complete..]);
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> Result<()> {
-        self.show_waiting()?;
+        self.write_pending()?;
         self.out.flush()
     }
 }
 
 #[cfg(test)]
 #[test]
-fn bytes_may_come_one_by_one() {
-    let mut screen = Screen::new(Vec::new(), ResultFormat::Csv);
+fn escapes_input_written_one_byte_at_a_time() {
+    let mut screen = TerminalWriter::new(Vec::new(), ResultFormat::Csv);
     "ü\u{9b},\\u0041\n\u{202e}".bytes().for_each(|byte| screen.write_all(&[byte]).unwrap());
     screen.flush().unwrap();
     assert_eq!(String::from_utf8(screen.out).unwrap(), "ü\\u009b,\\u005cu0041\n\\u202e");

@@ -1,4 +1,4 @@
-//! Sends statements to a broker's HTTP listener, which writes the rows in the wanted form.
+//! Sends statements to a broker's HTTP listener, which responds with the rows in the requested format.
 
 use std::io::Write;
 
@@ -13,14 +13,14 @@ use url::Url;
 
 use crate::cli::Stop;
 
-/// The header and the trailer with a JSON array of warnings.
+/// The name of the header and of the trailer that carry a JSON array of warnings.
 const WARNINGS: &str = "klamm-warnings";
 /// The size limit of an error response. Rows are streamed, and have no limit.
 const ERROR_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Server {
     pub(super) url: Url,
-    /// The credentials, and the trusted CAs.
+    /// The client options. Only the credentials and the TLS settings are used.
     pub(super) options: Options,
     pub(super) token: Option<TokenSource>,
 }
@@ -30,18 +30,19 @@ pub(super) struct Server {
 #[error("expected a URL such as http://127.0.0.1:8080")]
 pub(super) struct InvalidServerUrl;
 
-/// Reads `HOST:PORT`, or a URL.
+/// Parses the value of `--server`: `HOST:PORT`, or a URL.
 pub(super) fn url(text: &str) -> Result<Url, InvalidServerUrl> {
     let url = Url::parse(&if text.contains("://") { text.to_owned() } else { format!("http://{text}") });
     url.ok().filter(|url| ["http", "https"].contains(&url.scheme())).ok_or(InvalidServerUrl)
 }
 
 impl Server {
-    /// Writes the rows, and returns the warnings. There is no deadline, because a query may run until the user stops it.
+    /// Runs a statement in the broker, writes its rows to `out`, and returns its warnings. There is no deadline, because a query may run
+    /// until the user stops it.
     pub(super) async fn run(
         &self,
         statement: &Statement,
-        form: ResultFormat,
+        format: ResultFormat,
         out: &mut impl Write,
     ) -> Result<Vec<String>, Stop> {
         let options = http::Options {
@@ -51,12 +52,12 @@ impl Server {
             ..http::Options::default()
         };
         let client = Client::new(&Env::os(), options);
-        let request = self.request(statement, form).await?;
+        let request = self.request(statement, format).await?;
         let response = client.stream(&self.url, request).await.map_err(|error| self.failure(error))?;
         if !response.status().is_success() {
             return Err(self.error_response(response).await);
         }
-        // A proxy may drop the trailer, and the header may be shorter.
+        // Prefer the trailer, because the header may have fewer warnings. The header is the fallback if a proxy drops the trailer.
         let mut warnings = response.headers().get(WARNINGS).cloned();
         let mut body = response.into_body();
         while let Some(frame) = body.next_frame().await.map_err(|error| self.failure(error))? {
@@ -68,7 +69,7 @@ impl Server {
             .map_err(|error| Stop::failed(format!("the warnings from {} can't be read: {error}", self.url)))
     }
 
-    async fn request(&self, statement: &Statement, form: ResultFormat) -> Result<Request<Bytes>, Stop> {
+    async fn request(&self, statement: &Statement, format: ResultFormat) -> Result<Request<Bytes>, Stop> {
         let mut request = Request::post("/api/v1/sql")
             .header(header::TE, "trailers")
             .header(header::CONNECTION, "TE")
@@ -82,7 +83,7 @@ impl Server {
                 format!("Basic {}", STANDARD.encode(format!("{}:{}", login.user, login.password))),
             );
         }
-        let body = json!({"sql": statement.to_string(), "format": form.name()}).to_string();
+        let body = json!({"sql": statement.to_string(), "format": format.name()}).to_string();
         request.body(Bytes::from(body)).map_err(Stop::failed)
     }
 

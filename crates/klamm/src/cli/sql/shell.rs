@@ -1,4 +1,4 @@
-//! The shell of `klamm sql`: lines with a history, and names that Tab completes.
+//! The interactive shell of `klamm sql`, with a history and Tab completion.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use rustyline::{
     hint::Hinter, history::FileHistory, validate::Validator,
 };
 
-use super::Asking;
+use super::StatementRunner;
 use crate::cli::{Stop, say::say};
 
 const HELP: &str = "\
@@ -49,18 +49,18 @@ const WORDS: [&str; 26] = [
     "_decode_error",
 ];
 
-/// Completes the word before the cursor.
+/// Completes the word before the cursor from a list of keywords, column names and table names.
 struct Words(Vec<String>);
 
 impl Completer for Words {
     type Candidate = String;
 
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
-        let begin =
-            line[..at].trim_end_matches(|sign: char| sign.is_alphanumeric() || "_.-".contains(sign)).len();
-        let typed = line[begin..at].to_lowercase();
-        let fits = |word: &&String| !typed.is_empty() && word.to_lowercase().starts_with(&typed);
-        Ok((begin, self.0.iter().filter(fits).cloned().collect()))
+        let start =
+            line[..at].trim_end_matches(|character: char| character.is_alphanumeric() || "_.-".contains(character)).len();
+        let typed = line[start..at].to_lowercase();
+        let is_match = |word: &&String| !typed.is_empty() && word.to_lowercase().starts_with(&typed);
+        Ok((start, self.0.iter().filter(is_match).cloned().collect()))
     }
 }
 
@@ -72,31 +72,31 @@ impl Highlighter for Words {}
 impl Validator for Words {}
 impl Helper for Words {}
 
-pub(super) async fn run(mut asking: Asking) -> Result<(), Stop> {
+pub(super) async fn run(mut runner: StatementRunner) -> Result<(), Stop> {
     let unusable = |error: ReadlineError| Stop::failed(format!("the terminal can't be used: {error}"));
     let mut editor = Editor::<Words, FileHistory>::new().map_err(unusable)?;
     let history = history();
     if let Some(file) = &history {
-        // There is none the first time.
+        // The history file does not exist on the first run.
         let _ = editor.load_history(file);
     }
     say("topics are tables; enter .help for help");
     let mut text = String::new();
     loop {
         if text.is_empty() {
-            let tables = asking.names("SHOW TABLES").await;
+            let tables = runner.first_column("SHOW TABLES").await;
             editor
                 .set_helper(Some(Words(WORDS.iter().map(|word| (*word).to_owned()).chain(tables).collect())));
         }
         let prompt = if text.is_empty() { "klamm> " } else { "  ...> " };
         match busy(|| editor.readline(prompt)) {
             Ok(line) => {
-                if asking.ended_by().is_some() {
+                if runner.pending_exit_signal().is_some() {
                     break;
                 }
                 if text.is_empty() && line.trim_start().starts_with('.') {
                     let _ = editor.add_history_entry(line.trim());
-                    if !command(&mut asking, line.trim()).await? {
+                    if !run_dot_command(&mut runner, line.trim()).await? {
                         break;
                     }
                     continue;
@@ -105,7 +105,7 @@ pub(super) async fn run(mut asking: Asking) -> Result<(), Stop> {
                 text.push('\n');
                 if text.trim_end().ends_with(';') {
                     let _ = editor.add_history_entry(text.trim());
-                    asking.try_ask(&std::mem::take(&mut text)).await?;
+                    runner.execute_or_report(&std::mem::take(&mut text)).await?;
                 } else if text.trim().is_empty() {
                     text.clear();
                 }
@@ -125,22 +125,22 @@ pub(super) async fn run(mut asking: Asking) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Carries out a command of the shell; false if it ends.
-async fn command(asking: &mut Asking, line: &str) -> Result<bool, Stop> {
+/// Runs a dot command such as `.tables`. Returns false if the shell should exit.
+async fn run_dot_command(runner: &mut StatementRunner, line: &str) -> Result<bool, Stop> {
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         [".quit" | ".exit"] => return Ok(false),
-        [".tables"] => asking.try_ask("SHOW TABLES").await?,
-        [".topics"] => asking.try_ask("SHOW TOPICS").await?,
-        [".mode", form] => match form.parse() {
-            Ok(form) => asking.form = form,
-            Err(why) => say(why),
+        [".tables"] => runner.execute_or_report("SHOW TABLES").await?,
+        [".topics"] => runner.execute_or_report("SHOW TOPICS").await?,
+        [".mode", format] => match format.parse() {
+            Ok(format) => runner.format = format,
+            Err(error) => say(error),
         },
         _ => say(HELP),
     }
     Ok(true)
 }
 
-/// Where programs keep what is neither data nor configuration (XDG).
+/// Returns the path of the history file, in the XDG state directory.
 fn history() -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let state = state.or_else(|| std::env::home_dir().map(|home| home.join(".local/state")));

@@ -1,4 +1,4 @@
-//! `klamm storage cost`: what records cost in an object store.
+//! `klamm storage cost`: measures the requests that records cause in an object store, and their price.
 
 use std::{
     cell::RefCell,
@@ -32,7 +32,7 @@ use crate::cli::{
 const GIB: f64 = (1_u64 << 30) as f64;
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// What is to be measured.
+/// The arguments of `klamm storage cost`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -70,7 +70,7 @@ fn record_bytes(text: &str) -> Result<usize, InvalidValue> {
     bytes.map(|bytes| bytes as usize).ok_or(InvalidValue::RecordSize)
 }
 
-/// Runs it.
+/// Runs `klamm storage cost`.
 pub(super) async fn run(args: CostArgs) -> Result<(), Stop> {
     let CostArgs { store, rate: bytes_per_s, time, record_bytes, list } = args;
     log::start(&Config { klamm_log: "error".to_owned(), ..Config::default() }).map_err(Stop::failed)?;
@@ -79,7 +79,7 @@ pub(super) async fn run(args: CostArgs) -> Result<(), Stop> {
     let (stop, stopped) = oneshot::channel::<()>();
     let mut stop = Some(stop);
     let stopped = async { drop(stopped.await) };
-    let mut measured = pin!(measure(&load, &env, |step| progress.tell(&step), stopped));
+    let mut measured = pin!(measure(&load, &env, |step| progress.report(&step), stopped));
     let costs = loop {
         tokio::select! { biased;
             _ = signals.next() => {
@@ -90,12 +90,12 @@ pub(super) async fn run(args: CostArgs) -> Result<(), Stop> {
             measured = &mut measured => break measured,
         }
     };
-    progress.end();
+    progress.clear();
     show(&costs.map_err(Stop::failed)?, &list)
 }
 
-/// For each GiB of records, rounded.
-fn each_gib(value: f64, part: &Part, digits: i32) -> Option<Number> {
+/// Scales a value to 1 GiB of records, and rounds it to `digits` decimal places.
+fn per_gib(value: f64, part: &Part, digits: i32) -> Option<Number> {
     rounded(value * GIB / part.bytes.max(1) as f64, digits)
 }
 
@@ -111,7 +111,7 @@ fn show(Costs { written, read }: &Costs, list: &ListArgs) -> Result<(), Stop> {
         let [(writes, sent), (reads, got)] = [written, read].map(|part| {
             let count = part.counts[at];
             let mib = count.bytes as f64 / f64::from(1 << 20);
-            (each_gib(count.requests as f64, part, 0), each_gib(mib, part, 0))
+            (per_gib(count.requests as f64, part, 0), per_gib(mib, part, 0))
         });
         requests.push(vec![json!(request.name()), json!(writes), json!(sent), json!(reads), json!(got)]);
     }
@@ -125,7 +125,7 @@ fn show(Costs { written, read }: &Costs, list: &ListArgs) -> Result<(), Stop> {
     ]);
     let (seconds, bytes) = (written.time.as_secs_f64().max(0.001), written.bytes as f64);
     for price in &PRICES {
-        let [write, read] = [written, read].map(|part| each_gib(price.of(&part.counts), part, 5));
+        let [write, read] = [written, read].map(|part| per_gib(price.of(&part.counts), part, 5));
         let month = rounded(price.of(&written.counts) * MONTH.as_secs_f64() / seconds, 2);
         prices.push(vec![
             json!(price.store),
@@ -149,7 +149,7 @@ fn show(Costs { written, read }: &Costs, list: &ListArgs) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Says on standard error how far it is: a line that changes on a terminal, else a line for each step.
+/// Shows the progress on standard error: one updating line on a terminal, and otherwise a line for each step.
 struct Progress {
     is_terminal: bool,
     shown: RefCell<String>,
@@ -160,10 +160,10 @@ impl Progress {
         Self { is_terminal: std::io::stderr().is_terminal(), shown: RefCell::default() }
     }
 
-    fn tell(&self, step: &Step) {
-        let (what, bytes) = match step {
-            Step::Begun(place) => {
-                return say(format_args!("measuring in {place}"));
+    fn report(&self, step: &Step) {
+        let (label, bytes) = match step {
+            Step::Begun(location) => {
+                return say(format_args!("measuring in {location}"));
             }
             Step::Writing(bytes) => ("writing", Some(bytes)),
             Step::Sealing(_) => ("waiting for the last segment, about a minute", None),
@@ -171,8 +171,8 @@ impl Progress {
             Step::Removing => ("removing what was written", None),
         };
         let line = match bytes {
-            Some(bytes) if self.is_terminal => format!("{what}: {} of {} MiB", bytes >> 20, BYTES_MAX >> 20),
-            _ => what.to_owned(),
+            Some(bytes) if self.is_terminal => format!("{label}: {} of {} MiB", bytes >> 20, BYTES_MAX >> 20),
+            _ => label.to_owned(),
         };
         if *self.shown.borrow() != line {
             if self.is_terminal {
@@ -184,7 +184,7 @@ impl Progress {
         }
     }
 
-    fn end(&self) {
+    fn clear(&self) {
         if self.is_terminal {
             let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates() {
+    fn parses_rates() {
         for (text, expected) in [
             ("50MB/s", Some(50_000_000)),
             ("500 kB", Some(500_000)),

@@ -1,12 +1,12 @@
-//! `klamm topic fork`.
+//! `klamm topic fork`: creates a topic that starts with the records of another one.
 
 use klamm_client::{Client, NewTopic};
 
 use super::ForkArgs;
 use crate::cli::{Stop, datetime, listing::print, say::plural};
 
-/// What the broker understands of `SOURCE[@OFFSET|@TIME]`: times are milliseconds there.
-fn source(text: &str) -> Result<String, Stop> {
+/// Converts `SOURCE[@OFFSET|@TIME]` to the value of `klamm.fork`, which takes a time in milliseconds.
+fn fork_source(text: &str) -> Result<String, Stop> {
     let Some((name, until)) = text.split_once('@') else { return Ok(text.to_owned()) };
     if until.parse::<u64>().is_ok() {
         return Ok(text.to_owned());
@@ -21,7 +21,7 @@ fn source(text: &str) -> Result<String, Stop> {
 
 pub(super) async fn run(client: &Client, args: super::ForkArgs) -> Result<(), Stop> {
     let ForkArgs { source: text, name, config: mut configs } = args;
-    configs.push(("klamm.fork".to_owned(), source(&text)?));
+    configs.push(("klamm.fork".to_owned(), fork_source(&text)?));
     client.create_topic(&NewTopic { name: name.clone(), partitions: None, replicas: None, configs }).await?;
     let count = client.topic(&name, false).await?.partitions.len();
     print(&format!("forked {text}: topic {name} has {}\n", plural(count, "partition")))
@@ -30,8 +30,8 @@ pub(super) async fn run(client: &Client, args: super::ForkArgs) -> Result<(), St
 #[cfg(test)]
 #[test]
 fn times_become_milliseconds() {
-    assert_eq!(source("a").unwrap(), "a");
-    assert_eq!(source("a@12").unwrap(), "a@12");
-    assert_eq!(source("a@1970-01-02").unwrap(), "a@time=86400000");
-    assert!(source("a@noon").is_err());
+    assert_eq!(fork_source("a").unwrap(), "a");
+    assert_eq!(fork_source("a@12").unwrap(), "a@12");
+    assert_eq!(fork_source("a@1970-01-02").unwrap(), "a@time=86400000");
+    assert!(fork_source("a@noon").is_err());
 }

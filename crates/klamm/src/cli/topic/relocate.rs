@@ -1,4 +1,4 @@
-//! `klamm topic move`.
+//! `klamm topic move`: moves a topic to another storage class, and waits for the move to finish.
 
 use std::{
     io::{IsTerminal as _, Write as _},
@@ -10,10 +10,10 @@ use klamm_client::{Client, ConfigChange, ConfigOwner, Place};
 use super::MoveArgs;
 use crate::cli::{Stop, listing::print, say::say};
 
-/// How often the progress is asked for.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between polls of the move's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Whether all partitions are in one place, and a line about how far they are.
+/// Returns whether the move is complete, with all partitions in the same location, and a progress line.
 fn progress(places: &[Place], partitions: usize) -> (bool, String) {
     let (arriving, served): (Vec<&Place>, Vec<&Place>) =
         places.iter().partition(|place| place.arriving.is_some());
@@ -25,9 +25,9 @@ fn progress(places: &[Place], partitions: usize) -> (bool, String) {
         bytes(&arriving),
         bytes(&served),
     );
-    let is_one = served.iter().all(|place| place.name == served[0].name);
-    // A partition that has no leader at the moment is told by nobody.
-    (arriving.is_empty() && served.len() == partitions && is_one, line)
+    let is_same_location = served.iter().all(|place| place.name == served[0].name);
+    // Compare the count too: no broker reports a partition that currently has no leader.
+    (arriving.is_empty() && served.len() == partitions && is_same_location, line)
 }
 
 pub(super) async fn run(client: &Client, args: &MoveArgs) -> Result<(), Stop> {
@@ -50,6 +50,6 @@ pub(super) async fn run(client: &Client, args: &MoveArgs) -> Result<(), Stop> {
         if shows_progress {
             let _ = write!(std::io::stderr(), "\r{line}   ");
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
