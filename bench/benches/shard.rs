@@ -30,7 +30,7 @@ fn serving() -> (Runtime, PartitionShard) {
         let shard = node::partition_shard(&Env::os(), ShardId(1), &MemoryStore::open(ShardId(1))).await;
         let create =
             Command::Create { topic: ID.topic, partitions: vec![(0, 0, i64::MAX)], forgotten_below: 0 };
-        shard.shard.ask(create).await.unwrap();
+        shard.shard.submit_one(create).await.unwrap();
         shard
     });
     (runtime, shard)

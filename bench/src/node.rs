@@ -90,7 +90,7 @@ pub async fn node(partitions: i32) -> Node {
         Shard::start(env.clone(), MemoryStore::open(ShardId::CLUSTER), shard_config(ShardId::CLUSTER), view);
     cluster.ready().await.expect("memory serves");
     cluster
-        .ask(Command::Initialize {
+        .submit_one(Command::Initialize {
             id: [1; 16],
             classes: vec![StorageClass::Disk, StorageClass::Memory],
             groups: 1,

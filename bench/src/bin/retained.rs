@@ -139,8 +139,8 @@ async fn measure(cli: &Cli, folder: &Path) -> Outcome<()> {
     let (seconds, resident, peak) =
         (began.elapsed().as_secs_f64(), memory_mb("VmRSS:")?, memory_mb("VmHWM:")?);
     println!("  start: {seconds:.2} s; resident {resident:.0} MB, at the peak {peak:.0} MB");
-    running.shard.settled().await?;
-    println!("  segments after merging and combining: {}", running.view.figures().segments);
+    running.shard.wait_until_durable().await?;
+    println!("  segments after merging and combining: {}", running.view.segment_metrics().segments);
 
     let began = Instant::now();
     running.write(1).await?;
@@ -259,7 +259,7 @@ impl Running {
 
     async fn create(&self) -> Outcome<()> {
         let partitions = (0..self.partitions).map(|index| (index, 0, i64::MAX)).collect();
-        self.shard.ask(Command::Create { topic: TOPIC, partitions, forgotten_below: 0 }).await?;
+        self.shard.submit_one(Command::Create { topic: TOPIC, partitions, forgotten_below: 0 }).await?;
         Ok(())
     }
 
@@ -292,7 +292,7 @@ impl Running {
         for index in 0..self.partitions {
             let partition =
                 self.view.get(PartitionId { topic: TOPIC, index }).ok_or("a partition is missing")?;
-            std::hint::black_box((self.view.kept_from(&partition, &keep).await?, partition.dirt()));
+            std::hint::black_box((self.view.retention_start_offset(&partition, &keep).await?, partition.dirty_stats()));
             bytes += partition.bytes();
         }
         Ok(bytes)

@@ -13,7 +13,7 @@ use klamm_model::{ShardId, Slot};
 use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::{Progress, View};
+use crate::{ShardProgress, View};
 
 /// The delay after a failed deletion, merge or sweep.
 const CLEANER_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
@@ -41,7 +41,7 @@ pub(crate) struct Cleaner {
     segments: Arc<dyn Segments>,
     /// The shard's progress, through which checkpoints are requested. It is set only for a store that needs a checkpoint before it can
     /// delete the inputs of a merge.
-    checkpoints: Option<Arc<Progress>>,
+    checkpoints: Option<Arc<ShardProgress>>,
     /// Whether segments were merged since the cleaner last requested a checkpoint.
     has_merged: bool,
     /// The segments that are waiting to be deleted.
@@ -58,7 +58,7 @@ pub(crate) struct Cleaner {
 
 impl Cleaner {
     /// Creates an idle cleaner. It assumes that there are replaced segments, because an earlier owner may have stopped just after a merge.
-    pub(crate) fn new(shard: ShardId, store: &ShardStore, progress: &Arc<Progress>) -> Self {
+    pub(crate) fn new(shard: ShardId, store: &ShardStore, progress: &Arc<ShardProgress>) -> Self {
         Self {
             shard,
             segments: Arc::clone(&store.segments),

@@ -106,7 +106,7 @@ impl<M: Machine> Drop for RevokeOnDrop<M> {
 
 /// A shard's write progress and metrics, which its task updates and its handles read.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct ShardProgress {
     /// All slots below this one are durable.
     durable: AtomicU64,
     /// Wakes the callers of [`Shard::durable_beyond`].
@@ -121,7 +121,7 @@ pub struct Progress {
     pub(crate) checkpoint_requests: Mutex<Vec<oneshot::Sender<()>>>,
 }
 
-impl Progress {
+impl ShardProgress {
     pub(crate) fn set_durable(&self, below: Slot) {
         self.durable.store(below.0, Ordering::Release);
         self.advanced.notify_waiters();
@@ -144,7 +144,7 @@ impl Progress {
     }
 
     /// Returns the histogram of the time from an entry's append until it was durable.
-    pub fn appends(&self) -> Counted {
+    pub fn append_latency(&self) -> Counted {
         self.appends.read()
     }
 
@@ -154,7 +154,7 @@ impl Progress {
     }
 
     /// Returns the monotonic time of the last checkpoint, or None if there was none since the shard was taken over.
-    pub fn checkpointed(&self) -> Option<Duration> {
+    pub fn last_checkpoint_time(&self) -> Option<Duration> {
         self.checkpointed.load(Ordering::Relaxed).checked_sub(1).map(Duration::from_micros)
     }
 
@@ -171,7 +171,7 @@ pub struct Shard<M: Machine> {
     pub(crate) enqueue_lock: Arc<RwLock<()>>,
     pub(crate) state: watch::Receiver<ShardState>,
     pub(crate) stop: watch::Sender<bool>,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<ShardProgress>,
     pub(crate) is_remote: bool,
 }
 
@@ -271,19 +271,19 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Submits one command, and returns its reply once it is durable.
-    pub async fn ask(&self, command: M::Command) -> Result<M::Reply, ShardError> {
+    pub async fn submit_one(&self, command: M::Command) -> Result<M::Reply, ShardError> {
         let mut replies = self.submit(vec![command], Ack::Durable).await?;
         Ok(replies.pop().expect("each command has one reply"))
     }
 
     /// Waits until everything that was acknowledged before this call is durable, and so visible to readers. An [`Ack::Written`] reply alone
     /// does not guarantee that.
-    pub async fn settled(&self) -> Result<(), ShardError> {
+    pub async fn wait_until_durable(&self) -> Result<(), ShardError> {
         self.submit(Vec::new(), Ack::Durable).await.map(drop)
     }
 
-    /// Like [`Self::settled`], but also proves that this broker is still the owner. It fails if another broker has taken the shard over.
-    pub async fn proven(&self) -> Result<(), ShardError> {
+    /// Like [`Self::wait_until_durable`], but also proves that this broker is still the owner. It fails if another broker has taken the shard over.
+    pub async fn prove_ownership(&self) -> Result<(), ShardError> {
         self.submit(Vec::new(), Ack::Proven).await.map(drop)
     }
 
@@ -298,10 +298,10 @@ impl<M: Machine> Shard<M> {
             requests.push(request);
         }
         // The empty request wakes an idle shard.
-        let succeeded = async { self.settled().await.is_ok() && done.await.is_ok() };
+        let succeeded = async { self.wait_until_durable().await.is_ok() && done.await.is_ok() };
         tokio::select! { biased;
             succeeded = succeeded => succeeded,
-            () = self.ended() => false,
+            () = self.terminated() => false,
             () = tokio::time::sleep(CHECKPOINT_WAIT) => false,
         }
     }
@@ -335,7 +335,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Returns the shard's write progress and metrics.
-    pub fn progress(&self) -> Arc<Progress> {
+    pub fn progress(&self) -> Arc<ShardProgress> {
         Arc::clone(&self.progress)
     }
 
@@ -366,7 +366,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Waits until the shard has halted, stopped or been replaced.
-    pub async fn ended(&self) {
+    pub async fn terminated(&self) {
         let mut state = self.state.clone();
         let _ = state.wait_for(|state| !matches!(state, ShardState::Loading | ShardState::Serving(_))).await;
     }
@@ -375,6 +375,6 @@ impl<M: Machine> Shard<M> {
     /// store that does not respond, in which case the entries in flight may or may not become durable.
     pub async fn stop(&self) {
         self.stop.send_replace(true);
-        self.ended().await;
+        self.terminated().await;
     }
 }

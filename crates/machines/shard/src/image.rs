@@ -13,7 +13,7 @@ use klamm_model::{PartitionId, Slot};
 use klamm_store::{BatchAt, CompressedSegment, SegmentId, SegmentInfo};
 use parking_lot::Mutex;
 
-use crate::{Published, View};
+use crate::{PublishedEntry, View};
 
 /// Receives every state of an image, including the intermediate states between the records of one entry.
 pub trait Observer<M>: Send + Sync {
@@ -95,7 +95,7 @@ impl<M: Machine> View<M> for ImageView<M> {
         self.image.publish(Arc::new(self.state.clone()));
     }
 
-    fn publish(&mut self, entry: Published<'_, M::Record>) {
+    fn publish(&mut self, entry: PublishedEntry<'_, M::Record>) {
         let observers = self.image.observers.lock();
         for placed in entry.records {
             self.state.replay(&placed.record, entry.at);

@@ -30,16 +30,16 @@ mod view;
 pub use checkpoint::{Checkpoint, is_chunk_intact, restore_chunk};
 pub use following::{FollowError, Follower};
 pub use halt::{Halt, HaltCause};
-pub use handle::{Ack, Progress, ReadyError, Shard, ShardError, ShardState};
+pub use handle::{Ack, ShardProgress, ReadyError, Shard, ShardError, ShardState};
 pub use image::{Image, ImageView, Observer};
 pub use inspection::{Inspected, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication, ShardStore};
 pub use partitions::{
-    CheckStep, Compacted, CompactionPlan, Dirt, EraseError, Fetched, PartitionRead, PartitionView,
-    Partitions, PartitionsView, ReadError, RecordsMemory, Room, SegmentFigures, TimestampQuery, Waiter,
+    CheckStep, Compacted, CompactionPlan, DirtyStats, EraseError, Fetched, PartitionRead, PartitionView,
+    Partitions, PartitionsView, ReadError, RecordsMemory, ReadLimits, SegmentMetrics, TimestampQuery, Waiter,
     Watermarks, are_batches_intact, grown_file_bytes, read_partitions,
 };
 pub use read_replica::ReadReplica;
 pub use runtime::{RecentWrites, ShardConfig};
 pub use takeover_permit::TakeoverPermit;
-pub use view::{Placed, Published, Served, View};
+pub use view::{PositionedRecord, PublishedEntry, ServedBytes, View};

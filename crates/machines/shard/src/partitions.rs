@@ -1,5 +1,5 @@
-//! The published state of a partition shard. Fetches read it and never enter the shard's queue. Each partition has
-//! its own lock, which is held only for look-ups, never across I/O.
+//! The published state of a partition shard. Fetches read it and never enter the shard's queue. Each partition has its own lock, which is
+//! held only for lookups, never across I/O.
 
 mod check;
 mod combining;
@@ -25,51 +25,52 @@ use klamm_store::{KeepOf, Segments, Tiering};
 use parking_lot::{Mutex, RwLock};
 
 pub use check::CheckStep;
-pub use compacting::{Compacted, CompactionPlan, Dirt};
+pub use compacting::{Compacted, CompactionPlan, DirtyStats};
 pub use erasure::EraseError;
 pub(crate) use erasure::LiveOffsets;
 pub use fetch::read_partitions;
 pub use fetch_plan::PartitionRead;
 pub use file_size::grown_file_bytes;
-pub use held::SegmentFigures;
+pub use held::SegmentMetrics;
 pub use memory::RecordsMemory;
 pub use partition::{PartitionView, Watermarks};
-pub use read::{Fetched, ReadError, Room, TimestampQuery, are_batches_intact};
+pub use read::{Fetched, ReadError, ReadLimits, TimestampQuery, are_batches_intact};
 pub use view::PartitionsView;
 pub use waiters::Waiter;
 
-/// The readers' side of a partition shard.
+/// The partitions of a shard as readers see them. They contain only durable records.
 pub struct Partitions {
     views: RwLock<HashMap<PartitionId, Arc<PartitionView>>>,
     segments: Arc<dyn Segments>,
-    figures: Mutex<SegmentFigures>,
-    /// What is being compacted.
-    walk: Mutex<Option<compacting::Walk>>,
-    erasure: Mutex<erasure::Erasure>,
+    segment_metrics: Mutex<SegmentMetrics>,
+    /// The compaction pass in progress, if any.
+    compaction_pass: Mutex<Option<compacting::CompactionPass>>,
+    erasure: Mutex<erasure::ErasureState>,
 }
 
 impl Partitions {
-    /// The readers' side and the view that fills it. `tail_bytes`: how much of the newest data stays in memory.
+    /// Creates an empty set of partitions, and the view through which a shard updates it. Up to `tail_bytes` of the newest batches stay in
+    /// memory.
     pub fn new(segments: Arc<dyn Segments>, tail_bytes: usize) -> (Arc<Self>, PartitionsView) {
-        let (views, figures, walk, erasure) = Default::default();
-        let partitions = Arc::new(Self { views, segments, figures, walk, erasure });
+        let (views, segment_metrics, compaction_pass, erasure) = Default::default();
+        let partitions = Arc::new(Self { views, segments, segment_metrics, compaction_pass, erasure });
         (Arc::clone(&partitions), PartitionsView::new(partitions, tail_bytes))
     }
 
-    /// A partition; None if the shard has none of that id.
+    /// Returns a partition, or None if the shard has no partition with this id.
     pub fn get(&self, id: PartitionId) -> Option<Arc<PartitionView>> {
         self.views.read().get(&id).cloned()
     }
 
-    /// Brings complete segments to the far store, and lets the near one forget what `keep` does not want there. Only the storage
-    /// class `tiered` has two stores.
+    /// Copies sealed segments to the far (remote) tier, and deletes from the near tier the segments that `keep` does not retain there. Only
+    /// the storage class `tiered` has two tiers.
     pub async fn tier(&self, cluster: [u8; 16], keep: &KeepOf<'_>) -> Result<(), ReadError> {
-        let tiering = Tiering { cluster, keep, check: read::is_whole };
+        let tiering = Tiering { cluster, keep, check: read::is_batch_intact };
         self.segments.tier(tiering).await.map_err(|error| ReadError::Storage(error.to_string()))
     }
 
-    /// What the segments take, and how much of it is live, as of the last look for something to clean up.
-    pub fn figures(&self) -> SegmentFigures {
-        *self.figures.lock()
+    /// Returns the size of the segments and of their live data, as of the cleaner's last check.
+    pub fn segment_metrics(&self) -> SegmentMetrics {
+        *self.segment_metrics.lock()
     }
 }

@@ -12,7 +12,7 @@ use klamm_machine::{Machine, Mark, PayloadWriter, Record};
 use klamm_store::Key;
 use tokio::sync::oneshot;
 
-use crate::{Placed, Served, checkpoint::Checkpoint, handle::Ack};
+use crate::{PositionedRecord, ServedBytes, checkpoint::Checkpoint, handle::Ack};
 
 /// The replies to one request, held back until their entry is written or durable.
 pub(crate) struct Waiting<M: Machine> {
@@ -30,7 +30,7 @@ impl<M: Machine> Waiting<M> {
 
 /// The content of an entry in flight, which is applied once the entry is durable.
 pub(crate) enum EntryContent<M: Machine> {
-    Records(Vec<Placed<M::Record>>),
+    Records(Vec<PositionedRecord<M::Record>>),
     Checkpoint(Checkpoint),
 }
 
@@ -132,15 +132,15 @@ impl<M: Machine> Draft<M> {
     }
 
     /// Returns the payload, and each record with its served bytes, which are slices of the payload.
-    pub(crate) fn finish(self) -> (Vec<Bytes>, Vec<Placed<M::Record>>) {
+    pub(crate) fn finish(self) -> (Vec<Bytes>, Vec<PositionedRecord<M::Record>>) {
         let pieces = self.payload.finish();
         let mut cursor = Cursor { pieces: &pieces, piece: 0, start: 0 };
         let place = |(record, start): (M::Record, usize)| {
             let (at, served) = match record.served() {
                 Some(range) => (start + range.start, cursor.slice(start + range.start, range.len())),
-                None => (start, Served::default()),
+                None => (start, ServedBytes::default()),
             };
-            Placed { record, at: u32::try_from(at).expect("payloads are below 4 GiB"), served }
+            PositionedRecord { record, at: u32::try_from(at).expect("payloads are below 4 GiB"), served }
         };
         let placed = self.records.into_iter().map(place).collect();
         (pieces, placed)
@@ -155,7 +155,7 @@ struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
-    fn slice(&mut self, at: usize, bytes: usize) -> Served {
+    fn slice(&mut self, at: usize, bytes: usize) -> ServedBytes {
         while at - self.start >= self.pieces[self.piece].len() {
             self.start += self.pieces[self.piece].len();
             self.piece += 1;
@@ -167,6 +167,6 @@ impl Cursor<'_> {
             rest => self.pieces[self.piece + 1].slice(..rest),
         };
         assert_eq!(first.len() + second.len(), bytes, "served bytes lie in at most two pieces");
-        Served { first, second }
+        ServedBytes { first, second }
     }
 }

@@ -13,7 +13,7 @@ use klamm_store::{
 };
 
 use crate::{
-    Placed, Published, Served, TakeoverPermit, View,
+    PositionedRecord, PublishedEntry, ServedBytes, TakeoverPermit, View,
     checkpoint::{Boundary, Checkpoint, LoadError},
 };
 
@@ -288,14 +288,14 @@ pub(crate) fn replay<M: Machine, V: View<M>>(
                 machine.replay(&record, at);
                 let range =
                     record.served().map_or(start..start, |range| start + range.start..start + range.end);
-                let served = Served { first: payload.slice(range.clone()), ..Served::default() };
-                records.push(Placed {
+                let served = ServedBytes { first: payload.slice(range.clone()), ..ServedBytes::default() };
+                records.push(PositionedRecord {
                     record,
                     at: u32::try_from(range.start).expect("checked when written"),
                     served,
                 });
             }
-            view.publish(Published { key: header.key, at, records: &records });
+            view.publish(PublishedEntry { key: header.key, at, records: &records });
         }
     }
     Ok(None)

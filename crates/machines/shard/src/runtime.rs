@@ -36,7 +36,7 @@ use crate::{
     checkpoint::{Boundary, Checkpoint, ChunkHashes},
     cleaning::Cleaner,
     halt::Halt,
-    handle::{Progress, QUEUE_MAX, Request},
+    handle::{ShardProgress, QUEUE_MAX, Request},
     pipeline::{InFlight, poll_written},
     recovery::{self, Loaded},
 };
@@ -83,7 +83,7 @@ impl<M: Machine> Shard<M> {
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
         let (state_sender, state) = watch::channel(ShardState::Loading);
         let (stop, stop_signal) = watch::channel(false);
-        let (progress, is_remote) = (Arc::<Progress>::default(), store.is_shared);
+        let (progress, is_remote) = (Arc::<ShardProgress>::default(), store.is_shared);
         let context =
             Context { env, store, config, state: state_sender, stop_signal, progress: Arc::clone(&progress) };
         tokio::spawn(run(context, requests, view));
@@ -98,7 +98,7 @@ struct Context {
     config: ShardConfig,
     state: watch::Sender<ShardState>,
     stop_signal: watch::Receiver<bool>,
-    progress: Arc<Progress>,
+    progress: Arc<ShardProgress>,
 }
 
 impl Drop for Context {

@@ -1,11 +1,11 @@
-//! Whether a broker may take a shard over now.
+//! Decides whether a broker may take a shard over now.
 //!
-//! A takeover is always safe for the journal. But the deposed owner notices it only with its next write, and reports old offsets until
+//! A takeover is always safe for the journal. But the replaced owner notices it only with its next write, and reports stale offsets until
 //! then. So a broker that may have lost a shard must not load it again.
 
 use std::{fmt, sync::Arc, time::Duration};
 
-/// Between two checks while a takeover is not permitted.
+/// The interval between checks while a takeover is not permitted.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Decides when a shard may be taken over. By default it always may.

@@ -1,4 +1,5 @@
-//! What readers see of a shard: the records of durable entries, in order, and where batches lie.
+//! The `View` trait: the state of a shard that readers see. It receives the records of durable entries in order, and tracks where batches
+//! are stored.
 
 use std::{ops::Range, sync::Arc};
 
@@ -8,61 +9,62 @@ use klamm_model::{PartitionId, Slot};
 use klamm_store::{BatchAt, CompressedSegment, Key, Merge, SegmentId, SegmentInfo, SpacePressure};
 use tokio::sync::Semaphore;
 
-/// The bytes of a record that readers are served from, in at most two shared pieces.
+/// The bytes of a record that are served to readers, in at most two shared pieces.
 #[derive(Debug, Clone, Default)]
-pub struct Served {
+pub struct ServedBytes {
     /// The first piece.
     pub first: Bytes,
-    /// The second; empty if there is one piece.
+    /// The second piece; empty if there is only one.
     pub second: Bytes,
 }
 
-/// A record and where its served bytes lie in the entry's payload.
+/// A record of a journal entry, with the position of its served bytes in the entry's payload.
 #[derive(Debug)]
-pub struct Placed<R> {
+pub struct PositionedRecord<R> {
     /// The record.
     pub record: R,
-    /// The position of its served bytes in the payload.
+    /// The position of the record's served bytes in the entry's payload.
     pub at: u32,
-    /// Its served bytes.
-    pub served: Served,
+    /// The record's bytes that are served to readers.
+    pub served: ServedBytes,
 }
 
-/// A durable entry.
+/// A durable journal entry, as it is published to a view.
 #[derive(Debug)]
-pub struct Published<'a, R> {
-    /// Where the entry lives.
+pub struct PublishedEntry<'a, R> {
+    /// The entry's key in the journal.
     pub key: Key,
-    /// What machines may know of its records.
+    /// The slot, epoch and time with which state machines replay the entry's records.
     pub at: ReplayContext,
-    /// Its records.
-    pub records: &'a [Placed<R>],
+    /// The entry's records, in order.
+    pub records: &'a [PositionedRecord<R>],
 }
 
-/// The published side of a shard.
+/// The state of a shard that readers see. The shard's task updates it with durable entries only.
 pub trait View<M: Machine>: Send + 'static {
-    /// Begins anew from a snapshot and the segments below it.
+    /// Resets the view to a snapshot's state and the segments below the snapshot.
     fn restore(&mut self, machine: &M, segments: &[CompressedSegment]);
-    /// All that was durable when the shard was taken over is taken in.
+    /// Signals that loading is complete: all entries that were durable at the takeover have been published.
     fn loaded(&mut self) {}
-    /// Takes in the next durable entry.
-    fn publish(&mut self, entry: Published<'_, M::Record>);
-    /// The batches in these slots, sorted by (partition, offset).
+    /// Applies the next durable entry.
+    fn publish(&mut self, entry: PublishedEntry<'_, M::Record>);
+    /// Returns the batches in these slots, sorted by partition and offset.
     fn batches(&self, slots: &Range<Slot>) -> Vec<(PartitionId, BatchAt)>;
-    /// Adds an entry to [`View::batches`] if these slots have batches of deleted partitions, so that the index tells of them.
+    /// Adds a placeholder to the result of [`View::batches`] if these slots have batches of deleted partitions, so that the segment's index
+    /// reveals them to erasure.
     fn mark_orphans(&self, slots: &Range<Slot>, batches: &mut Vec<(PartitionId, BatchAt)>) {
         let _ = (slots, batches);
     }
-    /// The size to which the active file of a local store may grow; at least `file_bytes`, the configured size.
+    /// Returns the size to which the active file of a local store may grow. It is at least `file_bytes`, the configured size.
     fn grown_file_bytes(&self, file_bytes: u64) -> u64 {
         file_bytes
     }
-    /// The bytes of unsealed entries that a remote journal may keep in memory.
+    /// Returns the bytes of unsealed entries that a remote journal may keep in memory.
     fn unsealed_bytes_max(&self) -> u64 {
         u64::MAX
     }
 
-    /// Limits how many shards of the broker merge segments in memory at a time.
+    /// Returns the semaphore that limits how many of the broker's shards merge segments in memory at a time.
     fn merge_permits(&self) -> Option<Arc<Semaphore>> {
         None
     }
@@ -72,31 +74,32 @@ pub trait View<M: Machine>: Send + 'static {
         let _ = pressure;
     }
 
-    /// The batches of these slots are in a segment now.
+    /// Records that a range of slots was sealed, so that their batches are now read from `segment`.
     fn sealed(&mut self, segment: &SegmentInfo);
-    /// Segments below a slot that nobody needs, forgotten by this call.
+    /// Removes and returns the segments that end at or before `below` and have no live data.
     fn take_dead(&mut self, below: Slot) -> Vec<SegmentId>;
-    /// The segments below a slot to write anew as one of about `file_bytes`, if that pays. The answer to it is
-    /// [`View::merged`] or [`View::merge_failed`]; until then nothing is taken as dead.
+    /// Plans a merge of segments below `below` into one of about `file_bytes`, if one is worthwhile. The caller reports the outcome with
+    /// [`View::merged`] or [`View::merge_failed`], and takes no dead segments until then.
     fn plan_merge(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
         let _ = (below, file_bytes);
         None
     }
-    /// The merge is done: readers are sent to the new segment from now on. Without one, nothing was needed.
+    /// Applies a finished merge, so that readers use the new segment from now on. `segment` is None if the inputs had no live data.
     fn merged(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
         let _ = segment;
         unreachable!("{merge:?} was not planned here");
     }
-    /// [`View::plan_merge`] for [`klamm_store::Segments::combine`]. The answer is [`View::combined`] or [`View::merge_failed`].
+    /// Like [`View::plan_merge`], for [`klamm_store::Segments::combine`]. The caller reports the outcome with [`View::combined`] or
+    /// [`View::merge_failed`].
     fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
         let _ = (below, file_bytes);
         None
     }
-    /// [`View::merged`] for a combination.
+    /// Like [`View::merged`], for a combination.
     fn combined(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
         self.merged(merge, segment);
     }
-    /// The merge was not done; because of this segment, if one is damaged.
+    /// Reports that the planned merge failed. `damaged` is the segment that caused the failure, if one did.
     fn merge_failed(&mut self, damaged: Option<SegmentId>) {
         let _ = damaged;
     }

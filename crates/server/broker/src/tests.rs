@@ -68,7 +68,7 @@ impl Stores {
         let cluster = Shard::start(env.clone(), self.of(ShardId::CLUSTER), cluster_config, view);
         let epoch = cluster.ready().await.unwrap();
         cluster
-            .ask(Command::Initialize {
+            .submit_one(Command::Initialize {
                 id: [1; 16],
                 classes: vec![StorageClass::Disk, StorageClass::Memory],
                 groups: 1,

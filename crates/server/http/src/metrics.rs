@@ -155,12 +155,12 @@ impl Watched {
     fn shards(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let (shards, now) = (self.broker.shard_metrics(), self.env.clock.monotonic());
         let shard = |id: ShardId| [("shard", id.to_string())];
-        let times = shards.iter().map(|(id, of)| (shard(*id), of.appends()));
+        let times = shards.iter().map(|(id, of)| (shard(*id), of.append_latency()));
         histograms(out, "klamm_journal_append_seconds", "Latency of journal appends until durable", times)?;
         let bytes = shards.iter().map(|(id, of)| (shard(*id), of.appended_bytes()));
         counters(out, "klamm_journal_appended_bytes", "Bytes appended to journals", bytes)?;
         let ages = shards.iter().filter_map(|(id, of)| {
-            Some((shard(*id), now.saturating_sub(of.checkpointed()?).as_secs() as i64))
+            Some((shard(*id), now.saturating_sub(of.last_checkpoint_time()?).as_secs() as i64))
         });
         gauges(out, "klamm_checkpoint_age_seconds", "Time since a shard's last checkpoint", ages)
     }

@@ -123,7 +123,7 @@ impl Controller {
             }
         };
         tokio::select! { biased;
-            () = self.cluster.ended() => None,
+            () = self.cluster.terminated() => None,
             () = look => None,
             () = self.beat(common) => None,
             next = self.watch_stores(common) => Some(next),
@@ -257,7 +257,7 @@ impl Controller {
             }
             if interval.is_some_and(|interval| now >= written + interval) && now >= beat + BEAT {
                 beat = now;
-                if let Ok(Ok(_)) = timeout(BEAT, self.cluster.ask(Command::ControllerHeartbeat)).await {
+                if let Ok(Ok(_)) = timeout(BEAT, self.cluster.submit_one(Command::ControllerHeartbeat)).await {
                     written = now;
                 }
             }
@@ -300,7 +300,7 @@ impl Controller {
             self.cluster.submit(missing, Ack::Durable).await?;
         }
         if image.has_lapsed_pins() {
-            self.cluster.ask(Command::RemoveLapsedPins).await?;
+            self.cluster.submit_one(Command::RemoveLapsedPins).await?;
         }
         self.record_placement(common).await?;
         let image = common.parts.image.load();
@@ -311,7 +311,7 @@ impl Controller {
         }
         self.prepare(common, &image, &changes).await;
         self.release(common, &image, &changes).await;
-        self.cluster.ask(Command::Assign(changes)).await?;
+        self.cluster.submit_one(Command::Assign(changes)).await?;
         Ok(())
     }
 
@@ -355,7 +355,7 @@ impl Controller {
             }
         }
         if !placed.is_empty() {
-            self.cluster.ask(Command::SetReplicas(placed)).await?;
+            self.cluster.submit_one(Command::SetReplicas(placed)).await?;
         }
         Ok(())
     }
@@ -369,7 +369,7 @@ impl Controller {
         // The disks of a cluster have their own list, from which `klamm cluster remove` takes a broker.
         let removed = fenced.iter().filter(|id| common.stores.was_removed(**id));
         for id in removed.copied().chain(expired).collect::<Vec<_>>() {
-            self.cluster.ask(Command::Unregister(id)).await?;
+            self.cluster.submit_one(Command::Unregister(id)).await?;
         }
         Ok(())
     }
@@ -413,7 +413,7 @@ impl Controller {
 
     async fn fence(&self, common: &Common, known: &Registration) -> Result<(), klamm_shard::ShardError> {
         let (id, incarnation) = (known.id, known.incarnation);
-        self.cluster.ask(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced }).await?;
+        self.cluster.submit_one(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced }).await?;
         // Until then, it may have been heard again.
         self.heard.lock().remove(&id);
         self.waited.lock().remove(&id);
@@ -529,7 +529,7 @@ impl Controller {
         let Some(broker) = common.parts.image.load().broker(id).cloned() else { return Ok(()) };
         let incarnation = broker.registration.incarnation;
         let leaving = Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Leaving };
-        self.cluster.ask(leaving).await?;
+        self.cluster.submit_one(leaving).await?;
         let mut changes = common.parts.image.changes();
         let image = common.parts.image.load();
         // A single replica ends with its broker.

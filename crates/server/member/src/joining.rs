@@ -374,7 +374,7 @@ async fn begin(
         registration.id = image.load().id_at_address(registration).unwrap_or(configured);
     }
     registration.id = loop {
-        match cluster.ask(Command::Register(registration.clone())).await? {
+        match cluster.submit_one(Command::Register(registration.clone())).await? {
             Reply::Registered(Ok(id)) => break id,
             Reply::Registered(Err(IdTaken { peer })) => {
                 let last = image.load().broker(registration.id).cloned();
@@ -388,7 +388,7 @@ async fn begin(
                 }
                 let (id, incarnation) = (registration.id, last.registration.incarnation);
                 let fence = Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced };
-                if !matches!(cluster.ask(fence).await?, Reply::Done) {
+                if !matches!(cluster.submit_one(fence).await?, Reply::Done) {
                     return Err(LoadError::DiskFull.into());
                 }
             }
@@ -405,7 +405,7 @@ async fn begin(
     // The other brokers keep what they have. A homed shard waits for a broker with a replica.
     let own = image.shards().filter(|(id, _)| !id.is_homed() && (alone || image.owner(*id).is_none()));
     let own = own.map(|(id, _)| (id, registration.id)).collect();
-    match cluster.ask(Command::Assign(own)).await? {
+    match cluster.submit_one(Command::Assign(own)).await? {
         Reply::Done => Ok(cluster),
         _ => Err(LoadError::DiskFull.into()),
     }

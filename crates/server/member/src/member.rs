@@ -134,7 +134,7 @@ impl State {
         }
         // What fails is told after the next look.
         if let Some(controller) = self.controller() {
-            let _ = controller.cluster.ask(Command::SetReplicas(replicas)).await;
+            let _ = controller.cluster.submit_one(Command::SetReplicas(replicas)).await;
         } else if let Some(id) = image.controller() {
             let _ = self.common.call(ReportReplicas, id, &Repeated(replicas), CALL_MAX).await;
         }
@@ -390,7 +390,7 @@ async fn load_shards(state: &State, cluster: &Shard<Cluster>) -> Result<(), Star
         // Only a write shows whether another broker has taken shard 0.
         if common.stores.are_shared() && now > beat + BEAT {
             beat = now;
-            let _ = timeout(BEAT, cluster.ask(Command::ControllerHeartbeat)).await;
+            let _ = timeout(BEAT, cluster.submit_one(Command::ControllerHeartbeat)).await;
         }
     }
     Ok(())
@@ -583,7 +583,7 @@ impl CallHandler {
 
     async fn set_replicas(&self, replicas: Vec<(ShardId, Vec<Replica>)>) -> Result<(), ServeError> {
         let controller = self.controller()?;
-        controller.cluster.ask(Command::SetReplicas(replicas)).await?;
+        controller.cluster.submit_one(Command::SetReplicas(replicas)).await?;
         Ok(())
     }
 }

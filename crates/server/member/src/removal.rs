@@ -27,12 +27,12 @@ pub(crate) async fn remove_shards(common: &Common, cluster: &Shard<Cluster>) -> 
             if let Some(known) = image.broker(holder).filter(|known| known.status == BrokerStatus::Live) {
                 let incarnation = known.registration.incarnation;
                 cluster
-                    .ask(Command::SetBrokerStatus { id: holder, incarnation, status: BrokerStatus::Leaving })
+                    .submit_one(Command::SetBrokerStatus { id: holder, incarnation, status: BrokerStatus::Leaving })
                     .await?;
             }
             let step = common.parts.image.load().next_evacuation_step(id);
             if let Some(command) = step {
-                cluster.ask(command).await?;
+                cluster.submit_one(command).await?;
                 common.broker.wake_controller_tasks();
                 if common.parts.image.load().shard(id).is_none() {
                     tracing::info!(
@@ -68,7 +68,7 @@ fn will_never_begin(common: &Common, image: &Cluster, id: ShardId) -> bool {
 
 async fn remove_lost(common: &Common, cluster: &Shard<Cluster>, id: ShardId) -> Result<(), ShardError> {
     let before = common.parts.image.load();
-    cluster.ask(Command::RemoveShard { shard: id, is_lost: true }).await?;
+    cluster.submit_one(Command::RemoveShard { shard: id, is_lost: true }).await?;
     if common.parts.image.load().shard(id).is_some() {
         // All brokers are drained.
         return Ok(());

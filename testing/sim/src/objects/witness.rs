@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use klamm_machine::Machine as _;
 use klamm_model::{Epoch, PartitionId, Slot};
 use klamm_partition::{PartitionRecord, Partitions as Machine};
-use klamm_shard::{PartitionsView, Published, View};
+use klamm_shard::{PartitionsView, PublishedEntry, View};
 use klamm_store::{BatchAt, CompressedSegment, Merge, SegmentId, SegmentInfo};
 use parking_lot::Mutex;
 use twox_hash::XxHash3_64;
@@ -79,7 +79,7 @@ impl View<Machine> for Witness {
         self.inner.restore(machine, segments);
     }
 
-    fn publish(&mut self, entry: Published<'_, PartitionRecord>) {
+    fn publish(&mut self, entry: PublishedEntry<'_, PartitionRecord>) {
         let mut hash = u64::from(entry.at.epoch.0);
         for placed in entry.records {
             self.machine.replay(&placed.record, entry.at);

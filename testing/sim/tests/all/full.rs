@@ -73,7 +73,7 @@ async fn serve() -> Served {
     let epoch = shard.ready().await.unwrap();
     let create =
         Command::Create { topic: PARTITION.topic, partitions: vec![(0, 0, i64::MAX)], forgotten_below: 0 };
-    assert!(matches!(shard.ask(create).await, Ok(Reply::Done)));
+    assert!(matches!(shard.submit_one(create).await, Ok(Reply::Done)));
     Served { disk, store, partitions, shard, epoch }
 }
 
@@ -124,7 +124,7 @@ async fn a_shard_goes_on_where_there_is_no_space_for_another_byte() {
 
     let files = store.segments.list().await.unwrap().len();
     let to = Some(end - 1);
-    let moved = shard.ask(Command::MoveLogStart { partition: PARTITION, to }).await;
+    let moved = shard.submit_one(Command::MoveLogStart { partition: PARTITION, to }).await;
     assert!(matches!(moved, Ok(Reply::Moved(Ok(start))) if start == end - 1), "{moved:?}");
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(store.segments.list().await.unwrap().len() < files, "what nobody needs is gone");

@@ -1,4 +1,4 @@
-//! Reads a partition's batches from the store to find damage. Like a fetch, it has the store heal what it can.
+//! Reads a partition's batches from the store to detect damage. Like a fetch, it asks the store to repair the damage where possible.
 
 use std::ops::Range;
 
@@ -7,22 +7,22 @@ use klamm_store::{BatchAt, SegmentError};
 
 use super::{
     PartitionView, Partitions, ReadError,
-    read::{TRIES_MAX, fitting},
+    read::{READ_ATTEMPTS_MAX, count_fitting},
 };
 
-/// One step reads about so many bytes.
+/// The approximate number of bytes that one step of a check reads.
 const STEP_BYTES: usize = 4 << 20;
-/// One step reads at most so many batches of the journal.
+/// The maximum number of unsealed batches that one step of a check reads.
 const STEP_BATCHES: usize = 4096;
-/// A partition remembers at most so many damaged ranges.
+/// The maximum number of damaged offset ranges that are stored for a partition.
 const DAMAGED_RANGES_MAX: usize = 16;
 
-/// The result of one step of a check.
+/// The result of one step of checking a partition for damage.
 #[derive(Debug, Default)]
 pub struct CheckStep {
-    /// Where the next step begins. At the end of the log it does not advance.
+    /// The offset at which the next step starts. It does not advance at the end of the log.
     pub next: Offset,
-    /// The bytes that were read.
+    /// The number of bytes that the step read.
     pub bytes: u64,
     /// Offsets whose segment is missing.
     pub lost: Option<Range<Offset>>,
@@ -31,39 +31,39 @@ pub struct CheckStep {
 }
 
 impl Partitions {
-    /// Checks some batches from `from` on. It reads from the store even what the tail has.
+    /// Checks the next batches from offset `from` on. It always reads them from the store, even if they are in the in-memory tail.
     #[klamm_env::boxed]
     pub async fn check(&self, view: &PartitionView, from: Offset) -> Result<CheckStep, ReadError> {
-        let (mut tries, mut may_heal) = (0, true);
+        let (mut tries, mut may_repair) = (0, true);
         let step = loop {
             if view.state.lock().dropped {
                 return Err(ReadError::Dropped);
             }
             tries += 1;
-            match self.try_check(view, from.max(view.watermarks().log_start), &mut may_heal).await {
+            match self.try_check(view, from.max(view.watermarks().log_start), &mut may_repair).await {
                 Ok(Some(step)) => break step,
-                // The segment was healed or merged.
+                // The segment was repaired or merged, so retry.
                 Ok(None) => {}
-                Err(SegmentError::Gone(_)) if tries < TRIES_MAX => {}
+                Err(SegmentError::Gone(_)) if tries < READ_ATTEMPTS_MAX => {}
                 Err(error) => return Err(ReadError::Storage(error.to_string())),
             }
         };
-        let known = &mut view.state.lock().damaged;
-        known.retain(|offsets| offsets.end <= from || offsets.start >= step.next);
-        known.extend(step.damaged.iter().take(DAMAGED_RANGES_MAX - known.len()).cloned());
+        let damaged_ranges = &mut view.state.lock().damaged;
+        damaged_ranges.retain(|offsets| offsets.end <= from || offsets.start >= step.next);
+        damaged_ranges.extend(step.damaged.iter().take(DAMAGED_RANGES_MAX - damaged_ranges.len()).cloned());
         Ok(step)
     }
 
-    /// None after a repair, which is tried once.
+    /// Performs one attempt of `check`. Returns None if it repaired a segment and the caller must retry. `may_repair` allows one repair.
     async fn try_check(
         &self,
         view: &PartitionView,
         from: Offset,
-        may_heal: &mut bool,
+        may_repair: &mut bool,
     ) -> Result<Option<CheckStep>, SegmentError> {
         let (sealed, mut batches, end) = {
             let state = view.state.lock();
-            let open = state.open.range(state.open_from(from)..).take(STEP_BATCHES);
+            let open = state.open.range(state.unsealed_index_at(from)..).take(STEP_BATCHES);
             (state.extents.iter_from_offset(from).next(), Vec::from_iter(open.copied()), state.high_watermark)
         };
         let first =
@@ -74,9 +74,9 @@ impl Partitions {
         let mut step = CheckStep { next: end.max(from), ..CheckStep::default() };
         if let Some((id, extent)) = sealed {
             step.next = extent.last_offset + 1;
-            batches = match self.index(id, &extent).await {
+            batches = match self.read_index(id, &extent).await {
                 Err(error) if error.is_damage(&*self.segments) => {
-                    if std::mem::take(may_heal) && self.heal(id, None).await == Ok(true) {
+                    if std::mem::take(may_repair) && self.repair(id, None).await == Ok(true) {
                         return Ok(None);
                     }
                     step.damaged.push(extent.base_offset.max(from)..step.next);
@@ -90,14 +90,14 @@ impl Partitions {
             return Ok(Some(step));
         }
         batches.truncate(self.segments.count_in_first_part(&batches));
-        batches.truncate(fitting(&batches, STEP_BYTES).max(1));
+        batches.truncate(count_fitting(&batches, STEP_BYTES).max(1));
         step.next = batches[batches.len() - 1].last_offset + 1;
         step.bytes = batches.iter().map(|batch| u64::from(batch.bytes)).sum();
-        match self.bytes_of(&batches).await {
+        match self.read_verified(&batches).await {
             Err(error) if error.is_damage(&*self.segments) => {
                 if let Some(id) = batches[0].segment()
-                    && std::mem::take(may_heal)
-                    && self.heal(id, Some(batches[0])).await == Ok(true)
+                    && std::mem::take(may_repair)
+                    && self.repair(id, Some(batches[0])).await == Ok(true)
                 {
                     return Ok(None);
                 }
@@ -108,11 +108,11 @@ impl Partitions {
         Ok(Some(step))
     }
 
-    /// Reads each batch alone. Damaged neighbours are one range.
+    /// Reads each batch separately to find the damaged ones. Adjacent damaged batches are reported as one range.
     async fn find_damaged(&self, batches: &[BatchAt]) -> Result<Vec<Range<Offset>>, SegmentError> {
         let mut damaged = Vec::<Range<Offset>>::new();
         for batch in batches {
-            match self.bytes_of(std::slice::from_ref(batch)).await {
+            match self.read_verified(std::slice::from_ref(batch)).await {
                 Err(error) if error.is_damage(&*self.segments) => match damaged.last_mut() {
                     Some(last) if last.end == batch.base_offset => last.end = batch.last_offset + 1,
                     _ => damaged.push(batch.base_offset..batch.last_offset + 1),
@@ -125,7 +125,7 @@ impl Partitions {
 }
 
 impl PartitionView {
-    /// Some offsets that a check found damaged, and that have not been deleted since.
+    /// Returns a range of offsets that a check found damaged, and that has not been deleted since.
     pub fn damaged_offsets(&self) -> Option<Range<Offset>> {
         let state = self.state.lock();
         state.damaged.iter().find(|offsets| offsets.end > state.log_start).cloned()

@@ -1,33 +1,35 @@
-//! Chooses the segments of a remote shard to combine into a multipart segment (`docs/adr/0036`). Each segment costs an extent for
-//! each partition in it, in memory and in checkpoints, so a shard that keeps much has larger ones. Pure.
+//! Chooses the segments of a remote shard to combine into a multipart segment (`docs/adr/0036`). Each segment costs an extent for each
+//! partition in it, in memory and in checkpoints, so a shard that retains more data uses larger segments. This module does no I/O.
 
 use std::ops::Range;
 
 use klamm_model::combines_early;
 use klamm_store::SegmentInfo;
 
-/// A multipart segment is at most this fraction of the shard's live data, which bounds what retention frees late.
+/// A multipart segment is at most the shard's live data divided by this, which bounds the space that retention frees late.
 const SHARD_DIVISOR: u64 = 64;
-/// It is made of at most so many segments, and is at most this multiple of the configured file size.
+/// The maximum number of segments in a combination. It also caps the result at this multiple of the configured file size.
 const INPUTS_MAX: u64 = 128;
-/// It is made of at least so many, and each could be there so many times. So a batch gets a new index a few times only.
+/// The minimum number of segments in a combination. Each input must also fit this many times into the result, so a batch is reindexed only
+/// a few times.
 const INPUTS_MIN: u64 = 4;
-/// Its index is in memory while it is made, and in the cache while a consumer reads all its partitions.
+/// The maximum number of batches in a multipart segment. Its index is in memory while it is built, and in the cache while a consumer reads
+/// all its partitions.
 const BATCHES_MAX: u64 = 256 << 10;
-/// Each fetch decodes the index of a whole extent.
+/// The maximum number of one partition's batches in a multipart segment, because each fetch decodes the index of a whole extent.
 const PARTITION_BATCHES_MAX: u64 = 4096;
 
-/// What limits a multipart segment.
+/// The size of one or more segments, in each dimension that limits a multipart segment.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Size {
+pub(super) struct SegmentSize {
     segments: u64,
     bytes: u64,
     batches: u64,
-    /// No partition has more.
+    /// An upper bound of the number of batches that any one partition has.
     partition_batches: u64,
 }
 
-impl Size {
+impl SegmentSize {
     pub(super) fn of(info: &SegmentInfo) -> Self {
         let batches = || info.extents.iter().map(|extent| u64::from(extent.batches));
         let partition_batches = batches().max().unwrap_or(0);
@@ -43,7 +45,7 @@ impl Size {
         }
     }
 
-    /// Whether it fits so many times into a multipart segment.
+    /// Returns true if `times` copies of this size fit into one multipart segment.
     fn fits(self, times: u64, bytes_max: u64) -> bool {
         self.segments <= INPUTS_MAX / times
             && self.bytes <= bytes_max / times
@@ -52,7 +54,7 @@ impl Size {
     }
 }
 
-/// The size of a multipart segment in a shard whose segments have `live_bytes`.
+/// Returns the maximum size of a multipart segment in a shard whose segments have `live_bytes` of live data.
 pub(super) fn bytes_max(file_bytes: u64, live_bytes: u64) -> u64 {
     if combines_early() {
         return u64::MAX;
@@ -60,16 +62,17 @@ pub(super) fn bytes_max(file_bytes: u64, live_bytes: u64) -> u64 {
     (live_bytes / SHARD_DIVISOR).min(file_bytes.saturating_mul(INPUTS_MAX))
 }
 
-/// The first run of neighbours that can't grow any more. Segments are in the order of their slots; None is one that can't be an input.
-pub(super) fn choose(segments: impl Iterator<Item = Option<Size>>, bytes_max: u64) -> Option<Range<usize>> {
-    let (mut start, mut sum) = (0, Size::default());
-    for (number, size) in segments.enumerate() {
+/// Returns the first run of adjacent segments that can't grow any further. `segments` is in slot order, with None for a segment that can't
+/// be an input.
+pub(super) fn choose(segments: impl Iterator<Item = Option<SegmentSize>>, bytes_max: u64) -> Option<Range<usize>> {
+    let (mut start, mut sum) = (0, SegmentSize::default());
+    for (index, size) in segments.enumerate() {
         let size = size.filter(|size| size.fits(INPUTS_MIN, bytes_max));
         match size {
-            _ if sum.segments >= 2 && combines_early() => return Some(start..number),
+            _ if sum.segments >= 2 && combines_early() => return Some(start..index),
             Some(size) if sum.plus(size).fits(1, bytes_max) => sum = sum.plus(size),
-            _ if sum.segments >= INPUTS_MIN => return Some(start..number),
-            _ => (start, sum) = (number + 1, Size::default()),
+            _ if sum.segments >= INPUTS_MIN => return Some(start..index),
+            _ => (start, sum) = (index + 1, SegmentSize::default()),
         }
     }
     None
@@ -79,8 +82,8 @@ pub(super) fn choose(segments: impl Iterator<Item = Option<Size>>, bytes_max: u6
 mod tests {
     use super::*;
 
-    fn size(bytes: u64, batches: u64, partition_batches: u64) -> Size {
-        Size { segments: 1, bytes, batches, partition_batches }
+    fn size(bytes: u64, batches: u64, partition_batches: u64) -> SegmentSize {
+        SegmentSize { segments: 1, bytes, batches, partition_batches }
     }
 
     #[test]
@@ -95,15 +98,15 @@ mod tests {
     }
 
     #[test]
-    fn the_index_stays_bounded() {
-        let of = |one: Size| choose(std::iter::repeat_n(Some(one), 1000), u64::MAX);
+    fn limits_segment_and_batch_counts() {
+        let of = |one: SegmentSize| choose(std::iter::repeat_n(Some(one), 1000), u64::MAX);
         assert_eq!(of(size(1, 1, 1)), Some(0..128));
         assert_eq!(of(size(1, 32 << 10, 64)), Some(0..8));
         assert_eq!(of(size(1, 4096, 256)), Some(0..16));
         assert_eq!(of(size(1, 4096, 4096)), None);
     }
 
-    /// 1,000 partitions, and batches of 16 KiB.
+    /// The shard has 1,000 partitions, and batches of 16 KiB.
     #[test]
     fn a_terabyte_takes_a_few_hundred_segments_and_few_new_indexes() {
         const FILE_BYTES: u64 = 64 << 20;
@@ -112,9 +115,9 @@ mod tests {
             segments.push(size(FILE_BYTES, 4096, 5));
             live += FILE_BYTES;
             while let Some(run) = choose(segments.iter().copied().map(Some), bytes_max(FILE_BYTES, live)) {
-                let sum = segments[run.clone()].iter().copied().fold(Size::default(), Size::plus);
+                let sum = segments[run.clone()].iter().copied().fold(SegmentSize::default(), SegmentSize::plus);
                 indexed += sum.bytes;
-                segments.splice(run, [Size { segments: 1, ..sum }]);
+                segments.splice(run, [SegmentSize { segments: 1, ..sum }]);
             }
         }
         assert!(segments.len() < 600 && indexed < 2 * live, "{}, {indexed}", segments.len());

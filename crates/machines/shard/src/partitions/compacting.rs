@@ -1,5 +1,5 @@
-//! Compacts partitions while segments are merged. One walk over the shard's segments, from the oldest on, rewrites those in which
-//! a batch changes. The cleaner takes a step of the walk when nothing else is due.
+//! Compacts partitions by merging their segments. A compaction pass goes through the shard's segments from the oldest on, and rewrites
+//! those in which a batch changes. The cleaner runs the next step of the pass when no other job is due.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,50 +15,50 @@ use klamm_records::{BatchError, Limits, batches, single, validate};
 use klamm_store::{BatchAt, BatchTime, Extent, Rewrite, SegmentId, flatten};
 use tokio::sync::oneshot;
 
-use super::{PartitionView, Partitions, ReadError, Room};
+use super::{PartitionView, Partitions, ReadError, ReadLimits};
 
-/// Read at once to find out whether an extent changes.
-const PIECE_BYTES: usize = 1 << 20;
+/// The number of bytes that one read requests while checking whether compaction changes an extent.
+const READ_CHUNK_BYTES: usize = 1 << 20;
 
-/// Of each partition, up to where it was compacted.
+/// The result of a compaction pass: for each partition, the exclusive end of its compacted offsets.
 pub type Compacted = Vec<(PartitionId, Offset)>;
 
-/// How much of a partition is new since its last compaction. Only what is in segments counts.
+/// The clean (compacted) and dirty (not yet compacted) parts of a partition. The byte counts include only sealed segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Dirt {
-    /// The end of the last compaction.
+pub struct DirtyStats {
+    /// The exclusive end of the compacted offsets.
     pub compacted: Offset,
-    /// The end of what is in segments.
+    /// The exclusive end of the offsets that are in sealed segments.
     pub sealed_end: Offset,
-    /// Bytes before the first of them.
+    /// The bytes of the batches before `compacted`.
     pub clean_bytes: u64,
-    /// Bytes between them.
+    /// The bytes of the batches between `compacted` and `sealed_end`.
     pub dirty_bytes: u64,
-    /// The time of the first extent or unsealed batch that is not compacted, wall clock.
+    /// The wall-clock time of the first extent or unsealed batch that is not compacted, in milliseconds.
     pub dirty_since_ms: Option<i64>,
 }
 
-impl Dirt {
-    /// The part that is new, 0 to 1.
+impl DirtyStats {
+    /// Returns the dirty ratio: the dirty share of the sealed bytes, from 0 to 1.
     pub fn ratio(&self) -> f64 {
         self.dirty_bytes as f64 / (self.dirty_bytes + self.clean_bytes).max(1) as f64
     }
 }
 
-/// The rules for a partition, and where they change something.
+/// A partition's compaction rules, and the extents in which they change a batch.
 pub struct CompactionPlan {
     rules: Arc<Compaction>,
-    /// The offsets of the extents to rewrite, sorted.
+    /// The offset ranges of the extents to rewrite, sorted.
     changed: Vec<Range<Offset>>,
 }
 
 impl CompactionPlan {
-    /// Whether all batches stay as they are.
+    /// Returns true if compaction changes no batch.
     pub fn is_empty(&self) -> bool {
         self.changed.is_empty()
     }
 
-    /// The first extent from a slot on that has to be rewritten.
+    /// Returns the first extent, from slot `at` on, that must be rewritten.
     fn next_extent(&self, view: &PartitionView, at: Slot) -> Option<(SegmentId, Extent)> {
         let changes = |extent: &Extent| {
             let next = self.changed.partition_point(|offsets| offsets.end <= extent.base_offset);
@@ -78,15 +78,15 @@ fn changes_any(rules: &Compaction, bytes: &Bytes) -> Result<bool, BatchError> {
     Ok(false)
 }
 
-/// A walk.
-pub(super) struct Walk {
+/// A compaction pass in progress over a shard's segments.
+pub(super) struct CompactionPass {
     partitions: BTreeMap<PartitionId, CompactionPlan>,
-    /// Segments that begin before this slot were looked at.
+    /// The pass has processed all segments that start before this slot.
     at: Slot,
     done: oneshot::Sender<Compacted>,
 }
 
-/// Rewrites the batches of a partition.
+/// Applies a partition's compaction rules to its batches during a merge.
 struct Rewriter(Arc<Compaction>);
 
 impl Rewrite for Rewriter {
@@ -110,11 +110,11 @@ impl Rewrite for Rewriter {
 }
 
 impl PartitionView {
-    /// How much there is to compact.
-    pub fn dirt(&self) -> Dirt {
+    /// Returns the sizes and offsets of the partition's compacted and uncompacted parts.
+    pub fn dirty_stats(&self) -> DirtyStats {
         let state = self.state.lock();
         let clean_bytes = state.extents.bytes_before(state.compacted);
-        let mut dirt = Dirt {
+        let mut stats = DirtyStats {
             compacted: state.compacted,
             sealed_end: state
                 .open
@@ -127,14 +127,14 @@ impl PartitionView {
                 .iter_from_offset(state.compacted)
                 .find_map(|(_, extent)| extent.age_from_ms),
         };
-        let unsealed = state.open.get(state.open_from(state.compacted));
-        dirt.dirty_since_ms = dirt.dirty_since_ms.or(unsealed.and_then(|batch| batch.time.age_from_ms()));
-        dirt
+        let unsealed = state.open.get(state.unsealed_index_at(state.compacted));
+        stats.dirty_since_ms = stats.dirty_since_ms.or(unsealed.and_then(|batch| batch.time.age_from_ms()));
+        stats
     }
 }
 
 impl Partitions {
-    /// The partitions that share batches with a fork or with their source. They can't be compacted.
+    /// Returns the partitions that share batches with a fork or with their source. They can't be compacted.
     pub fn forked(&self) -> BTreeSet<PartitionId> {
         let (mut users, mut forked) = (BTreeMap::new(), BTreeSet::new());
         for view in self.views.read().values() {
@@ -160,7 +160,7 @@ impl Partitions {
             let end = rules.until().min(extent.last_offset + 1);
             let mut at = extent.base_offset.max(view.watermarks().log_start);
             while at < end {
-                let fetched = self.read(view, at, Room { end, ..Room::from(PIECE_BYTES) }, true).await?;
+                let fetched = self.read(view, at, ReadLimits { end, ..ReadLimits::from(READ_CHUNK_BYTES) }, true).await?;
                 at = if fetched.bytes == 0 { end } else { fetched.end };
                 let bytes = flatten(fetched.pieces);
                 let changes = busy(|| changes_any(&rules, &bytes));
@@ -173,31 +173,31 @@ impl Partitions {
         Ok(CompactionPlan { rules, changed })
     }
 
-    /// Compacts partitions. Gives up to where each was compacted; nothing if the shard was loaded again meanwhile, or a segment
-    /// could not be rewritten. Whoever asks wakes the shard, which may be idle.
+    /// Starts a compaction pass. The receiver gets the offset up to which each partition was compacted. It fails if the shard is reloaded
+    /// or a segment can't be rewritten. The caller must wake the shard, which may be idle.
     pub fn compact(&self, partitions: Vec<(PartitionId, CompactionPlan)>) -> oneshot::Receiver<Compacted> {
-        let (done, told) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         let partitions = partitions.into_iter().collect();
-        *self.walk.lock() = Some(Walk { partitions, at: Slot(0), done });
-        told
+        *self.compaction_pass.lock() = Some(CompactionPass { partitions, at: Slot(0), done });
+        receiver
     }
 
-    /// The next segments to rewrite, and how. What is in later files than `below` is not touched.
-    /// `end_of` gives the end of a segment, if it can be rewritten.
-    pub(super) fn next_step(
+    /// Advances the compaction pass, and returns the next segment to rewrite. Segments that end after `below` are left alone. `end_of`
+    /// returns a segment's end slot if the segment can be rewritten.
+    pub(super) fn next_compaction_step(
         &self,
         below: Slot,
         end_of: impl Fn(SegmentId) -> Option<Slot>,
         is_shared: impl Fn(PartitionId) -> bool,
-    ) -> Option<Step> {
-        let mut walk = self.walk.lock();
+    ) -> Option<CompactionStep> {
+        let mut walk = self.compaction_pass.lock();
         let current = walk.as_mut()?;
         let at = current.at;
-        // The next segment of a partition that has something left.
+        // Finds the next segment in which a partition has an extent to rewrite.
         let next_of = |id: PartitionId, plan: &CompactionPlan| {
             plan.next_extent(&*self.get(id)?, at).map(|(segment, _)| segment)
         };
-        // What a fork has, too, must stay as it is. Behind a damaged segment it does not go on.
+        // Drop the partitions that share batches with a fork, which must not change, and those whose next segment is damaged.
         current.partitions.retain(|id, compaction| {
             let is_own = |view: Arc<PartitionView>| {
                 !view.state.lock().layers.iter().any(|layer| is_shared(layer.stored_id))
@@ -209,16 +209,16 @@ impl Partitions {
         for (id, compaction) in &current.partitions {
             if let Some(segment) = next_of(*id, compaction)
                 && let Some(end) = end_of(segment).filter(|end| *end <= below)
-                && next.is_none_or(|(known, _)| segment.first < known.first)
+                && next.is_none_or(|(earliest, _)| segment.first < earliest.first)
             {
                 next = Some((segment, end));
             }
         }
         let Some((segment, end)) = next else {
-            let Walk { partitions, at, done } = walk.take().expect("it is there");
+            let CompactionPass { partitions, at, done } = walk.take().expect("it is there");
             drop(walk);
             let _ = done.send(
-                partitions.iter().filter_map(|(id, one)| Some((*id, self.reached(*id, one, at)?))).collect(),
+                partitions.iter().filter_map(|(id, partition_plan)| Some((*id, self.compacted_until(*id, partition_plan, at)?))).collect(),
             );
             return None;
         };
@@ -231,23 +231,23 @@ impl Partitions {
                 }
             }
         }
-        Some(Step { segment, rewrite })
+        Some(CompactionStep { segment, rewrite })
     }
 
-    /// Up to where a partition was compacted by a walk that came to a slot.
-    fn reached(&self, id: PartitionId, plan: &CompactionPlan, at: Slot) -> Option<Offset> {
+    /// Returns the offset up to which a partition is compacted, once the pass has reached slot `at`.
+    fn compacted_until(&self, id: PartitionId, plan: &CompactionPlan, at: Slot) -> Option<Offset> {
         let (left, until) = (plan.next_extent(&*self.get(id)?, at), plan.rules.until());
         Some(left.map_or(until, |(_, extent)| extent.base_offset.min(until)))
     }
 
-    /// The walk can't go on.
-    pub(super) fn break_off(&self) {
-        *self.walk.lock() = None;
+    /// Aborts the compaction pass in progress, if any.
+    pub(super) fn abort_compaction(&self) {
+        *self.compaction_pass.lock() = None;
     }
 }
 
-/// What a walk does next.
-pub(super) struct Step {
+/// One step of a compaction pass: a segment, and the rewriter of each partition in it.
+pub(super) struct CompactionStep {
     pub(super) segment: SegmentId,
     pub(super) rewrite: BTreeMap<PartitionId, Arc<dyn Rewrite>>,
 }

@@ -1,7 +1,7 @@
-//! Removes the bytes of deleted batches from the store, however little space that frees.
+//! Physically removes the bytes of deleted batches from the store, however little space that frees.
 //!
-//! Invariant: a segment with deleted batches has an index entry that no partition needs. So nothing has to be remembered across a
-//! restart, and a segment without deleted batches is never rewritten here. An intact segment has no such entry, so a pass skips it.
+//! Invariant: a segment with deleted batches has an index entry that no partition needs. So no erasure state has to survive a restart, and
+//! a segment without deleted batches is never rewritten here. An intact segment has no such entry, so an erasure pass skips it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,24 +16,24 @@ use tokio::sync::oneshot;
 use super::Partitions;
 use crate::Shard;
 
-/// Indexes list a batch of a deleted partition under this id. No topic has it.
+/// The placeholder id under which an index lists a batch of a deleted partition. No real topic has this id.
 const ORPHANED: PartitionId = PartitionId { topic: TopicId([0; 16]), index: i32::MAX };
 
-/// Why deleted records are still in the store.
+/// The reason that deleted records could not be erased from the store.
 #[derive(Debug, thiserror::Error)]
 pub enum EraseError {
-    /// See [`Shard::checkpoint`].
+    /// A checkpoint that the erasure needs has failed. See [`Shard::checkpoint`].
     #[error("no checkpoint was made: the store is full or does not respond, or the shard changed its owner")]
     Checkpoint,
-    /// The shard logs the cause.
+    /// A segment could not be rewritten. The shard logs the cause.
     #[error("a segment was not rewritten")]
     Merge,
-    /// An index can't be read.
+    /// A segment's index can't be read.
     #[error(transparent)]
     Segment(#[from] SegmentError),
 }
 
-/// The offsets that partitions and their forks need, by the id under which segments have them.
+/// The offset ranges that partitions and their forks still need, keyed by the partition id under which segments store them.
 #[derive(Default)]
 pub(crate) struct LiveOffsets(BTreeMap<PartitionId, Vec<Range<Offset>>>);
 
@@ -60,25 +60,25 @@ impl LiveOffsets {
     }
 }
 
-/// What the shard's task and [`Partitions::erase`] share.
+/// The erasure state that the shard's task and [`Partitions::erase`] share.
 #[derive(Default)]
-pub(super) struct Erasure {
-    /// Unsealed batches that their partition gave up, with their stored ids. A fork may still have them.
+pub(super) struct ErasureState {
+    /// Unsealed batches that their partition has deleted, with their stored ids. A fork may still use them.
     pub(super) orphans: Vec<(PartitionId, BatchAt)>,
-    /// Segments in which each extent is wholly needed by some partition. A segment leaves this set as soon as any partition gives up
-    /// an offset in it, under that partition's lock.
+    /// The segments in which every extent is completely needed by some partition. A segment leaves this set as soon as any partition
+    /// deletes an offset in it, under that partition's lock.
     pub(super) intact: BTreeSet<SegmentId>,
-    /// Whether no segment was replaced since the last pass. A remote store keeps replaced segments until a checkpoint.
+    /// True if no segment was replaced since the last erasure pass. A remote store retains replaced segments until the next checkpoint.
     pub(super) is_checkpointed: bool,
-    pub(super) queue: Option<Queue>,
+    pub(super) queue: Option<RewriteQueue>,
 }
 
-/// The rewrites of a pass.
-pub(super) struct Queue {
-    /// Sorted.
+/// The segments that an erasure pass still has to rewrite.
+pub(super) struct RewriteQueue {
+    /// The queued segments, sorted.
     segments: Vec<SegmentId>,
     is_damaged: bool,
-    /// Dropped if one of them is not rewritten.
+    /// Signaled when all segments are rewritten, and dropped if one of them can't be.
     done: oneshot::Sender<()>,
 }
 
@@ -86,8 +86,8 @@ fn is_below(batch: &BatchAt, end: Slot) -> bool {
     matches!(batch.place, Place::Journal { key, .. } if key.slot < end)
 }
 
-impl Erasure {
-    /// Adds one orphan below `end` to the sorted batches of a journal file, if there is one.
+impl ErasureState {
+    /// Adds one orphaned batch below `end`, if there is one, to a journal file's sorted batches. This marks the segment for erasure.
     pub(super) fn mark_orphans(&self, end: Slot, batches: &mut Vec<(PartitionId, BatchAt)>) {
         let key = |(id, batch): &(PartitionId, BatchAt)| (*id, batch.base_offset);
         let mut orphans = self.orphans.iter().filter(|(_, batch)| is_below(batch, end));
@@ -102,8 +102,8 @@ impl Erasure {
         self.orphans.retain(|(_, batch)| !is_below(batch, end));
     }
 
-    /// The next segment to rewrite. The one before it is done. A merge may have replaced a segment since it was queued, so `holder`
-    /// gives the one that has a slot now, and whether it is damaged.
+    /// Returns the next segment to rewrite, once the previous one is done. A merge may have replaced a segment since it was queued, so
+    /// `holder` returns the segment that now contains a slot, and whether it is damaged.
     pub(super) fn next_segment(
         &mut self,
         holder: impl Fn(Slot) -> Option<(SegmentId, bool)>,
@@ -125,10 +125,10 @@ impl Erasure {
 }
 
 impl Partitions {
-    /// Removes all batches from the store of `shard` that were deleted before the call. Returns how many segments had some.
+    /// Removes from the store of `shard` all batches that were deleted before the call. Returns the number of segments that had any.
     ///
     /// # Errors
-    /// If some may be left. The call can be repeated.
+    /// If deleted batches may remain in the store. The call can be retried.
     pub async fn erase(&self, shard: &Shard<Machine>) -> Result<usize, EraseError> {
         if self.journal_has_deleted() && !shard.checkpoint().await {
             return Err(EraseError::Checkpoint);
@@ -146,17 +146,17 @@ impl Partitions {
         }
         let count = queue.len();
         if count > 0 {
-            // The journal may still need the newest segment.
+            // The newest segment can't be rewritten while the journal needs it, so make a checkpoint first.
             let newest = segments.last().map(|segment| &segment.id).max(intact.last());
             if queue.last() == newest && !shard.checkpoint().await {
                 return Err(EraseError::Checkpoint);
             }
             let (done, rewritten) = oneshot::channel();
-            self.erasure.lock().queue = Some(Queue { segments: queue, is_damaged: false, done });
-            shard.settled().await.map_err(|_| EraseError::Merge)?;
+            self.erasure.lock().queue = Some(RewriteQueue { segments: queue, is_damaged: false, done });
+            shard.wait_until_durable().await.map_err(|_| EraseError::Merge)?;
             tokio::select! { biased;
                 rewritten = rewritten => rewritten.map_err(|_| EraseError::Merge)?,
-                () = shard.ended() => return Err(EraseError::Merge),
+                () = shard.terminated() => return Err(EraseError::Merge),
             }
         }
         let is_checkpointed = std::mem::replace(&mut self.erasure.lock().is_checkpointed, true);
@@ -167,12 +167,12 @@ impl Partitions {
         damage.map_or(Ok(count), |error| Err(error.into()))
     }
 
-    /// Whether the store refuses records for lack of space.
+    /// Returns true if the store rejects records for lack of space.
     pub fn is_disk_full(&self) -> bool {
         self.segments.pressure().is_some_and(|pressure| pressure.is_full)
     }
 
-    /// Seals the journal of `shard` if it has deleted batches, so that merges can free their space. False if that failed.
+    /// Seals the journal of `shard` if it has deleted batches, so that merges can free their space. Returns false if sealing failed.
     pub async fn seal_deleted(&self, shard: &Shard<Machine>) -> bool {
         !self.journal_has_deleted() || shard.checkpoint().await
     }
@@ -182,7 +182,7 @@ impl Partitions {
         has_orphans
             || self.views.read().values().any(|view| {
                 let state = view.state.lock();
-                state.open_from(state.log_start) > 0
+                state.unsealed_index_at(state.log_start) > 0
             })
     }
 
@@ -195,7 +195,7 @@ impl Partitions {
         live
     }
 
-    /// Reads an index only where a log begins or a fork ends.
+    /// Returns true if a segment has deleted batches. It reads an index only for an extent in which a log starts or a fork's layer ends.
     async fn has_deleted(
         &self,
         segment: &CompressedSegment,
@@ -223,9 +223,9 @@ fn a_pass_follows_replaced_segments_and_reports_damaged_ones() {
     let merged = SegmentId { first: Slot(10), generation: 1 };
     for is_damaged in [false, true] {
         let segments = [0, 10, 20, 30].map(|first| SegmentId::sealed(Slot(first))).to_vec();
-        let (done, mut told) = oneshot::channel();
+        let (done, mut receiver) = oneshot::channel();
         let mut erasure =
-            Erasure { queue: Some(Queue { segments, is_damaged: false, done }), ..Erasure::default() };
+            ErasureState { queue: Some(RewriteQueue { segments, is_damaged: false, done }), ..ErasureState::default() };
         let holder = |slot: Slot| match slot.0 {
             0 => Some((SegmentId::sealed(slot), is_damaged)),
             10 | 20 => Some((merged, false)),
@@ -233,6 +233,6 @@ fn a_pass_follows_replaced_segments_and_reports_damaged_ones() {
         };
         let rewritten: Vec<_> = std::iter::from_fn(|| erasure.next_segment(holder)).collect();
         assert_eq!(rewritten, [merged, SegmentId::sealed(Slot(0))][..if is_damaged { 1 } else { 2 }]);
-        assert_eq!(told.try_recv().is_ok(), !is_damaged);
+        assert_eq!(receiver.try_recv().is_ok(), !is_damaged);
     }
 }

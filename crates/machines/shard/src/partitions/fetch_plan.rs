@@ -1,8 +1,8 @@
 //! Chooses the batches of a fetch response across its partitions, before any of them is read.
 //!
-//! Partitions are served in the order of the request, and the first batch of the first partition that has one always fits (KIP-74).
-//! A store that interleaves partitions gives each of them a small share only. The rest of the response goes to the batches that are
-//! first in the store's files, so that a consumer of many partitions moves through the files once, in large reads.
+//! Partitions are served in the order of the request, and the first batch of the first partition that has one always fits (KIP-74). If a
+//! store interleaves partitions in its files, each partition is guaranteed only a small share. The rest of the response goes to the batches
+//! that come first in the files, so that a consumer of many partitions passes through the files once, in large reads.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -11,33 +11,33 @@ use klamm_store::{BatchAt, Place, SegmentError};
 
 use super::{
     PartitionView, Partitions,
-    read::{Fetched, Located, ReadError, Room, fitting, unreadable},
+    read::{Fetched, Located, ReadError, ReadLimits, count_fitting, report_unreadable},
 };
 
-/// The shares of all partitions together are this part of what a response may have from stores.
+/// The guaranteed shares of all partitions add up to the response's budget for stored bytes, divided by this.
 const SHARES_DIVISOR: usize = 4;
-/// Once there are enough batches to fill the response, no more index entries than these are decoded to have a choice.
+/// Once there are enough candidate batches to fill the response, planning stops reading indexes after this many decoded entries.
 const INDEX_ENTRIES_MAX: usize = 32 << 10;
-/// A look-up counts as at least so many entries.
+/// The minimum number of entries that each index lookup counts toward `INDEX_ENTRIES_MAX`.
 const INDEX_ENTRIES_MIN: usize = 128;
 
-/// What a fetch asks of one partition.
+/// The part of a fetch request that concerns one partition.
 pub struct PartitionRead<'a> {
-    /// The shard that has the partition.
+    /// The partitions of the shard that has this partition.
     pub partitions: &'a Partitions,
-    /// The partition.
+    /// The partition to read.
     pub view: &'a PartitionView,
-    /// The first batch is the one that contains this offset.
+    /// The fetch offset. The first batch returned is the one that contains it.
     pub offset: Offset,
-    /// No batch from this offset on.
+    /// The exclusive end of the read: no batch that starts at or after this offset is returned.
     pub end: Offset,
     /// The partition's limit (`partition_max_bytes`).
     pub bytes_max: usize,
 }
 
-/// What is left of a response's limits.
+/// The remaining byte limits of a fetch response.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Budget {
+pub(super) struct FetchBudget {
     pub(super) bytes: usize,
     pub(super) stored_bytes: usize,
     /// Whether the first batch is exempt from the limits.
@@ -47,40 +47,40 @@ pub(super) struct Budget {
 /// The stored batches of one partition that may be in the response.
 pub(super) struct Candidates {
     /// The partition's index in the fetch.
-    pub(super) number: usize,
+    pub(super) read_index: usize,
     batches: Vec<BatchAt>,
-    /// How many of them are chosen; at least one.
+    /// The number of leading `batches` that are chosen for the response; at least one.
     count: usize,
 }
 
-/// What is read with one call of a store.
+/// The batches that one call to a store reads, for one or more partitions of a shard.
 pub(super) struct StoreRead<'a> {
     pub(super) partitions: &'a Partitions,
     pub(super) candidates: Vec<Candidates>,
 }
 
-/// The batches of a response.
-pub(super) struct Plan<'a> {
-    /// For each partition; None if its batches are still to be read, or if there was no room for them.
+/// The batches that were chosen for a fetch response.
+pub(super) struct FetchPlan<'a> {
+    /// Each partition's result; None if its batches must still be read, or did not fit into the response.
     pub(super) results: Vec<Option<Result<Fetched, ReadError>>>,
     pub(super) store_reads: Vec<StoreRead<'a>>,
-    /// The partition whose first batch is exempt from the limits.
+    /// The index of the partition whose first batch is exempt from the limits.
     pub(super) first: Option<usize>,
 }
 
 impl PartitionRead<'_> {
-    pub(super) fn room(&self, left: Budget) -> Room {
-        Room { bytes: left.bytes.min(self.bytes_max), stored_bytes: left.stored_bytes, end: self.end }
+    pub(super) fn limits(&self, remaining: FetchBudget) -> ReadLimits {
+        ReadLimits { bytes: remaining.bytes.min(self.bytes_max), stored_bytes: remaining.stored_bytes, end: self.end }
     }
 }
 
-impl Budget {
+impl FetchBudget {
     pub(super) fn spend(&mut self, bytes: usize, stored_bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes);
         self.stored_bytes = self.stored_bytes.saturating_sub(stored_bytes);
     }
 
-    /// How much may still come from stores.
+    /// Returns the number of bytes that may still be read from stores.
     fn for_stores(self) -> usize {
         self.bytes.min(self.stored_bytes)
     }
@@ -91,7 +91,7 @@ impl Candidates {
         &self.batches[..self.count]
     }
 
-    /// Where the first batch that is not chosen lies. It sorts in the order of the store's files.
+    /// Returns the position of the first batch that is not chosen yet. Positions sort in the order of the store's files.
     fn next_position(&self) -> Option<(Slot, u64)> {
         self.batches.get(self.count).map(|batch| match batch.place {
             Place::Segment { id, position } => (id.first, position),
@@ -100,36 +100,36 @@ impl Candidates {
     }
 }
 
-impl<'a> Plan<'a> {
-    /// Takes what is in memory, and looks the rest up in indexes.
-    pub(super) async fn new(reads: &[PartitionRead<'a>], budget: Budget) -> Self {
+impl<'a> FetchPlan<'a> {
+    /// Plans a response. Batches in memory are taken at once, and the others are looked up in indexes.
+    pub(super) async fn new(reads: &[PartitionRead<'a>], budget: FetchBudget) -> Self {
         let share = budget.for_stores() / SHARES_DIVISOR / reads.len().max(1);
         let mut plan =
             Self { results: Vec::with_capacity(reads.len()), store_reads: Vec::new(), first: None };
         let mut interleaved: Vec<StoreRead<'a>> = Vec::new();
-        let (mut left, mut is_full) = (budget, false);
+        let (mut remaining, mut is_full) = (budget, false);
         let (mut spare_bytes, mut index_entries) = (0_usize, 0_usize);
-        for (number, read) in reads.iter().enumerate() {
+        for (read_index, read) in reads.iter().enumerate() {
             let (partitions, view, offset) = (read.partitions, read.view, read.offset);
             let at_least_one = budget.at_least_one && plan.first.is_none();
-            let room = read.room(if is_full { Budget { stored_bytes: 0, ..left } } else { left });
-            let result = match partitions.locate(view, offset, room, at_least_one).await {
+            let limits = read.limits(if is_full { FetchBudget { stored_bytes: 0, ..remaining } } else { remaining });
+            let result = match partitions.locate(view, offset, limits, at_least_one).await {
                 Ok(Located::Done(result)) => result,
                 Ok(Located::Stored { batches, .. }) if batches.is_empty() => {
                     // A response that is nearly full is not worth an index read for each further partition.
-                    is_full |= left.for_stores() < budget.for_stores() / SHARES_DIVISOR;
+                    is_full |= remaining.for_stores() < budget.for_stores() / SHARES_DIVISOR;
                     plan.results.push(None);
                     continue;
                 }
                 Ok(Located::Stored { batches, decoded }) => {
                     let is_interleaved = partitions.segments.is_interleaved();
-                    let count = if is_interleaved { fitting(&batches, share).max(1) } else { batches.len() };
+                    let count = if is_interleaved { count_fitting(&batches, share).max(1) } else { batches.len() };
                     let bytes = total_bytes(&batches[..count]);
-                    left.spend(bytes, bytes);
+                    remaining.spend(bytes, bytes);
                     spare_bytes += total_bytes(&batches[count..]);
                     index_entries += decoded.max(INDEX_ENTRIES_MIN);
-                    is_full |= spare_bytes >= left.for_stores() && index_entries >= INDEX_ENTRIES_MAX;
-                    let candidates = Candidates { number, batches, count };
+                    is_full |= spare_bytes >= remaining.for_stores() && index_entries >= INDEX_ENTRIES_MAX;
+                    let candidates = Candidates { read_index, batches, count };
                     let same_shard =
                         interleaved.iter().position(|other| std::ptr::eq(other.partitions, partitions));
                     match same_shard {
@@ -139,23 +139,23 @@ impl<'a> Plan<'a> {
                             list.push(StoreRead { partitions, candidates: vec![candidates] });
                         }
                     }
-                    plan.first = plan.first.or(Some(number));
+                    plan.first = plan.first.or(Some(read_index));
                     plan.results.push(None);
                     continue;
                 }
-                Err(error @ SegmentError::Io(_)) => Err(unreadable(view, offset, &error)),
-                // The segment was replaced, or may be healed.
-                Err(_) => partitions.read(view, offset, room, at_least_one).await,
+                Err(error @ SegmentError::Io(_)) => Err(report_unreadable(view, offset, &error)),
+                // The segment was replaced or may be repairable, which a full read handles.
+                Err(_) => partitions.read(view, offset, limits, at_least_one).await,
             };
             if let Ok(fetched) = &result
                 && fetched.bytes > 0
             {
-                left.spend(fetched.bytes, fetched.stored_bytes);
-                plan.first = plan.first.or(Some(number));
+                remaining.spend(fetched.bytes, fetched.stored_bytes);
+                plan.first = plan.first.or(Some(read_index));
             }
             plan.results.push(Some(result));
         }
-        distribute(&mut interleaved, left.for_stores());
+        distribute(&mut interleaved, remaining.for_stores());
         plan.store_reads.append(&mut interleaved);
         plan
     }
@@ -165,7 +165,7 @@ fn total_bytes(batches: &[BatchAt]) -> usize {
     batches.iter().map(|batch| batch.bytes as usize).sum()
 }
 
-/// Divides `bytes` among shards by their numbers of partitions: positions in different shards can't be compared.
+/// Divides `bytes` among shards in proportion to their numbers of partitions, because positions in different shards can't be compared.
 fn distribute(shards: &mut [StoreRead<'_>], mut bytes: usize) {
     let mut partitions: usize = shards.iter().map(|shard| shard.candidates.len()).sum();
     for shard in shards {
@@ -176,7 +176,7 @@ fn distribute(shards: &mut [StoreRead<'_>], mut bytes: usize) {
     }
 }
 
-/// Chooses more batches, those first that are first in the files. Returns their bytes, at most `bytes_max`.
+/// Chooses further batches in the order of their file positions. Returns their total size, which is at most `bytes_max`.
 fn choose_in_file_order(all: &mut [Candidates], bytes_max: usize) -> usize {
     let entry = |at: usize, candidates: &Candidates| Some(Reverse((candidates.next_position()?, at)));
     let mut heap: BinaryHeap<_> =

@@ -1,40 +1,40 @@
-//! The size at which a local journal file is sealed (`docs/adr/0033`). Each segment costs an extent in memory for each partition in
-//! it, and a read at each start, so a shard that keeps much writes larger files. Pure.
+//! Computes the size at which a local journal file is sealed (`docs/adr/0033`). Each segment costs an extent in memory for each partition
+//! in it, and a read at each startup, so a shard that retains more data writes larger files. This module does no I/O.
 
-/// A file that has grown is at most this part of the shard's live data, which bounds what retention frees late.
-const SHARD_PARTS: u64 = 256;
+/// A grown file is at most the shard's live data divided by this, which bounds the space that retention frees late.
+const SHARD_DIVISOR: u64 = 256;
 /// A file grows to at most this multiple of the configured size.
 const GROWTH_MAX: u64 = 16;
-/// No file grows beyond this size, because a start replays the active file.
+/// No file grows beyond this size, because the active file is replayed at startup.
 const GROWN_BYTES_MAX: u64 = 1 << 30;
-/// A file with so many batches stops growing, because their places are in memory until it is sealed.
+/// A file stops growing at this number of batches, because their positions stay in memory until it is sealed.
 const BATCHES_MAX: usize = 256 << 10;
-/// A file with so many batches of one partition stops growing, because each fetch decodes the index of a whole extent.
+/// A file stops growing at this number of batches of one partition, because each fetch decodes the index of a whole extent.
 const PARTITION_BATCHES_MAX: usize = 4096;
 
-/// The size in bytes to which a local journal file may grow in a shard whose segments have `live_bytes`. It is at least `file_bytes`,
-/// the configured size.
+/// Returns the size in bytes to which a local journal file may grow in a shard whose segments have `live_bytes` of live data. It is at
+/// least `file_bytes`, the configured size.
 pub fn grown_file_bytes(file_bytes: u64, live_bytes: u64) -> u64 {
     let bytes_max = file_bytes.saturating_mul(GROWTH_MAX).min(GROWN_BYTES_MAX);
-    (live_bytes / SHARD_PARTS).min(bytes_max).max(file_bytes)
+    (live_bytes / SHARD_DIVISOR).min(bytes_max).max(file_bytes)
 }
 
-/// Counts a shard's batches that are not sealed.
+/// Counts a shard's batches that are not sealed yet.
 #[derive(Debug, Default)]
-pub(super) struct Unsealed {
+pub(super) struct UnsealedCounts {
     batches: usize,
-    /// The most that one partition has.
+    /// The largest number of unsealed batches that any one partition has.
     partition_batches: usize,
 }
 
-impl Unsealed {
+impl UnsealedCounts {
     /// Counts `added` more batches of a partition, which then has `total`.
     pub(super) fn add(&mut self, added: usize, total: usize) {
         self.batches += added;
         self.partition_batches = self.partition_batches.max(total);
     }
 
-    /// Whether a file with these batches may grow beyond the configured size.
+    /// Returns true if a file with these batches may grow beyond the configured size.
     pub(super) fn allows_growth(&self) -> bool {
         self.batches < BATCHES_MAX && self.partition_batches < PARTITION_BATCHES_MAX
     }
@@ -74,8 +74,8 @@ mod tests {
     }
 
     #[test]
-    fn many_batches_end_the_growth() {
-        let mut spread = Unsealed::default();
+    fn file_with_many_batches_stops_growing() {
+        let mut spread = UnsealedCounts::default();
         for _ in 0..1023 {
             spread.add(256, 256);
         }
@@ -83,7 +83,7 @@ mod tests {
         spread.add(256, 256);
         assert!(!spread.allows_growth());
 
-        let mut skewed = Unsealed::default();
+        let mut skewed = UnsealedCounts::default();
         skewed.add(PARTITION_BATCHES_MAX - 1, PARTITION_BATCHES_MAX - 1);
         assert!(skewed.allows_growth());
         skewed.add(1, PARTITION_BATCHES_MAX);

@@ -1,5 +1,5 @@
-//! The segments that the shard keeps, and how much of each is live. Invariant: a segment's load is the sum of the
-//! loads of its extents. An extent's load counts only what lies at or above its partition's log start.
+//! Tracks the shard's segments, and the amount of live data in each. Invariant: a segment's live size is the sum of the live sizes of its
+//! extents. An extent's live size counts only the batches at or above its partition's log start offset.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,38 +10,39 @@ use klamm_model::{Offset, Slot};
 use klamm_store::{CompressedSegment, Extent, SegmentId, SegmentInfo};
 
 use super::{
-    combining::{self, Size},
+    combining::{self, SegmentSize},
     policy::{self, Candidate},
 };
 
-/// About what a carrier's index takes, so that segments of tiny batches are not taken for garbage.
-const INDEX_BYTES_A_BATCH: u64 = 36;
-const INDEX_BYTES_AN_EXTENT: u64 = 96;
+/// The approximate size of a batch's index entry. It counts as needed, so that segments of tiny batches are not mistaken for garbage.
+const INDEX_BYTES_PER_BATCH: u64 = 36;
+const INDEX_BYTES_PER_EXTENT: u64 = 96;
 
-/// What segments take of the store, and how much of it is live.
+/// The space that a shard's segments use in the store, and how much of it is live.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct SegmentFigures {
-    /// How many segments there are.
+pub struct SegmentMetrics {
+    /// The number of segments.
     pub segments: usize,
-    /// Their bytes in the store.
+    /// The total size of the segments in the store.
     pub bytes: u64,
-    /// The bytes of the batches in them that are at or above their log's start; within an extent estimated by offsets.
+    /// The size of the batches at or above their partition's log start offset. For a partly deleted extent, it is estimated from the
+    /// offsets.
     pub live_bytes: u64,
-    /// Bytes of all segments that merging wrote since the shard was loaded.
+    /// The total size of the segments that merges have written since the shard was loaded.
     pub merged_bytes: u64,
 }
 
-/// What is live of an extent, or of a segment.
+/// The amount of live data in an extent or a segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Load {
+pub(super) struct LiveSize {
     extents: u64,
     batches: u64,
     bytes: u64,
 }
 
-impl Load {
-    /// Of an extent in a log that begins at an offset. Where batches end is in the index, which nobody reads for this:
-    /// batches are taken to be alike.
+impl LiveSize {
+    /// Estimates the live part of an extent whose log starts at `log_start`. To avoid reading the index, it assumes that all batches have
+    /// the same size.
     pub(super) fn of(extent: &Extent, log_start: Offset) -> Self {
         if extent.last_offset < log_start {
             return Self::default();
@@ -64,201 +65,203 @@ impl Load {
     }
 
     fn subtract(&mut self, other: Self) {
-        const WHY: &str = "a segment's load is the sum of its extents'";
-        self.extents = self.extents.checked_sub(other.extents).expect(WHY);
-        self.batches = self.batches.checked_sub(other.batches).expect(WHY);
-        self.bytes = self.bytes.checked_sub(other.bytes).expect(WHY);
+        const INVARIANT: &str = "a segment's live size is the sum of its extents'";
+        self.extents = self.extents.checked_sub(other.extents).expect(INVARIANT);
+        self.batches = self.batches.checked_sub(other.batches).expect(INVARIANT);
+        self.bytes = self.bytes.checked_sub(other.bytes).expect(INVARIANT);
     }
 
-    /// What it takes when it is written anew.
+    /// Estimates the bytes that the live data would need if it were rewritten, including its index.
     fn needed(&self) -> u64 {
-        self.bytes + self.batches * INDEX_BYTES_A_BATCH + self.extents * INDEX_BYTES_AN_EXTENT
+        self.bytes + self.batches * INDEX_BYTES_PER_BATCH + self.extents * INDEX_BYTES_PER_EXTENT
     }
 }
 
-/// A segment that is kept.
-struct Held {
+/// The size and live data of one of the shard's segments.
+struct TrackedSegment {
     slots: Range<Slot>,
     bytes: u64,
-    live: Load,
-    /// What its index is like.
-    size: Size,
-    /// Damaged: merging it would fail again.
-    barred: bool,
+    live: LiveSize,
+    /// The segment's byte and batch counts, which limit how it can be combined.
+    size: SegmentSize,
+    /// True if a merge found the segment damaged, so that another merge of it would fail too.
+    is_damaged: bool,
 }
 
-/// Sums over segments, so that a change of one segment needs no walk over all.
+/// Running totals over all segments, so that a change to one segment needs no scan of the others.
 #[derive(Default, Clone, Copy)]
 struct Totals {
     bytes: u64,
     live_bytes: u64,
-    /// [`Candidate::bytes`] and [`Candidate::needed`] of the segments that are not barred.
+    /// The sums of [`Candidate::bytes`] and [`Candidate::needed`] over the segments that are not damaged.
     mergeable_bytes: u64,
     mergeable_needed: u64,
 }
 
 impl Totals {
-    fn add(&mut self, held: &Held) {
-        self.bytes += held.bytes;
-        self.live_bytes += held.live.bytes;
-        if !held.barred {
-            self.mergeable_bytes += held.bytes;
-            self.mergeable_needed += held.live.needed();
+    fn add(&mut self, segment: &TrackedSegment) {
+        self.bytes += segment.bytes;
+        self.live_bytes += segment.live.bytes;
+        if !segment.is_damaged {
+            self.mergeable_bytes += segment.bytes;
+            self.mergeable_needed += segment.live.needed();
         }
     }
 
-    fn subtract(&mut self, held: &Held) {
-        self.bytes -= held.bytes;
-        self.live_bytes -= held.live.bytes;
-        if !held.barred {
-            self.mergeable_bytes -= held.bytes;
-            self.mergeable_needed -= held.live.needed();
+    fn subtract(&mut self, segment: &TrackedSegment) {
+        self.bytes -= segment.bytes;
+        self.live_bytes -= segment.live.bytes;
+        if !segment.is_damaged {
+            self.mergeable_bytes -= segment.bytes;
+            self.mergeable_needed -= segment.live.needed();
         }
     }
 }
 
-/// All segments that are kept.
+/// Tracks the live data of all of a shard's segments, and plans their deletion, merging and combination.
 #[derive(Default)]
-pub(super) struct Segments {
-    held: BTreeMap<SegmentId, Held>,
+pub(super) struct SegmentTracker {
+    tracked: BTreeMap<SegmentId, TrackedSegment>,
     totals: Totals,
-    /// Those of which nothing is live.
+    /// The segments without live data.
     dead: BTreeSet<SegmentId>,
     merged_bytes: u64,
-    /// Up to where the last looks for dead segments and for something to merge went, if nothing changed since.
+    /// The slot below which the last check for dead segments searched; None if anything has changed since. `planned` is the same for
+    /// merges.
     swept: Option<Slot>,
     planned: Option<Slot>,
-    /// The slot and file size for which no small segments can be joined, as long as no segment comes or goes, and no small one changes.
+    /// The slot and file size for which no small segments can be joined. It is reset when a segment is added or removed, or a small one
+    /// changes.
     nothing_to_join: Option<(Slot, u64)>,
-    /// The slot below which no segments can be combined, as long as none comes or goes.
+    /// The slot below which no segments can be combined. It is reset when a segment is added or removed.
     nothing_to_combine: Option<Slot>,
-    /// The most that a merge may write, while the disk is short of space.
+    /// The maximum size of a merge's result. It is set only while the disk is short of space.
     merge_bytes_max: Option<u64>,
-    /// Somebody has the figures as they are.
-    told: bool,
+    /// True if the metrics have not changed since they were last taken.
+    are_metrics_current: bool,
 }
 
-impl Segments {
-    fn changed(&mut self) {
-        (self.swept, self.planned, self.told) = (None, None, false);
+impl SegmentTracker {
+    fn invalidate_caches(&mut self) {
+        (self.swept, self.planned, self.are_metrics_current) = (None, None, false);
     }
 
     pub(super) fn clear(&mut self) {
         *self = Self { merged_bytes: self.merged_bytes, ..Self::default() };
     }
 
-    fn insert(&mut self, id: SegmentId, held: Held) {
-        self.totals.add(&held);
-        if held.live.extents == 0 {
+    fn insert(&mut self, id: SegmentId, segment: TrackedSegment) {
+        self.totals.add(&segment);
+        if segment.live.extents == 0 {
             self.dead.insert(id);
         }
         (self.nothing_to_join, self.nothing_to_combine) = (None, None);
-        assert!(self.held.insert(id, held).is_none(), "a segment is held once");
+        assert!(self.tracked.insert(id, segment).is_none(), "a segment is tracked only once");
     }
 
-    fn remove(&mut self, id: SegmentId) -> Option<Held> {
-        let held = self.held.remove(&id)?;
-        self.totals.subtract(&held);
+    fn remove(&mut self, id: SegmentId) -> Option<TrackedSegment> {
+        let segment = self.tracked.remove(&id)?;
+        self.totals.subtract(&segment);
         self.dead.remove(&id);
         (self.nothing_to_join, self.nothing_to_combine) = (None, None);
-        Some(held)
+        Some(segment)
     }
 
-    /// Holds a segment; of it `live` is needed.
-    pub(super) fn hold(&mut self, info: &SegmentInfo, live: impl Iterator<Item = Load>) {
-        let mut sum = Load::default();
+    /// Starts tracking a segment. `live` yields the live size of each of its extents.
+    pub(super) fn track(&mut self, info: &SegmentInfo, live: impl Iterator<Item = LiveSize>) {
+        let mut sum = LiveSize::default();
         live.for_each(|load| sum.add(load));
-        let (slots, size) = (info.slots.clone(), Size::of(info));
-        self.insert(info.id, Held { slots, bytes: info.bytes, live: sum, size, barred: false });
-        self.changed();
+        let (slots, size) = (info.slots.clone(), SegmentSize::of(info));
+        self.insert(info.id, TrackedSegment { slots, bytes: info.bytes, live: sum, size, is_damaged: false });
+        self.invalidate_caches();
     }
 
-    /// Forgets all segments but these, which are sorted. Returns the forgotten ones of which something was live, in runs of
-    /// neighbours.
+    /// Stops tracking all segments except `segments`, which must be sorted. Returns the removed ones that had live data, grouped into runs
+    /// of adjacent segments.
     pub(super) fn retain(&mut self, segments: &[CompressedSegment]) -> Vec<Vec<SegmentId>> {
-        let is_listed = |id: SegmentId, held: &Held| {
+        let is_listed = |id: SegmentId, segment: &TrackedSegment| {
             let found = segments.binary_search_by_key(&id, |info| info.id);
-            found.is_ok_and(|at| segments[at].slots == held.slots && segments[at].bytes == held.bytes)
+            found.is_ok_and(|at| segments[at].slots == segment.slots && segments[at].bytes == segment.bytes)
         };
-        let all: Vec<_> = self.held.iter().map(|(id, held)| (*id, is_listed(*id, held))).collect();
+        let all: Vec<_> = self.tracked.iter().map(|(id, segment)| (*id, is_listed(*id, segment))).collect();
         let mut gone = Vec::new();
-        for run in all.split(|(_, stays)| *stays) {
+        for run in all.split(|(_, is_retained)| *is_retained) {
             let mut ids: Vec<SegmentId> = run.iter().map(|(id, _)| *id).collect();
-            ids.retain(|id| self.remove(*id).is_some_and(|held| held.live.extents > 0));
+            ids.retain(|id| self.remove(*id).is_some_and(|segment| segment.live.extents > 0));
             gone.extend((!ids.is_empty()).then_some(ids));
         }
-        self.changed();
+        self.invalidate_caches();
         gone
     }
 
     pub(super) fn contains(&self, id: SegmentId) -> bool {
-        self.held.contains_key(&id)
+        self.tracked.contains_key(&id)
     }
 
-    /// The segment with the highest slots.
+    /// Returns the segment with the highest slots.
     pub(super) fn newest(&self) -> Option<SegmentId> {
-        self.held.last_key_value().map(|(id, _)| *id)
+        self.tracked.last_key_value().map(|(id, _)| *id)
     }
 
-    /// So much of a segment was live, and so much is now.
-    pub(super) fn recount(&mut self, id: SegmentId, was: Load, is: Load) {
-        let held = self.held.get_mut(&id).expect("extents are of held segments");
-        self.totals.subtract(held);
-        held.live.subtract(was);
-        held.live.add(is);
-        self.totals.add(held);
-        if held.live.extents == 0 {
+    /// Updates a segment's live size after that of one of its extents changed from `before` to `after`.
+    pub(super) fn update_live_size(&mut self, id: SegmentId, before: LiveSize, after: LiveSize) {
+        let segment = self.tracked.get_mut(&id).expect("an extent belongs to a tracked segment");
+        self.totals.subtract(segment);
+        segment.live.subtract(before);
+        segment.live.add(after);
+        self.totals.add(segment);
+        if segment.live.extents == 0 {
             self.dead.insert(id);
         } else {
             self.dead.remove(&id);
         }
-        if self.nothing_to_join.is_some_and(|(_, file_bytes)| policy::is_joinable(held.bytes, file_bytes)) {
+        if self.nothing_to_join.is_some_and(|(_, file_bytes)| policy::is_joinable(segment.bytes, file_bytes)) {
             self.nothing_to_join = None;
         }
-        self.changed();
+        self.invalidate_caches();
     }
 
-    /// A merge is done: `merged`, with the loads of its extents, took the place of so many live extents of the inputs.
-    /// None if nothing of them was needed: then they are dead.
+    /// Replaces the `inputs` of a finished merge, which had `extents` live extents, by the `merged` segment with the live sizes of its
+    /// extents. `merged` is None if the inputs had no live data, in which case they remain as dead segments.
     pub(super) fn replaced(
         &mut self,
         inputs: &[SegmentId],
-        merged: Option<(&SegmentInfo, Vec<Load>)>,
+        merged: Option<(&SegmentInfo, Vec<LiveSize>)>,
         extents: u64,
     ) {
-        let live: u64 = inputs.iter().map(|id| self.held[id].live.extents).sum();
-        assert_eq!(live, extents, "what was live is in the merged segment");
+        let live: u64 = inputs.iter().map(|id| self.tracked[id].live.extents).sum();
+        assert_eq!(live, extents, "the merged segment has all live extents");
         if let Some((info, loads)) = merged {
             for id in inputs {
                 self.remove(*id);
             }
-            self.hold(info, loads.into_iter());
+            self.track(info, loads.into_iter());
         }
-        self.changed();
+        self.invalidate_caches();
     }
 
-    /// See [`SegmentFigures::merged_bytes`].
+    /// Adds to [`SegmentMetrics::merged_bytes`].
     pub(super) fn count_merged(&mut self, bytes: u64) {
         self.merged_bytes += bytes;
     }
 
-    /// A merge failed; it is tried again, without the segment that is damaged.
+    /// Allows a failed merge to be planned again, and excludes the `damaged` segment from future merges.
     pub(super) fn merge_failed(&mut self, damaged: Option<SegmentId>) {
         if let Some(id) = damaged
-            && let Some(held) = self.remove(id)
+            && let Some(segment) = self.remove(id)
         {
-            self.insert(id, Held { barred: true, ..held });
+            self.insert(id, TrackedSegment { is_damaged: true, ..segment });
         }
-        self.changed();
+        self.invalidate_caches();
     }
 
-    /// Segments below a slot of which nothing is live, forgotten by this call.
+    /// Removes and returns the segments that end at or before `below` and have no live data.
     pub(super) fn take_dead(&mut self, below: Slot) -> Vec<SegmentId> {
         if self.swept == Some(below) {
             return Vec::new();
         }
         self.swept = Some(below);
-        let dead: Vec<_> = self.dead.iter().copied().filter(|id| self.held[id].slots.end <= below).collect();
+        let dead: Vec<_> = self.dead.iter().copied().filter(|id| self.tracked[id].slots.end <= below).collect();
         for id in &dead {
             self.remove(*id);
         }
@@ -272,20 +275,20 @@ impl Segments {
         }
     }
 
-    /// The segments below a slot to merge next.
+    /// Returns the next segments to merge, among those that end at or before `below`.
     pub(super) fn plan(&mut self, below: Slot, file_bytes: u64) -> Option<Vec<SegmentId>> {
         if self.planned == Some(below) {
             return None;
         }
-        let mut free = self.totals;
-        for held in self.held.values().rev().take_while(|held| held.slots.end > below) {
-            free.subtract(held);
+        let mut eligible = self.totals;
+        for segment in self.tracked.values().rev().take_while(|segment| segment.slots.end > below) {
+            eligible.subtract(segment);
         }
-        let has_garbage = policy::has_too_much_garbage(free.mergeable_bytes, free.mergeable_needed);
+        let has_garbage = policy::has_too_much_garbage(eligible.mergeable_bytes, eligible.mergeable_needed);
         if has_garbage || self.merge_bytes_max.is_some() || self.nothing_to_join != Some((below, file_bytes))
         {
-            let free = self.held.iter().take_while(|(_, held)| held.slots.end <= below);
-            let (ids, candidates): (Vec<_>, Vec<_>) = free.map(|(id, held)| (*id, held.candidate())).unzip();
+            let eligible = self.tracked.iter().take_while(|(_, segment)| segment.slots.end <= below);
+            let (ids, candidates): (Vec<_>, Vec<_>) = eligible.map(|(id, segment)| (*id, segment.candidate())).unzip();
             let run = match self.merge_bytes_max {
                 Some(bytes_max) => policy::choose_under_pressure(&candidates, file_bytes, bytes_max),
                 None => policy::choose(&candidates, file_bytes),
@@ -300,7 +303,7 @@ impl Segments {
         None
     }
 
-    /// The segments below a slot to combine next. `is_allowed` is asked only if there are some.
+    /// Returns the next segments to combine, among those that end at or before `below`. `is_allowed` is called only if there are some.
     pub(super) fn plan_combination(
         &mut self,
         below: Slot,
@@ -310,11 +313,11 @@ impl Segments {
         if self.nothing_to_combine == Some(below) {
             return None;
         }
-        let free = || self.held.iter().take_while(|(_, held)| held.slots.end <= below);
-        let sizes = free().map(|(_, held)| (!held.barred).then_some(held.size));
+        let eligible = || self.tracked.iter().take_while(|(_, segment)| segment.slots.end <= below);
+        let sizes = eligible().map(|(_, segment)| (!segment.is_damaged).then_some(segment.size));
         let bytes_max = combining::bytes_max(file_bytes, self.totals.live_bytes);
         match combining::choose(sizes, bytes_max).filter(|_| is_allowed()) {
-            Some(run) => Some(free().skip(run.start).take(run.len()).map(|(id, _)| *id).collect()),
+            Some(run) => Some(eligible().skip(run.start).take(run.len()).map(|(id, _)| *id).collect()),
             None => {
                 self.nothing_to_combine = Some(below);
                 None
@@ -322,35 +325,35 @@ impl Segments {
         }
     }
 
-    /// The segment that has a slot, if it ends by `below`, and whether it is damaged.
+    /// Returns the segment that contains `slot`, if it ends at or before `below`, and whether it is damaged.
     pub(super) fn holder(&self, slot: Slot, below: Slot) -> Option<(SegmentId, bool)> {
-        let (id, held) = self.held.range(..=SegmentId { first: slot, generation: u32::MAX }).next_back()?;
-        (slot < held.slots.end && held.slots.end <= below).then_some((*id, held.barred))
+        let (id, segment) = self.tracked.range(..=SegmentId { first: slot, generation: u32::MAX }).next_back()?;
+        (slot < segment.slots.end && segment.slots.end <= below).then_some((*id, segment.is_damaged))
     }
 
-    /// The slot after a segment that can be merged; None if it is not there any more, or damaged.
+    /// Returns the end slot of a segment that can be merged, or None if the segment is gone or damaged.
     pub(super) fn end_of(&self, id: SegmentId) -> Option<Slot> {
-        self.held.get(&id).filter(|held| !held.barred).map(|held| held.slots.end)
+        self.tracked.get(&id).filter(|segment| !segment.is_damaged).map(|segment| segment.slots.end)
     }
 
-    /// See [`SegmentFigures::live_bytes`].
+    /// Returns [`SegmentMetrics::live_bytes`].
     pub(super) fn live_bytes(&self) -> u64 {
         self.totals.live_bytes
     }
 
-    /// What changed since the last call.
-    pub(super) fn new_figures(&mut self) -> Option<SegmentFigures> {
-        if std::mem::replace(&mut self.told, true) {
+    /// Returns the segment metrics if they may have changed since the last call.
+    pub(super) fn take_changed_metrics(&mut self) -> Option<SegmentMetrics> {
+        if std::mem::replace(&mut self.are_metrics_current, true) {
             return None;
         }
         let Totals { bytes, live_bytes, .. } = self.totals;
-        Some(SegmentFigures { segments: self.held.len(), bytes, live_bytes, merged_bytes: self.merged_bytes })
+        Some(SegmentMetrics { segments: self.tracked.len(), bytes, live_bytes, merged_bytes: self.merged_bytes })
     }
 }
 
-impl Held {
+impl TrackedSegment {
     fn candidate(&self) -> Candidate {
-        Candidate { bytes: self.bytes, needed: self.live.needed(), barred: self.barred }
+        Candidate { bytes: self.bytes, needed: self.live.needed(), is_damaged: self.is_damaged }
     }
 }
 
@@ -363,33 +366,33 @@ mod tests {
     #[test]
     fn totals_follow_changes() {
         let id = |first: u64| SegmentId::sealed(Slot(first));
-        let load = |bytes: u64| Load { extents: 1, batches: 1, bytes };
-        let mut segments = Segments::default();
+        let load = |bytes: u64| LiveSize { extents: 1, batches: 1, bytes };
+        let mut segments = SegmentTracker::default();
         for first in 0..4 {
             let slots = Slot(first)..Slot(first + 1);
             let info = SegmentInfo { id: id(first), slots, bytes: 10_000, extents: Vec::new() };
-            segments.hold(&info, std::iter::once(load(10_000)));
+            segments.track(&info, std::iter::once(load(10_000)));
         }
         assert_eq!(segments.plan(Slot(3), 10_000), None);
 
-        segments.recount(id(3), load(10_000), Load::default());
-        segments.recount(id(1), load(10_000), load(9_000));
+        segments.update_live_size(id(3), load(10_000), LiveSize::default());
+        segments.update_live_size(id(1), load(10_000), load(9_000));
         assert_eq!(segments.take_dead(Slot(3)), [], "the journal needs it");
         assert_eq!(segments.plan(Slot(3), 10_000), None, "garbage that the journal needs does not count");
         assert_eq!(segments.nothing_to_join, Some((Slot(3), 10_000)));
 
-        segments.recount(id(1), load(9_000), load(100));
+        segments.update_live_size(id(1), load(9_000), load(100));
         assert_eq!(segments.plan(Slot(3), 10_000), Some(vec![id(1)]));
         segments.merge_failed(Some(id(1)));
         assert_eq!(segments.plan(Slot(3), 10_000), None);
 
         assert_eq!(segments.take_dead(Slot(4)), [id(3)]);
-        let expected = SegmentFigures { segments: 3, bytes: 30_000, live_bytes: 20_100, merged_bytes: 0 };
-        assert_eq!(segments.new_figures(), Some(expected));
+        let expected = SegmentMetrics { segments: 3, bytes: 30_000, live_bytes: 20_100, merged_bytes: 0 };
+        assert_eq!(segments.take_changed_metrics(), Some(expected));
     }
 
     #[test]
-    fn the_load_of_an_extent() {
+    fn estimates_the_live_size_of_an_extent() {
         let partition = PartitionId { topic: TopicId([1; 16]), index: 0 };
         let extent = |base_offset, last_offset, batches| Extent {
             partition,
@@ -402,7 +405,7 @@ mod tests {
             index_at: 0,
         };
         let load = |extent: &Extent, log_start| {
-            let Load { extents, batches, bytes } = Load::of(extent, log_start);
+            let LiveSize { extents, batches, bytes } = LiveSize::of(extent, log_start);
             (extents, batches, bytes)
         };
         let ten = extent(100, 109, 10);

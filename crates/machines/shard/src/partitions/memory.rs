@@ -6,17 +6,18 @@ use std::sync::Arc;
 use klamm_env::{MemoryLease, MemoryPool};
 use tokio::sync::Semaphore;
 
-/// No share makes a tail smaller.
+/// The minimum size of a shard's tail, however small its share of the memory is.
 const TAIL_BYTES_MIN: usize = 2 << 20;
-/// No share makes segments smaller, because tiny ones would be merged again.
+/// The minimum size of a remote segment, however small the shard's share is, because tiny segments would have to be merged again.
 const SEGMENT_BYTES_MIN: usize = 12 << 20;
 
-/// The pool, and which sizes it limits. A size that the user has configured is not limited.
+/// The memory pool that a broker's shards share for their newest records, and the sizes that it limits. A size that the user has configured
+/// is not limited.
 #[derive(Debug, Clone)]
 pub struct RecordsMemory {
-    /// Counts the tails of all shards.
+    /// The pool that accounts for the tails of all shards.
     pub pool: Arc<MemoryPool>,
-    /// A merge on a remote store takes a permit, because it holds its result in memory.
+    /// Limits concurrent merges on remote stores, because each builds its result in memory.
     pub merges: Arc<Semaphore>,
     /// Whether a tail shrinks to its shard's share.
     pub limits_tails: bool,
@@ -29,7 +30,7 @@ impl RecordsMemory {
         if self.limits_tails { lease.share().max(TAIL_BYTES_MIN) } else { usize::MAX }
     }
 
-    /// The limit of one file. Another one fills while it is sealed.
+    /// Returns the size limit of one unsealed file. It is half of the share, because the next file fills while one is being sealed.
     pub(super) fn unsealed_bytes_max(&self, lease: &MemoryLease) -> u64 {
         if self.limits_segments { (lease.share() / 2).max(SEGMENT_BYTES_MIN) as u64 } else { u64::MAX }
     }

@@ -1,32 +1,32 @@
-//! Chooses the segments to merge next. Pure.
+//! Chooses the segments to merge next. This module does no I/O.
 //!
-//! The goal: all segments together take at most [`GARBAGE_MAX`] tenths of the space that their live data needs, with
-//! as little rewriting as possible. Every merge either frees at least a quarter of a segment or joins many small
-//! segments into one, so merging comes to an end.
+//! The goal is that all segments together use at most [`SPACE_TENTHS_MAX`] tenths of the space that their live data needs, with as little
+//! rewriting as possible. Every merge either frees at least a quarter of a segment or joins many small segments into one, so merging
+//! terminates.
 
 use std::ops::Range;
 
 /// A segment that may be merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Candidate {
-    /// What it takes in the store.
+    /// The segment's size in the store.
     pub(super) bytes: u64,
-    /// About what it would take if it were written anew.
+    /// The estimated size of the segment if it were rewritten with only its live data.
     pub(super) needed: u64,
-    /// It can't be merged, nor can its neighbours on both sides be joined.
-    pub(super) barred: bool,
+    /// True if the segment is damaged. It can't be merged, and no merge can span it.
+    pub(super) is_damaged: bool,
 }
 
-/// Merging begins when the segments take more than this many tenths of what is needed.
-const GARBAGE_MAX: u64 = 14;
-/// A neighbour is worth rewriting for its own sake when at least one byte in so many would go. The worst segment of
-/// those that are above [`GARBAGE_MAX`] together is always worth it.
-const WORTH_PARTS: u64 = 4;
-/// When the disk is short of space, a segment is rewritten for one byte in so many.
-const PRESSURE_PARTS: u64 = 10;
-/// Less garbage than this may be the overhead of a small segment, which no merge removes.
+/// Merging starts when the segments use more than this many tenths of the space that their live data needs.
+const SPACE_TENTHS_MAX: u64 = 14;
+/// A segment is worth rewriting on its own if its garbage is at least its size divided by this. If the segments together exceed
+/// [`SPACE_TENTHS_MAX`], the worst of them always qualifies.
+const GARBAGE_DIVISOR: u64 = 4;
+/// When the disk is short of space, a segment is rewritten if its garbage is at least its size divided by this.
+const PRESSURE_GARBAGE_DIVISOR: u64 = 10;
+/// The minimum garbage for a merge under space pressure. Less may be the overhead of a small segment, which no merge removes.
 const PRESSURE_GARBAGE_MIN: u64 = 16 << 10;
-/// Small segments are joined when at least so many are neighbours; small is what so many of make a whole one.
+/// The minimum number of adjacent small segments that are joined. A segment is small if this many of its size fit into one file.
 const JOIN_MIN: usize = 8;
 
 impl Candidate {
@@ -34,86 +34,86 @@ impl Candidate {
         self.bytes.saturating_sub(self.needed)
     }
 
-    fn is_worth_it(&self) -> bool {
-        self.garbage() * WORTH_PARTS >= self.bytes
+    fn is_worth_rewriting(&self) -> bool {
+        self.garbage() * GARBAGE_DIVISOR >= self.bytes
     }
 
-    /// Whether more of it is garbage than of the other.
-    fn is_worse(&self, other: &Self) -> bool {
+    /// Returns true if this segment has a higher share of garbage than `other`.
+    fn has_higher_garbage_ratio(&self, other: &Self) -> bool {
         u128::from(self.garbage()) * u128::from(other.bytes)
             > u128::from(other.garbage()) * u128::from(self.bytes)
     }
 }
 
-/// The neighbours to merge next, of segments in the order of their slots; None if all is well. The result of more than
-/// one has at most about `file_bytes`.
+/// Returns the run of adjacent segments to merge next, or None if no merge is needed. `segments` is in slot order. The result of merging
+/// several segments is at most about `file_bytes`.
 pub(super) fn choose(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
-    let free = || segments.iter().filter(|segment| !segment.barred);
+    let mergeable = || segments.iter().filter(|segment| !segment.is_damaged);
     let (bytes, needed) =
-        free().fold((0, 0), |(bytes, needed), segment| (bytes + segment.bytes, needed + segment.needed));
+        mergeable().fold((0, 0), |(bytes, needed), segment| (bytes + segment.bytes, needed + segment.needed));
     if has_too_much_garbage(bytes, needed) {
-        worst(segments).map(|seed| grow(segments, seed, file_bytes))
+        most_garbage(segments).map(|seed| extend_run(segments, seed, file_bytes))
     } else {
-        small(segments, file_bytes)
+        small_run(segments, file_bytes)
     }
 }
 
-/// [`choose`] for a disk that is short of space: less garbage is worth a merge, and no result has more than about `bytes_max`.
+/// Like [`choose`], for a disk that is short of space: less garbage justifies a merge, and no result exceeds about `bytes_max`.
 pub(super) fn choose_under_pressure(
     segments: &[Candidate],
     file_bytes: u64,
     bytes_max: u64,
 ) -> Option<Range<usize>> {
-    let pays = |(_, segment): &(usize, &Candidate)| {
-        !segment.barred
+    let qualifies = |(_, segment): &(usize, &Candidate)| {
+        !segment.is_damaged
             && segment.needed <= bytes_max
-            && segment.garbage() >= PRESSURE_GARBAGE_MIN.max(segment.bytes / PRESSURE_PARTS)
+            && segment.garbage() >= PRESSURE_GARBAGE_MIN.max(segment.bytes / PRESSURE_GARBAGE_DIVISOR)
     };
     let worst = segments
         .iter()
         .enumerate()
-        .filter(pays)
-        .reduce(|worst, next| if next.1.is_worse(worst.1) { next } else { worst });
+        .filter(qualifies)
+        .reduce(|worst, next| if next.1.has_higher_garbage_ratio(worst.1) { next } else { worst });
     let bytes_max = bytes_max.min(file_bytes);
-    worst.map(|(seed, _)| grow(segments, seed, bytes_max)).or_else(|| small(segments, bytes_max))
+    worst.map(|(seed, _)| extend_run(segments, seed, bytes_max)).or_else(|| small_run(segments, bytes_max))
 }
 
-/// Whether segments that take `bytes` together, of which `needed` are needed, are merged to free space.
+/// Returns true if segments of `bytes` in total, of which `needed` are live, should be merged to free space.
 pub(super) fn has_too_much_garbage(bytes: u64, needed: u64) -> bool {
-    bytes * 10 > needed * GARBAGE_MAX
+    bytes * 10 > needed * SPACE_TENTHS_MAX
 }
 
-/// Whether a segment is so small that it may be joined with its neighbours.
+/// Returns true if a segment is small enough to be joined with its neighbors.
 pub(super) fn is_joinable(bytes: u64, file_bytes: u64) -> bool {
     bytes * JOIN_MIN as u64 <= file_bytes
 }
 
-fn worst(segments: &[Candidate]) -> Option<usize> {
+fn most_garbage(segments: &[Candidate]) -> Option<usize> {
     let mut worst: Option<usize> = None;
-    for (number, segment) in segments.iter().enumerate().filter(|(_, segment)| !segment.barred) {
-        if worst.is_none_or(|worst| segment.is_worse(&segments[worst])) {
-            worst = Some(number);
+    for (index, segment) in segments.iter().enumerate().filter(|(_, segment)| !segment.is_damaged) {
+        if worst.is_none_or(|worst| segment.has_higher_garbage_ratio(&segments[worst])) {
+            worst = Some(index);
         }
     }
-    worst.filter(|worst| segments[*worst].is_worth_it())
+    worst.filter(|worst| segments[*worst].is_worth_rewriting())
 }
 
-/// Takes neighbours in that have garbage of their own, or that are no larger than what is rewritten anyway: whatever is
-/// rewritten for company's sake at least doubles its file, so it happens to a byte a few times only.
-fn grow(segments: &[Candidate], seed: usize, file_bytes: u64) -> Range<usize> {
+/// Extends a merge from `seed` to the neighbors that have enough garbage themselves, or are no larger than the data that is rewritten
+/// anyway. A neighbor of the second kind at least doubles in size, so each byte is rewritten this way only a few times.
+fn extend_run(segments: &[Candidate], seed: usize, file_bytes: u64) -> Range<usize> {
     let mut run = seed..seed + 1;
     let mut needed = segments[seed].needed;
     loop {
-        let fits = |number: &usize| {
-            let neighbour = &segments[*number];
-            !neighbour.barred
-                && needed + neighbour.needed <= file_bytes
-                && (neighbour.is_worth_it() || neighbour.needed <= needed)
+        let fits = |index: &usize| {
+            let neighbor = &segments[*index];
+            !neighbor.is_damaged
+                && needed + neighbor.needed <= file_bytes
+                && (neighbor.is_worth_rewriting() || neighbor.needed <= needed)
         };
         let before = run.start.checked_sub(1).filter(fits);
-        let after = Some(run.end).filter(|number| *number < segments.len()).filter(fits);
+        let after = Some(run.end).filter(|index| *index < segments.len()).filter(fits);
         let next = match (before, after) {
-            (Some(before), Some(after)) if segments[before].is_worse(&segments[after]) => before,
+            (Some(before), Some(after)) if segments[before].has_higher_garbage_ratio(&segments[after]) => before,
             (before, after) => match after.or(before) {
                 Some(next) => next,
                 None => return run,
@@ -124,13 +124,13 @@ fn grow(segments: &[Candidate], seed: usize, file_bytes: u64) -> Range<usize> {
     }
 }
 
-/// The first run of many small neighbours.
-fn small(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
+/// Returns the first run of at least `JOIN_MIN` adjacent small segments.
+fn small_run(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
     let (mut run, mut needed) = (0..0, 0);
-    for (number, segment) in segments.iter().enumerate() {
-        let is_small = !segment.barred && is_joinable(segment.bytes, file_bytes);
+    for (index, segment) in segments.iter().enumerate() {
+        let is_small = !segment.is_damaged && is_joinable(segment.bytes, file_bytes);
         if is_small && needed + segment.needed <= file_bytes {
-            run.end = number + 1;
+            run.end = index + 1;
             needed += segment.needed;
             continue;
         }
@@ -138,7 +138,7 @@ fn small(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
             return Some(run);
         }
         (run, needed) =
-            if is_small { (number..number + 1, segment.needed) } else { (number + 1..number + 1, 0) };
+            if is_small { (index..index + 1, segment.needed) } else { (index + 1..index + 1, 0) };
     }
     (run.len() >= JOIN_MIN).then_some(run)
 }
@@ -147,18 +147,18 @@ fn small(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
 mod tests {
     use super::*;
 
-    /// Segments as (bytes, needed), files of 100; a segment of 0 bytes stands for one that is barred.
+    /// Checks the choice among segments given as (bytes, needed), for a file size of 100. A segment of 0 bytes stands for a damaged one.
     fn check(segments: &[(u64, u64)], expected: Option<Range<usize>>) {
         let candidate = |(bytes, needed): &(u64, u64)| match bytes {
-            0 => Candidate { bytes: 100, needed: 10, barred: true },
-            _ => Candidate { bytes: *bytes, needed: *needed, barred: false },
+            0 => Candidate { bytes: 100, needed: 10, is_damaged: true },
+            _ => Candidate { bytes: *bytes, needed: *needed, is_damaged: false },
         };
         let candidates: Vec<_> = segments.iter().map(candidate).collect();
         assert_eq!(choose(&candidates, 100), expected, "{segments:?}");
     }
 
     #[test]
-    fn little_garbage_stays() {
+    fn tolerates_little_garbage() {
         check(&[], None);
         check(&[(100, 100), (100, 72), (100, 60)], None);
         check(&[(100, 72)], None);
@@ -166,12 +166,12 @@ mod tests {
     }
 
     #[test]
-    fn under_pressure_less_garbage_pays_and_the_result_must_fit() {
+    fn space_pressure_lowers_the_threshold_and_limits_the_result() {
         let choose_mib = |segments: &[(u64, u64)], mib_max: u64| {
             let candidate = |(bytes, needed): &(u64, u64)| Candidate {
                 bytes: bytes << 20,
                 needed: needed << 20,
-                barred: false,
+                is_damaged: false,
             };
             choose_under_pressure(&Vec::from_iter(segments.iter().map(candidate)), 100 << 20, mib_max << 20)
         };
@@ -182,32 +182,32 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_goes_first() {
+    fn merges_highest_garbage_ratio_first() {
         check(&[(100, 70), (100, 90), (100, 40), (100, 80)], Some(2..3));
         check(&[(100, 90), (200, 10), (100, 90)], Some(1..2));
         check(&[(100, 0)], Some(0..1));
     }
 
     #[test]
-    fn neighbours_join_while_it_pays() {
+    fn includes_neighbors_that_are_worth_rewriting() {
         check(&[(100, 20), (100, 30), (100, 40)], Some(0..3));
         check(&[(100, 20), (100, 30), (100, 40), (100, 20)], Some(0..3));
         check(&[(100, 40), (100, 20), (100, 30), (100, 50)], Some(0..3));
-        // All of it is needed: it comes along if it is no larger than the rest.
+        // A neighbor without garbage is included if it is no larger than the rest of the run.
         check(&[(100, 30), (30, 30), (20, 20)], Some(0..3));
         check(&[(100, 30), (31, 31), (20, 20)], Some(0..1));
         check(&[(100, 30), (30, 30), (41, 41)], Some(0..2));
     }
 
     #[test]
-    fn what_is_barred_is_in_nobodys_way() {
+    fn skips_damaged_segments() {
         check(&[(0, 0)], None);
         check(&[(100, 20), (0, 0), (100, 20)], Some(0..1));
         check(&[(100, 90), (0, 0), (100, 90)], None);
     }
 
     #[test]
-    fn many_small_ones_become_one() {
+    fn joins_runs_of_small_segments() {
         check(&[(5, 5); 7], None);
         check(&[(5, 5); 8], Some(0..8));
         check(&[(13, 13); 20], None);
@@ -217,20 +217,20 @@ mod tests {
         check(&segments, Some(3..23));
     }
 
-    /// A shard's life: files come, parts of them die at several speeds, and merging keeps up.
+    /// Simulates a shard's lifetime: files are added, their data expires at different rates, and merging must keep up.
     #[test]
-    fn it_ends_keeps_to_the_limit_and_rewrites_little() {
+    fn merging_terminates_and_bounds_space_and_write_amplification() {
         const FILE: u64 = 1000;
         for speed in 1..12 {
-            // Each segment: what it needs of a topic that stays, one that goes slowly, one that goes fast.
+            // For each segment: its size, and its live bytes of a permanent topic, a slowly expiring one and a quickly expiring one.
             let mut segments: Vec<(u64, [u64; 3])> = Vec::new();
             let (mut produced, mut rewritten) = (0, 0);
             for round in 0..400_u64 {
                 segments.push((FILE, [250, 350, 400]));
                 produced += FILE;
                 let count = segments.len();
-                for (number, (_, parts)) in segments.iter_mut().enumerate() {
-                    let age = (count - number) as u64;
+                for (index, (_, parts)) in segments.iter_mut().enumerate() {
+                    let age = (count - index) as u64;
                     for (part, life) in [(1, 20 * speed), (2, 2 * speed)] {
                         if (age + round).is_multiple_of(3) && age > life {
                             parts[part] = parts[part].saturating_sub(150);
@@ -238,20 +238,20 @@ mod tests {
                     }
                 }
                 for step in 0.. {
-                    assert!(step < 100, "it does not end");
+                    assert!(step < 100, "merging does not terminate");
                     let needed = |parts: &[u64; 3]| parts.iter().sum::<u64>();
                     let candidates: Vec<_> = segments
                         .iter()
                         .map(|(bytes, parts)| Candidate {
                             bytes: *bytes,
                             needed: needed(parts),
-                            barred: false,
+                            is_damaged: false,
                         })
                         .collect();
                     let Some(run) = choose(&candidates, FILE) else {
                         let (bytes, needed) =
                             candidates.iter().fold((0, 0), |sum, c| (sum.0 + c.bytes, sum.1 + c.needed));
-                        assert!(bytes * 10 <= needed * GARBAGE_MAX);
+                        assert!(bytes * 10 <= needed * SPACE_TENTHS_MAX);
                         break;
                     };
                     let mut parts = [0; 3];

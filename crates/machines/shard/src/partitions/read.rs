@@ -1,5 +1,5 @@
-//! Reads batches: first from the tail in memory, then from the journal's files, then from segments. Bytes from a
-//! store are returned only after each batch's CRC was checked.
+//! Reads a partition's batches from the in-memory tail, from unsealed journal files, or from segments. Bytes from a store are returned only
+//! after each batch's CRC has been checked.
 
 use bytes::Bytes;
 use klamm_model::{Epoch, Offset, PartitionId};
@@ -12,55 +12,56 @@ use klamm_store::{BatchAt, Extent, ExtentList, SegmentError, SegmentId, Value, f
 
 use super::{
     PartitionView, Partitions,
-    state::{Source, is_cut},
+    state::{BatchSource, ends_at_layer_boundary},
 };
-use crate::Served;
+use crate::ServedBytes;
 
-/// How often a read is begun again because a file was sealed or trimmed under it.
-pub(super) const TRIES_MAX: u32 = 8;
-/// How many bytes are checked before other tasks may run.
+/// The maximum number of attempts of a read whose file is sealed or trimmed while it runs.
+pub(super) const READ_ATTEMPTS_MAX: u32 = 8;
+/// The number of bytes that are verified before the task yields to other tasks.
 const YIELD_BYTES: usize = 512 << 10;
 
-/// When a reader has fewer bytes than these left in a part, the next one is prefetched.
+/// The next part of a segment is prefetched when a reader has fewer bytes than this left in the current part.
 const PREFETCH_BYTES: usize = 4 << 20;
-/// Nothing is prefetched for a partition with less in a part: readers of many such would only take the cache from each other.
+/// Nothing is prefetched for a partition with fewer bytes than this in a part, because readers of many such partitions would only evict
+/// each other's data from the cache.
 const PREFETCH_RUN_BYTES_MIN: usize = 1 << 20;
 
-/// Whole batches from a partition.
+/// The complete batches that a read of one partition returned.
 #[derive(Debug, Clone, Default)]
 pub struct Fetched {
     /// The batches' bytes in pieces, in order.
     pub pieces: Vec<Bytes>,
-    /// The offset after the last of them; 0 if there are none.
+    /// The offset after the last batch; 0 if there are no batches.
     pub end: Offset,
-    /// Their sum.
+    /// The total size of the pieces, in bytes.
     pub bytes: usize,
-    /// What of it came from a store: memory of this reader alone.
+    /// The part of `bytes` that was read from a store. Unlike the shared tail, this memory was allocated for this reader alone.
     pub stored_bytes: usize,
 }
 
-/// How much may be read.
+/// The limits of a read from one partition.
 #[derive(Debug, Clone, Copy)]
-pub struct Room {
-    /// In all.
+pub struct ReadLimits {
+    /// The maximum number of bytes in total.
     pub bytes: usize,
-    /// If it comes from a store. What comes from the tail is in memory anyway.
+    /// The maximum number of bytes from a store. Batches in the tail do not count, because they are in memory anyway.
     pub stored_bytes: usize,
-    /// No batch from this offset on.
+    /// The exclusive end of the read: no batch that starts at or after this offset is returned.
     pub end: Offset,
 }
 
-impl From<usize> for Room {
-    /// So many bytes, wherever they come from.
+impl From<usize> for ReadLimits {
+    /// Limits a read to `bytes`, whether they come from memory or from a store.
     fn from(bytes: usize) -> Self {
         Self { bytes, stored_bytes: bytes, end: Offset::MAX }
     }
 }
 
-/// Why nothing was read.
+/// The reason that a read from a partition failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Below the log's start or above its end.
+    /// The offset is below the log start offset or above the high watermark.
     #[error("the offset is out of range")]
     OutOfRange,
     /// The topic was deleted.
@@ -71,36 +72,36 @@ pub enum ReadError {
     Storage(String),
 }
 
-/// What to look for by time.
+/// A search for a record by timestamp, as in ListOffsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampQuery {
     /// The first record at or after this time, in milliseconds.
     AtOrAfter(i64),
-    /// The first record of the largest timestamp.
+    /// The first record with the largest timestamp.
     Max,
 }
 
-/// Where the batches of a read are.
+/// The result of locating the batches of a read.
 pub(super) enum Located {
-    /// No store is needed.
+    /// The read is complete, and needs no store.
     Done(Result<Fetched, ReadError>),
-    /// In the store.
+    /// The batches must be read from the store.
     Stored {
-        /// As many as there is room for, which may be none.
+        /// The batches that fit within the limits, which may be none.
         batches: Vec<BatchAt>,
-        /// How many index entries were decoded to find them.
+        /// The number of index entries that were decoded to find the batches.
         decoded: usize,
     },
 }
 
-/// Checks batches from a store. It yields now and then, so that a reader of old data does not hold up producers.
+/// Verifies batches that were read from a store. It yields periodically, so that a reader of old data does not delay producers.
 #[derive(Default)]
 pub(super) struct Verifier {
     bytes_since_yield: usize,
 }
 
 impl Verifier {
-    /// Checks the values that a store returned for these batches.
+    /// Verifies the checksum and offsets of each value that a store returned for `batches`.
     pub(super) async fn verify(
         &mut self,
         batches: &[BatchAt],
@@ -113,7 +114,7 @@ impl Verifier {
                 self.bytes_since_yield = 0;
             }
             let bytes = flatten(value);
-            if !is_whole(batch, &bytes) {
+            if !is_batch_intact(batch, &bytes) {
                 let what = format!("the batch at offset {} does not match its checksum", batch.base_offset);
                 let id = batch.segment().unwrap_or(SegmentId::sealed(klamm_model::Slot(0)));
                 return Err(SegmentError::Damaged { id, what });
@@ -129,73 +130,73 @@ impl Verifier {
 }
 
 impl Partitions {
-    /// Batches from the one that contains `offset` on, as many as there is room for; the first comes whole even if it is
-    /// larger, when `at_least_one`. At the end of the log: nothing.
+    /// Reads batches within `limits`, starting with the one that contains `offset`. With `at_least_one`, the first batch is returned even
+    /// if it exceeds the byte limits. The result is empty at the end of the log.
     pub async fn read(
         &self,
         view: &PartitionView,
         offset: Offset,
-        room: impl Into<Room>,
+        limits: impl Into<ReadLimits>,
         at_least_one: bool,
     ) -> Result<Fetched, ReadError> {
-        let room: Room = room.into();
-        let (mut last, mut healed) = (String::new(), false);
-        for _ in 0..TRIES_MAX {
+        let limits: ReadLimits = limits.into();
+        let (mut last_error, mut is_repaired) = (String::new(), false);
+        for _ in 0..READ_ATTEMPTS_MAX {
             let mut first = None;
-            let read = match self.locate(view, offset, room, at_least_one).await {
+            let read = match self.locate(view, offset, limits, at_least_one).await {
                 Ok(Located::Done(result)) => return result,
                 Ok(Located::Stored { batches, .. }) if batches.is_empty() => return Ok(Fetched::default()),
                 Ok(Located::Stored { batches, .. }) => {
                     first = Some(batches[0]);
-                    self.bytes_of(&batches).await
+                    self.read_verified(&batches).await
                 }
                 Err(error) => Err(error),
             };
             match read {
                 Ok(fetched) => return Ok(fetched),
-                Err(SegmentError::Gone(_)) => "the file went away while it was read".clone_into(&mut last),
+                Err(SegmentError::Gone(_)) => "the file went away while it was read".clone_into(&mut last_error),
                 Err(SegmentError::Damaged { id, .. })
-                    if !healed && !self.segments.is_newer(id) && self.heal(id, first).await == Ok(true) =>
+                    if !is_repaired && !self.segments.is_newer(id) && self.repair(id, first).await == Ok(true) =>
                 {
-                    healed = true;
+                    is_repaired = true;
                 }
-                Err(error) => return Err(unreadable(view, offset, &error)),
+                Err(error) => return Err(report_unreadable(view, offset, &error)),
             }
         }
-        Err(ReadError::Storage(last))
+        Err(ReadError::Storage(last_error))
     }
 
-    /// Heals what a read found damaged: the batches from `first` on, or else their index.
-    pub(super) async fn heal(&self, id: SegmentId, first: Option<BatchAt>) -> Result<bool, SegmentError> {
+    /// Asks the store to repair the damage that a read found: the batches from `first` on, or the segment's index if `first` is None.
+    pub(super) async fn repair(&self, id: SegmentId, first: Option<BatchAt>) -> Result<bool, SegmentError> {
         match first {
             Some(batch) => self.segments.heal_batch(id, &batch).await,
             None => self.segments.heal(id).await,
         }
     }
 
-    /// Finds what [`Partitions::read`] returns. Of the store, it reads only an index.
+    /// Locates the batches that [`Partitions::read`] would return. From the store, it reads at most an index.
     pub(super) async fn locate(
         &self,
         view: &PartitionView,
         offset: Offset,
-        room: Room,
+        limits: ReadLimits,
         at_least_one: bool,
     ) -> Result<Located, SegmentError> {
-        let Room { bytes: bytes_max, stored_bytes, end } = room;
+        let ReadLimits { bytes: bytes_max, stored_bytes, end } = limits;
         let stored_max = bytes_max.min(stored_bytes);
         let source = view.state.lock().locate(offset, end, bytes_max);
         let mut batches = match source {
-            Source::OutOfRange => return Ok(Located::Done(Err(ReadError::OutOfRange))),
-            Source::Dropped => return Ok(Located::Done(Err(ReadError::Dropped))),
-            Source::End => return Ok(Located::Done(Ok(Fetched::default()))),
-            Source::Tail(batches) => {
+            BatchSource::OutOfRange => return Ok(Located::Done(Err(ReadError::OutOfRange))),
+            BatchSource::Dropped => return Ok(Located::Done(Err(ReadError::Dropped))),
+            BatchSource::End => return Ok(Located::Done(Ok(Fetched::default()))),
+            BatchSource::Tail(batches) => {
                 return Ok(Located::Done(Ok(from_tail(batches, bytes_max, at_least_one))));
             }
-            Source::Open(_) | Source::Sealed(..) if stored_max == 0 && !at_least_one => {
+            BatchSource::Open(_) | BatchSource::Sealed(..) if stored_max == 0 && !at_least_one => {
                 return Ok(Located::Stored { batches: Vec::new(), decoded: 0 });
             }
-            Source::Open(batches) => batches,
-            Source::Sealed(id, extent) => self.index(id, &extent).await?,
+            BatchSource::Open(batches) => batches,
+            BatchSource::Sealed(id, extent) => self.read_index(id, &extent).await?,
         };
         let decoded = batches.len();
         batches.retain(|batch| batch.last_offset >= offset && batch.base_offset < end);
@@ -203,13 +204,13 @@ impl Partitions {
             return Ok(Located::Done(Ok(trailing_gap(view, offset, end))));
         }
         let part = &batches[..self.segments.count_in_first_part(&batches)];
-        let count = fitting(part, stored_max).max(usize::from(at_least_one));
-        let ends_soon = count > 0 && fitting(&part[count..], PREFETCH_BYTES) == part.len() - count;
-        if ends_soon && fitting(part, PREFETCH_RUN_BYTES_MIN) < part.len() && part[0].segment().is_some() {
+        let count = count_fitting(part, stored_max).max(usize::from(at_least_one));
+        let ends_soon = count > 0 && count_fitting(&part[count..], PREFETCH_BYTES) == part.len() - count;
+        if ends_soon && count_fitting(part, PREFETCH_RUN_BYTES_MIN) < part.len() && part[0].segment().is_some() {
             self.prefetch(view, part[part.len() - 1].last_offset + 1);
         }
         batches.truncate(count);
-        // A fetch holds the batches of all its partitions at once.
+        // Release the spare capacity, because a fetch holds the batch lists of all its partitions at once.
         batches.shrink_to_fit();
         Ok(Located::Stored { batches, decoded })
     }
@@ -221,19 +222,19 @@ impl Partitions {
         }
     }
 
-    /// The batches of an extent, and perhaps some before them.
-    pub(super) async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
+    /// Reads an extent's batch positions from its segment's index. The result may also include batches before the extent.
+    pub(super) async fn read_index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
         let mut batches = self.segments.index(id, extent).await?;
         batches.truncate(batches.partition_point(|batch| batch.base_offset <= extent.last_offset));
         Ok(batches)
     }
 
-    pub(super) async fn bytes_of(&self, batches: &[BatchAt]) -> Result<Fetched, SegmentError> {
+    pub(super) async fn read_verified(&self, batches: &[BatchAt]) -> Result<Fetched, SegmentError> {
         let values = self.segments.read(batches).await?;
         Verifier::default().verify(batches, values).await
     }
 
-    /// Finds a record by time; with the leader epoch in which it was written. Compressed batches are read up to `cap`.
+    /// Finds a record by timestamp, and returns it with the leader epoch in which it was written. `cap` limits decompression.
     pub async fn find_by_time(
         &self,
         view: &PartitionView,
@@ -258,7 +259,7 @@ impl Partitions {
             if let Some(found) = found {
                 return Ok(Some((found, view.epoch_of(found.offset))));
             }
-            // The batch's header promised more than its records hold.
+            // The batch's header claims a larger timestamp than its remaining records have.
             if query == TimestampQuery::Max {
                 return Ok(None);
             }
@@ -266,14 +267,14 @@ impl Partitions {
         }
     }
 
-    /// The base offset of the first batch that may hold what is looked for.
+    /// Returns the base offset of the first batch from `from` on that may contain a record matching `query`.
     async fn batch_by_time(
         &self,
         view: &PartitionView,
         query: TimestampQuery,
         from: Offset,
     ) -> Result<Option<Offset>, ReadError> {
-        for _ in 0..TRIES_MAX {
+        for _ in 0..READ_ATTEMPTS_MAX {
             match self.try_batch_by_time(view, query, from).await {
                 Err(SegmentError::Gone(_)) => {}
                 Err(error) => return Err(ReadError::Storage(error.to_string())),
@@ -294,32 +295,32 @@ impl Partitions {
             if state.dropped {
                 return Ok(Err(ReadError::Dropped));
             }
-            let open = state.open.range(state.open_from(from)..);
+            let open = state.open.range(state.unsealed_index_at(from)..);
             (state.extents.clone(), state.layers.clone(), open.copied().collect::<Vec<_>>())
         };
         let time = match query {
             TimestampQuery::AtOrAfter(time) => time,
             TimestampQuery::Max => {
                 let sealed = self.max_sealed_timestamp(&extents, &layers, from).await?;
-                let Some(time) = sealed.max(latest(&open)) else { return Ok(Ok(None)) };
+                let Some(time) = sealed.max(max_batch_timestamp(&open)) else { return Ok(Ok(None)) };
                 time
             }
         };
         let mut next = from;
         while let Some((id, extent)) = extents.find_timestamp(next, time) {
-            let mut batches = self.index(id, &extent).await?;
-            if is_cut(&layers, &extent) || extent.base_offset < from {
+            let mut batches = self.read_index(id, &extent).await?;
+            if ends_at_layer_boundary(&layers, &extent) || extent.base_offset < from {
                 batches.retain(|batch| batch.last_offset >= from);
             }
-            if let Some(found) = first_reaching(&batches, time) {
+            if let Some(found) = first_batch_at_or_after(&batches, time) {
                 return Ok(Ok(Some(found)));
             }
             next = extent.last_offset + 1;
         }
-        Ok(Ok(first_reaching(&open, time)))
+        Ok(Ok(first_batch_at_or_after(&open, time)))
     }
 
-    /// The largest timestamp of a partition's sealed batches from an offset on.
+    /// Returns the largest timestamp of a partition's sealed batches from offset `from` on.
     async fn max_sealed_timestamp(
         &self,
         extents: &ExtentList,
@@ -328,39 +329,39 @@ impl Partitions {
     ) -> Result<Option<i64>, SegmentError> {
         let (mut max, mut next) = (None, from);
         for (id, extent) in partial_extents(extents, layers, from) {
-            let mut batches = self.index(id, &extent).await?;
+            let mut batches = self.read_index(id, &extent).await?;
             batches.retain(|batch| batch.last_offset >= from);
-            max = extents.max_timestamp(next..extent.last_offset).max(latest(&batches)).max(max);
+            max = extents.max_timestamp(next..extent.last_offset).max(max_batch_timestamp(&batches)).max(max);
             next = extent.last_offset + 1;
         }
         Ok(extents.max_timestamp(next..Offset::MAX).max(max))
     }
 }
 
-/// The extents from an offset on whose largest timestamp may be that of a batch which does not count, in order: the one that begins
-/// before the offset, and those in which a layer ends.
+/// Returns, in order, the extents whose largest timestamp may belong to a batch outside the searched offsets: the one that starts before
+/// `from`, and those in which a layer ends.
 fn partial_extents(extents: &ExtentList, layers: &[Layer], from: Offset) -> Vec<(SegmentId, Extent)> {
     let ends = layers.iter().filter(|layer| layer.end > from).map(|layer| layer.end - 1);
     let mut partial: Vec<_> = std::iter::once(from)
         .chain(ends)
         .filter_map(|offset| extents.iter_from_offset(offset).next())
-        .filter(|(_, extent)| extent.base_offset < from || is_cut(layers, extent))
+        .filter(|(_, extent)| extent.base_offset < from || ends_at_layer_boundary(layers, extent))
         .collect();
     partial.dedup();
     partial
 }
 
-fn latest(batches: &[BatchAt]) -> Option<i64> {
+fn max_batch_timestamp(batches: &[BatchAt]) -> Option<i64> {
     batches.iter().map(|batch| batch.time.max_timestamp()).max()
 }
 
-/// The base offset of the first batch whose largest timestamp is at least `time`.
-fn first_reaching(batches: &[BatchAt], time: i64) -> Option<Offset> {
+/// Returns the base offset of the first batch whose largest timestamp is at least `time`.
+fn first_batch_at_or_after(batches: &[BatchAt], time: i64) -> Option<Offset> {
     batches.iter().find(|batch| batch.time.max_timestamp() >= time).map(|batch| batch.base_offset)
 }
 
-/// The batches of the tail that fit.
-fn from_tail(batches: Vec<(Offset, Served)>, bytes_max: usize, at_least_one: bool) -> Fetched {
+/// Returns the leading batches from the in-memory tail that fit into `bytes_max`.
+fn from_tail(batches: Vec<(Offset, ServedBytes)>, bytes_max: usize, at_least_one: bool) -> Fetched {
     let mut fetched = Fetched::default();
     for (last_offset, served) in batches {
         let bytes = served.first.len() + served.second.len();
@@ -377,17 +378,17 @@ fn from_tail(batches: Vec<(Offset, Served)>, bytes_max: usize, at_least_one: boo
     fetched
 }
 
-/// The error for a reader. It is logged once, however often the reader tries again.
-pub(super) fn unreadable(view: &PartitionView, offset: Offset, error: &SegmentError) -> ReadError {
-    if view.is_news(offset) {
+/// Converts a store error into the reader's error. It is logged only once, however often the reader retries.
+pub(super) fn report_unreadable(view: &PartitionView, offset: Offset, error: &SegmentError) -> ReadError {
+    if view.record_read_failure(offset) {
         let PartitionId { topic, index } = view.id;
         tracing::error!(topic_id = %topic, partition = index, offset, %error, "stored records can't be read");
     }
     ReadError::Storage(error.to_string())
 }
 
-/// What is read where a fork's layer has no batch from `offset` on, because compaction removed them before the fork was made: a
-/// batch without records, which takes the reader to the layer's end.
+/// Returns an empty batch that advances the reader to the end of a fork's layer. This is needed if the layer has no batch from `offset` on,
+/// because compaction removed them before the fork was created.
 fn trailing_gap(view: &PartitionView, offset: Offset, end: Offset) -> Fetched {
     let layer_end = view.state.lock().layers.iter().map(|layer| layer.end).find(|end| offset < *end);
     let limit = end.min(view.watermarks().high_watermark);
@@ -398,8 +399,8 @@ fn trailing_gap(view: &PartitionView, offset: Offset, end: Offset) -> Fetched {
     Fetched { end, bytes: empty.len(), stored_bytes: empty.len(), pieces: vec![empty] }
 }
 
-/// Whether these are the bytes of the batch, by its own checksum.
-pub(super) fn is_whole(batch: &BatchAt, bytes: &Bytes) -> bool {
+/// Returns true if `bytes` is a valid batch with a correct checksum and the offsets of `batch`.
+pub(super) fn is_batch_intact(batch: &BatchAt, bytes: &Bytes) -> bool {
     let valid = single(bytes).and_then(|raw| validate(raw, &Limits::broker()));
     valid.is_ok_and(|valid| {
         let header = valid.header();
@@ -407,13 +408,14 @@ pub(super) fn is_whole(batch: &BatchAt, bytes: &Bytes) -> bool {
     })
 }
 
-/// Whether these bytes are whole batches that match their checksums. A checksum covers neither the base offset nor the leader epoch.
+/// Returns true if `bytes` consists of complete batches that match their checksums. A checksum covers neither the base offset nor the
+/// leader epoch.
 pub fn are_batches_intact(bytes: &Bytes) -> bool {
     klamm_records::batches(bytes).all(|batch| batch.and_then(|raw| validate(raw, &Limits::broker())).is_ok())
 }
 
-/// How many of the first batches have at most `bytes_max` together.
-pub(super) fn fitting(batches: &[BatchAt], bytes_max: usize) -> usize {
+/// Returns the number of leading batches that together fit into `bytes_max`.
+pub(super) fn count_fitting(batches: &[BatchAt], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let mut fits = |batch: &BatchAt| {
         bytes += batch.bytes as usize;

@@ -1,8 +1,7 @@
 //! The state of a partition that readers share, behind its lock.
 //!
-//! Invariants: The log start is never above the high watermark, and neither goes back. The batches of `extents`, then
-//! those of `open`, are contiguous up to the high watermark. `tail` holds the newest batches of `open` and `extents`, if
-//! they are in memory.
+//! Invariants: The log start offset is never above the high watermark, and neither decreases. The batches of `extents`, followed by those
+//! of `open`, are contiguous up to the high watermark. `tail` holds the newest batches of `open` and `extents`, if they are in memory.
 
 use std::{
     collections::VecDeque,
@@ -13,94 +12,94 @@ use klamm_model::{Epoch, Offset, PartitionId, Slot};
 use klamm_partition::{EpochStart, Layer, MovePhase, StoredBatch, Transactions, epochs};
 use klamm_store::{BatchAt, Extent, ExtentList, Place, SegmentId};
 
-use super::held::Load;
-use crate::Served;
+use super::held::LiveSize;
+use crate::ServedBytes;
 
-/// A batch in memory.
-pub(super) struct Resident {
+/// A batch in a partition's in-memory tail.
+pub(super) struct TailBatch {
     pub(super) base_offset: Offset,
     pub(super) last_offset: Offset,
-    pub(super) served: Served,
+    pub(super) served: ServedBytes,
 }
 
-/// Where a partition begins and ends, and where its batches lie.
-pub(super) struct State {
+/// A partition's offsets, epochs and transactions, and the locations of its batches.
+pub(super) struct PartitionState {
     pub(super) log_start: Offset,
     pub(super) high_watermark: Offset,
     pub(super) epochs: Vec<EpochStart>,
-    /// See [`klamm_partition::Partition::compacted`].
+    /// The exclusive end of the compacted offsets. See [`klamm_partition::Partition::compacted`].
     pub(super) compacted: Offset,
-    /// See [`klamm_partition::Mirrored::end`].
+    /// The exclusive end of the offsets that a mirror has copied from another cluster.
     pub(super) mirrored_end: Offset,
-    /// Of a partition that arrives they are not known yet.
+    /// The open and aborted transactions. They are unknown while the partition is arriving from another shard.
     pub(super) transactions: Transactions,
-    /// See [`klamm_partition::Partition::epoch_lead`].
+    /// The partition's leader epoch minus its shard's epoch. See [`klamm_partition::Partition::epoch_lead`].
     pub(super) epoch_lead: u32,
-    /// Whether it is on its way to another shard, or from one.
+    /// The partition's phase in a move between shards.
     pub(super) phase: MovePhase,
-    /// Under which ids segments have its batches, oldest first; never empty.
+    /// The partition ids under which segments store the batches, oldest first; never empty.
     pub(super) layers: Vec<Layer>,
     /// The newest batches, in memory.
-    pub(super) tail: VecDeque<Resident>,
-    /// All batches that are not sealed.
+    pub(super) tail: VecDeque<TailBatch>,
+    /// The locations of all batches that are not sealed yet.
     pub(super) open: VecDeque<BatchAt>,
-    /// The sealed ones, by segment.
+    /// The sealed batches, as one extent for each segment.
     pub(super) extents: ExtentList,
-    /// What retention found at the log's start.
-    pub(super) edge: Option<Edge>,
-    /// The topic was deleted.
+    /// The first live batch, as retention last found it.
+    pub(super) first_batch: Option<FirstBatch>,
+    /// True if the topic was deleted, or the partition was moved to another shard.
     pub(super) dropped: bool,
-    /// Whether a segment with some of its records was missing when the shard was loaded.
+    /// True if a segment with some of the partition's records was missing when the shard was loaded.
     pub(super) has_lost_records: bool,
-    /// Some of the offsets that checks have found damaged.
+    /// Some of the offset ranges that checks have found damaged.
     pub(super) damaged: Vec<Range<Offset>>,
 }
 
-/// The first batch of a partition, as long as the log's start and the first segment are these.
+/// A partition's first live batch. It is a cached value, valid as long as the log start offset and the first segment match these fields.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Edge {
+pub(super) struct FirstBatch {
     pub(super) log_start: Offset,
-    /// None if nothing is sealed.
+    /// The partition's first segment; None if nothing is sealed.
     pub(super) segment: Option<SegmentId>,
     pub(super) first: BatchAt,
-    /// Bytes of the segment's batches of the partition that lie before the log's start.
+    /// The size of the partition's batches in that segment that lie before the log start offset.
     pub(super) below_bytes: u64,
 }
 
-/// Where the batches from an offset on are to be had.
-pub(super) enum Source {
-    /// Beyond the log.
+/// The location from which the batches at an offset can be read.
+pub(super) enum BatchSource {
+    /// The offset is below the log start offset or above the high watermark.
     OutOfRange,
     /// The topic was deleted.
     Dropped,
-    /// At the high watermark.
+    /// The offset is at the end of the readable range, so there is nothing to read.
     End,
-    /// In memory, each with its last offset.
-    Tail(Vec<(Offset, Served)>),
-    /// In the journal's files.
+    /// The batches are in memory. Each is paired with its last offset.
+    Tail(Vec<(Offset, ServedBytes)>),
+    /// The batches are in unsealed journal files.
     Open(Vec<BatchAt>),
-    /// In a segment.
+    /// The batches are in this extent of a segment.
     Sealed(SegmentId, Extent),
 }
 
-/// [`State::is_cut`] for a partition with these layers.
-pub(super) fn is_cut(layers: &[Layer], extent: &Extent) -> bool {
+/// Like [`PartitionState::ends_at_layer_boundary`], for a partition with these layers.
+pub(super) fn ends_at_layer_boundary(layers: &[Layer], extent: &Extent) -> bool {
     layers.iter().any(|layer| layer.end == extent.last_offset + 1)
 }
 
-/// The slots in which these segments, which are neighbours, begin; and so does what they were merged into.
+/// Returns the range of the first slots of these adjacent segments. A segment that they were merged into starts in this range too.
 fn slots_of(segments: &[SegmentId]) -> RangeInclusive<Slot> {
     segments[0].first..=segments[segments.len() - 1].first
 }
 
-/// The numbers of the extents within [`slots_of`] these segments.
+/// Returns the indexes of the extents whose segments start within [`slots_of`] these segments.
 fn extents_in(extents: &[(SegmentId, Extent)], segments: &[SegmentId]) -> Range<usize> {
     let (first, last) = slots_of(segments).into_inner();
     extents.partition_point(|(id, _)| id.first < first)..extents.partition_point(|(id, _)| id.first <= last)
 }
 
-impl State {
-    /// A partition without records, which begins at an offset.
+impl PartitionState {
+    /// Creates the state of an empty partition that starts at offset `start`.
     pub(super) fn new(start: Offset, layers: Vec<Layer>) -> Self {
         Self {
             log_start: start,
@@ -115,15 +114,15 @@ impl State {
             tail: VecDeque::new(),
             open: VecDeque::new(),
             extents: ExtentList::default(),
-            edge: None,
+            first_batch: None,
             dropped: false,
             has_lost_records: false,
             damaged: Vec::new(),
         }
     }
 
-    pub(super) fn push(&mut self, batch: BatchAt, stored: &StoredBatch, served: Served) {
-        // A copy of a compacted log has gaps.
+    pub(super) fn push(&mut self, batch: BatchAt, stored: &StoredBatch, served: ServedBytes) {
+        // A moved or mirrored copy of a compacted log has offset gaps.
         let is_next = batch.base_offset == self.high_watermark;
         let is_copy =
             (self.phase == MovePhase::Arriving || stored.is_mirrored) && batch.base_offset > self.high_watermark;
@@ -137,25 +136,25 @@ impl State {
         }
         self.open.push_back(batch);
         let Range { start, end } = batch.base_offset..batch.last_offset;
-        self.tail.push_back(Resident { base_offset: start, last_offset: end, served });
+        self.tail.push_back(TailBatch { base_offset: start, last_offset: end, served });
     }
 
-    /// What a fork has from its source below an offset, in segments and in the journal.
+    /// Returns the state of a fork that inherits this partition's batches below `end`, both sealed and unsealed.
     pub(super) fn fork(&self, layers: Vec<Layer>, end: Offset) -> Self {
         let mut fork = Self::new(self.log_start.min(end), layers);
         fork.high_watermark = end;
         fork.epochs = self.epochs.iter().copied().filter(|epoch| epoch.start_offset < end).collect();
         fork.epoch_lead = self.epoch_lead;
         fork.transactions = self.transactions.before(end);
-        let open = self.open.range(self.open_from(fork.log_start)..);
+        let open = self.open.range(self.unsealed_index_at(fork.log_start)..);
         fork.open = open.copied().take_while(|batch| batch.base_offset < end).collect();
-        let extents = self.extents.iter().filter_map(|(id, extent)| Some((id, fork.part(extent)?)));
+        let extents = self.extents.iter().filter_map(|(id, extent)| Some((id, fork.own_part(extent)?)));
         fork.extents = extents.collect();
         fork
     }
 
-    /// What belongs to this partition of an extent that others may share.
-    pub(super) fn part(&self, extent: Extent) -> Option<Extent> {
+    /// Returns this partition's part of an extent that it may share with forks, or None if it has no part of it.
+    pub(super) fn own_part(&self, extent: Extent) -> Option<Extent> {
         let at = self.layers.iter().position(|layer| layer.stored_id == extent.partition)?;
         let (start, end) = (self.layer_start(at), self.layers[at].end);
         if start <= extent.base_offset && extent.last_offset < end {
@@ -163,7 +162,7 @@ impl State {
         }
         let (first, last) = (extent.base_offset.max(start), extent.last_offset.min(end - 1));
         (first <= last).then(|| {
-            // Where batches end is in the index, which nobody reads for this: they are taken to be alike.
+            // To avoid reading the index, assume that the bytes are spread evenly over the offsets.
             let offsets = |from: Offset, to: Offset| u128::from(to.abs_diff(from)) + 1;
             let all = offsets(extent.base_offset, extent.last_offset);
             let bytes = u128::from(extent.bytes) * offsets(first, last) / all;
@@ -176,13 +175,13 @@ impl State {
         at.checked_sub(1).map_or(Offset::MIN, |before| self.layers[before].end)
     }
 
-    /// Whether an extent of this partition may have batches behind those of this partition: what it says of all its batches
-    /// says little of them then.
-    pub(super) fn is_cut(&self, extent: &Extent) -> bool {
-        is_cut(&self.layers, extent)
+    /// Returns true if one of this partition's layers ends with the extent. The segment may then have further batches that belong to
+    /// another partition, so the extent's totals and timestamps are unreliable.
+    pub(super) fn ends_at_layer_boundary(&self, extent: &Extent) -> bool {
+        ends_at_layer_boundary(&self.layers, extent)
     }
 
-    /// The batches that are neither sealed nor in a later file than `end`, with the ids under which segments have them.
+    /// Returns the unsealed batches below slot `end`, each with the partition id under which its segment will store it.
     pub(super) fn unsealed(&self, end: Slot) -> impl Iterator<Item = (PartitionId, BatchAt)> {
         let inside =
             move |batch: &&BatchAt| matches!(batch.place, Place::Journal { key, .. } if key.slot < end);
@@ -192,31 +191,31 @@ impl State {
         })
     }
 
-    /// The batches of these slots are an extent now. Says how much of it is needed.
-    pub(super) fn seal(&mut self, id: SegmentId, end: Slot, extent: Extent) -> Load {
+    /// Replaces the unsealed batches below slot `end` by their extent in a new segment. Returns the extent's live size.
+    pub(super) fn seal(&mut self, id: SegmentId, end: Slot, extent: Extent) -> LiveSize {
         let is_in = |batch: &BatchAt| {
             let in_file = matches!(batch.place, Place::Journal { key, .. } if key.slot < end);
             in_file && batch.base_offset <= extent.last_offset
         };
         let sealed = self.open.partition_point(is_in);
-        let is_whole = self.layers.last().is_some_and(|own| own.stored_id == extent.partition);
+        let is_own_layer = self.layers.last().is_some_and(|own| own.stored_id == extent.partition);
         assert!(
-            sealed == extent.batches as usize || (sealed < extent.batches as usize && !is_whole),
+            sealed == extent.batches as usize || (sealed < extent.batches as usize && !is_own_layer),
             "a segment holds every batch of its slots"
         );
         self.open.drain(..sealed);
         self.restore(id, extent)
     }
 
-    /// Takes the extent of a segment in, unless all of it lies before the log's start.
-    pub(super) fn restore(&mut self, id: SegmentId, extent: Extent) -> Load {
+    /// Appends a segment's extent, unless it lies entirely before the log start offset. Returns its live size.
+    pub(super) fn restore(&mut self, id: SegmentId, extent: Extent) -> LiveSize {
         if extent.last_offset >= self.log_start {
             self.extents.push(id, extent);
         }
-        Load::of(&extent, self.log_start)
+        LiveSize::of(&extent, self.log_start)
     }
 
-    /// Forgets the extents in these segments, which are neighbours.
+    /// Removes the extents in these adjacent segments.
     pub(super) fn remove_segments(&mut self, segments: &[SegmentId]) {
         let slots = slots_of(segments);
         if self.extents.iter_from_slot(*slots.start()).next().is_some_and(|(id, _)| slots.contains(&id.first))
@@ -225,7 +224,7 @@ impl State {
         }
     }
 
-    /// Takes in an extent of a segment that may lie before others. The extents of one segment come in the order of their offsets.
+    /// Inserts the extent of a segment that may precede other segments. The extents of one segment must be inserted in offset order.
     pub(super) fn insert_extent(&mut self, id: SegmentId, extent: Extent) {
         self.extents.edit(id.first..=id.first, |extents| {
             let at = extents.partition_point(|(other, _)| other.first <= id.first);
@@ -233,8 +232,8 @@ impl State {
         });
     }
 
-    /// The offsets that are needed in these segments, which are neighbours, with the ids under which they have them.
-    pub(super) fn needs(&self, segments: &[SegmentId]) -> Vec<(PartitionId, Range<Offset>)> {
+    /// Returns the offset ranges that the partition needs from these adjacent segments, each with its stored partition id.
+    pub(super) fn needed_ranges(&self, segments: &[SegmentId]) -> Vec<(PartitionId, Range<Offset>)> {
         let (first, last) = slots_of(segments).into_inner();
         let extents = self.extents.iter_from_slot(first).take_while(|(id, _)| id.first <= last);
         let mut needs: Vec<(PartitionId, Range<Offset>)> = Vec::new();
@@ -249,7 +248,7 @@ impl State {
         needs
     }
 
-    /// The extents of one layer in these segments, which are neighbours, became one. Gives how many they were.
+    /// Replaces one layer's extents in the adjacent segments `inputs` by the merged `extent`. Returns the number of replaced extents.
     pub(super) fn merge(&mut self, inputs: &[SegmentId], id: SegmentId, extent: Extent) -> usize {
         let (layers, log_start) = (&self.layers[..], self.log_start);
         self.extents.edit(slots_of(inputs), |extents| {
@@ -261,20 +260,20 @@ impl State {
             if extent.last_offset < log_start {
                 let mut old = extents[replaced].iter();
                 assert!(
-                    old.all(|(_, old)| is_cut(layers, old)),
+                    old.all(|(_, old)| ends_at_layer_boundary(layers, old)),
                     "extents before the log's start are forgotten"
                 );
                 return 0;
             }
-            // All that a fork has of it is a gap: see `forget_gaps`.
-            if replaced.is_empty() && is_cut(layers, &extent) {
+            // A fork's part of the merged extent is only an offset gap. See `remove_gap_extents`.
+            if replaced.is_empty() && ends_at_layer_boundary(layers, &extent) {
                 return 0;
             }
             assert!(!replaced.is_empty(), "a merge adds nothing");
             let (first, last) = (extents[replaced.start].1, extents[replaced.end - 1].1);
-            // A log may begin, and a fork's layer may end, in a gap that compaction left.
+            // A log may start, and a fork's layer may end, in a gap that compaction left.
             assert!(
-                last.last_offset == extent.last_offset || is_cut(layers, &last) || is_cut(layers, &extent),
+                last.last_offset == extent.last_offset || ends_at_layer_boundary(layers, &last) || ends_at_layer_boundary(layers, &extent),
                 "a merged extent ends where its inputs end"
             );
             assert!(
@@ -287,18 +286,17 @@ impl State {
         })
     }
 
-    /// Forgets a fork's extents in merged segments if all their live offsets were a gap. Returns the load of each.
-    pub(super) fn forget_gaps(&mut self, inputs: &[SegmentId]) -> Vec<(SegmentId, Load)> {
+    /// Removes a fork's extents in merged segments if all their live offsets were a gap. Returns the live size of each.
+    pub(super) fn remove_gap_extents(&mut self, inputs: &[SegmentId]) -> Vec<(SegmentId, LiveSize)> {
         let (layers, log_start) = (&self.layers[..], self.log_start);
         self.extents.edit(slots_of(inputs), |extents| {
-            let gaps = extents.extract_if(.., |(id, extent)| inputs.contains(id) && is_cut(layers, extent));
-            gaps.map(|(id, extent)| (id, Load::of(&extent, log_start))).collect()
+            let gaps = extents.extract_if(.., |(id, extent)| inputs.contains(id) && ends_at_layer_boundary(layers, extent));
+            gaps.map(|(id, extent)| (id, LiveSize::of(&extent, log_start))).collect()
         })
     }
 
-    /// Forgets what lies before an offset; gives the segments of the extents that change, with what of each was needed
-    /// and what still is.
-    pub(super) fn move_log_start(&mut self, to: Offset) -> Vec<(SegmentId, Load, Load)> {
+    /// Advances the log start offset. Returns the segment of each affected extent, with the extent's live size before and after.
+    pub(super) fn move_log_start(&mut self, to: Offset) -> Vec<(SegmentId, LiveSize, LiveSize)> {
         assert!(
             to >= self.log_start && to <= self.high_watermark,
             "log start never goes back, nor past the end"
@@ -307,18 +305,19 @@ impl State {
         epochs::trim(&mut self.epochs, to);
         self.transactions.trim(to);
         self.compacted = self.compacted.max(to);
-        // What is left of a layer in the journal is sealed for others, if they need it.
+        // Drop the unsealed batches of deleted layers. Other partitions that still need them list them for sealing.
         if let Some(gone) = self.layers.extract_if(.., |layer| layer.end <= to).last() {
             self.open.drain(..self.open.partition_point(|batch| batch.base_offset < gone.end));
         }
         let changed = self.extents.iter().take_while(|(_, extent)| extent.base_offset < to);
         let changed =
-            changed.map(|(id, extent)| (id, Load::of(&extent, from), Load::of(&extent, to))).collect();
+            changed.map(|(id, extent)| (id, LiveSize::of(&extent, from), LiveSize::of(&extent, to))).collect();
         self.extents.remove_before(to);
         changed
     }
 
-    /// The first offsets at or after `from` that no batch has, although neither retention nor compaction removed them, here or at a mirror's source.
+    /// Returns the first range of offsets at or after `from` that has no batches, although neither retention nor compaction removed them,
+    /// here or at a mirror's source.
     pub(super) fn first_gap(&self, from: Offset) -> Option<Range<Offset>> {
         let sealed = self.extents.iter().map(|(_, extent)| (extent.base_offset, extent.last_offset));
         let open = self.open.iter().map(|batch| (batch.base_offset, batch.last_offset));
@@ -332,21 +331,21 @@ impl State {
         (next < self.high_watermark).then_some(next..self.high_watermark)
     }
 
-    /// The last stable offset (KIP-98).
+    /// Returns the last stable offset (KIP-98).
     pub(super) fn last_stable_offset(&self) -> Offset {
         self.transactions.last_stable_offset(self.high_watermark).max(self.log_start)
     }
 
-    /// Where to read from `offset` on, at most about `bytes_max`, and no batch from `end` on.
-    pub(super) fn locate(&self, offset: Offset, end: Offset, bytes_max: usize) -> Source {
+    /// Locates the batches in `offset..end`, up to about `bytes_max`.
+    pub(super) fn locate(&self, offset: Offset, end: Offset, bytes_max: usize) -> BatchSource {
         if self.dropped {
-            return Source::Dropped;
+            return BatchSource::Dropped;
         }
         if offset < self.log_start || offset > self.high_watermark {
-            return Source::OutOfRange;
+            return BatchSource::OutOfRange;
         }
         if offset >= end.min(self.high_watermark) {
-            return Source::End;
+            return BatchSource::End;
         }
         let mut bytes = 0;
         let mut within = |size: usize| {
@@ -354,41 +353,41 @@ impl State {
             bytes += size;
             first || bytes <= bytes_max
         };
-        // Of what was compacted, the tail still has the records that are gone.
+        // The tail can't serve compacted offsets, because it still has the records that compaction removed.
         if offset >= self.compacted && self.tail.front().is_some_and(|first| first.base_offset <= offset) {
             let from = self.tail.partition_point(|batch| batch.last_offset < offset);
             let batches = self.tail.range(from..).take_while(|batch| batch.base_offset < end);
             let served = batches.map(|batch| (batch.last_offset, batch.served.clone()));
-            return Source::Tail(
+            return BatchSource::Tail(
                 served.take_while(|(_, s)| within(s.first.len() + s.second.len())).collect(),
             );
         }
         if let Some((id, extent)) = self.extents.iter_from_offset(offset).next() {
-            return Source::Sealed(id, extent);
+            return BatchSource::Sealed(id, extent);
         }
-        // Behind the last segment there may be a gap, too: copies of compacted logs have them.
+        // The offset may also be in a gap after the last segment, because copies of compacted logs have gaps.
         let from = self.open.partition_point(|batch| batch.last_offset < offset);
         let batches = self.open.range(from..).copied().take_while(|batch| batch.base_offset < end);
-        Source::Open(batches.take_while(|batch| within(batch.bytes as usize)).collect())
+        BatchSource::Open(batches.take_while(|batch| within(batch.bytes as usize)).collect())
     }
 
-    /// The segment that the log begins in; None if nothing is sealed.
+    /// Returns the segment in which the log starts, or None if nothing is sealed.
     pub(super) fn first_segment(&self) -> Option<SegmentId> {
         self.extents.first().map(|(id, _)| id)
     }
 
-    /// The edge, if it is still known where it is.
-    pub(super) fn known_edge(&self) -> Option<Edge> {
-        self.edge.filter(|edge| (edge.log_start, edge.segment) == (self.log_start, self.first_segment()))
+    /// Returns the cached first live batch, if the cache is still valid.
+    pub(super) fn cached_first_batch(&self) -> Option<FirstBatch> {
+        self.first_batch.filter(|edge| (edge.log_start, edge.segment) == (self.log_start, self.first_segment()))
     }
 
-    /// Bytes of the first segment that lie before the log's start, as far as its index was read.
+    /// Returns the bytes of the first segment that lie before the log start offset, or 0 if its index has not been read.
     pub(super) fn below_bytes(&self) -> u64 {
-        self.known_edge().map_or(0, |edge| edge.below_bytes)
+        self.cached_first_batch().map_or(0, |edge| edge.below_bytes)
     }
 
-    /// The number of the first open batch that reaches to an offset.
-    pub(super) fn open_from(&self, offset: Offset) -> usize {
+    /// Returns the index of the first unsealed batch that ends at or after `offset`.
+    pub(super) fn unsealed_index_at(&self, offset: Offset) -> usize {
         self.open.partition_point(|batch| batch.last_offset < offset)
     }
 }

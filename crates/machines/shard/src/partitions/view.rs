@@ -1,5 +1,5 @@
-//! The shard's side of the published partitions. It takes in durable entries, keeps the tail within its memory
-//! budget, and knows which segments are needed.
+//! The shard's side of the published partitions. It applies durable entries, keeps the tail within its memory budget, and tracks which
+//! segments are needed.
 
 mod merging;
 
@@ -21,33 +21,33 @@ use klamm_store::{
 
 use super::{
     PartitionView, Partitions, RecordsMemory,
-    file_size::{self, Unsealed},
-    held::{Load, Segments},
-    state::State,
+    file_size::{self, UnsealedCounts},
+    held::{LiveSize, SegmentTracker},
+    state::PartitionState,
 };
-use crate::{Placed, Published, Served, View};
+use crate::{PositionedRecord, PublishedEntry, ServedBytes, View};
 
-/// Fills [`Partitions`].
+/// The view through which a shard's task updates [`Partitions`].
 pub struct PartitionsView {
     shared: Arc<Partitions>,
-    /// What is resident, oldest first.
+    /// The partition and size of each batch in the tail, oldest first.
     resident: VecDeque<(Arc<PartitionView>, usize)>,
     resident_bytes: usize,
     tail_bytes: usize,
-    /// Counts `resident_bytes` in the broker's memory for records.
+    /// The lease that accounts for `resident_bytes` in the broker's memory pool for records.
     memory: Option<(RecordsMemory, MemoryLease)>,
-    segments: Segments,
-    unsealed: Unsealed,
-    /// Partitions that have batches which segments have under another id, by that id.
+    segments: SegmentTracker,
+    unsealed: UnsealedCounts,
+    /// For each stored partition id, the partitions with a different id (forks and moved partitions) whose batches are stored under it.
     borrowers: HashMap<PartitionId, Vec<PartitionId>>,
     format_level: Box<dyn Fn() -> FormatLevel + Send + Sync>,
 }
 
-/// What partitions have in a segment.
-struct Parts {
-    /// In the order of their offsets.
+/// The parts of a segment's extents that belong to existing partitions.
+struct SegmentExtents {
+    /// Each part with its partition. A partition's parts are in offset order.
     extents: Vec<(Arc<PartitionView>, Extent)>,
-    /// Whether each of the segment's extents is wholly needed by some partition.
+    /// True if each of the segment's extents is completely needed by some partition.
     is_intact: bool,
 }
 
@@ -59,29 +59,29 @@ impl PartitionsView {
             resident_bytes: 0,
             tail_bytes,
             memory: None,
-            segments: Segments::default(),
-            unsealed: Unsealed::default(),
+            segments: SegmentTracker::default(),
+            unsealed: UnsealedCounts::default(),
             borrowers: HashMap::new(),
             format_level: Box::new(FormatLevel::default),
         }
     }
 
-    /// Lets the shard write what the cluster's format level allows. Without this, it keeps to the first level.
+    /// Lets the shard write the formats that the cluster's format level allows. By default, it uses only those of the first level.
     #[must_use]
     pub fn with_format_level(self, level: impl Fn() -> FormatLevel + Send + Sync + 'static) -> Self {
         Self { format_level: Box::new(level), ..self }
     }
 
-    /// Makes the shard keep to its share of the broker's memory for records.
+    /// Limits the shard to its share of the broker's memory for records.
     #[must_use]
     pub fn with_memory(self, memory: &RecordsMemory) -> Self {
         Self { memory: Some((memory.clone(), memory.pool.lease())), ..self }
     }
 
-    fn batch(&mut self, key: Key, at: u32, time_ms: i64, batch: &StoredBatch, served: &Served) {
+    fn publish_batch(&mut self, key: Key, at: u32, time_ms: i64, batch: &StoredBatch, served: &ServedBytes) {
         let header = batch.header();
         let view = self.shared.get(batch.partition).expect("a batch is published after its partition");
-        let place = BatchAt {
+        let location = BatchAt {
             base_offset: header.base_offset,
             last_offset: header.last_offset(),
             time: BatchTime::of(header.max_timestamp, time_ms),
@@ -89,7 +89,7 @@ impl PartitionsView {
             bytes: u32::try_from(batch.bytes()).expect("a batch fits in a frame"),
         };
         let mut state = view.state.lock();
-        state.push(place, batch, served.clone());
+        state.push(location, batch, served.clone());
         self.unsealed.add(1, state.open.len());
         drop(state);
         view.waiters.wake();
@@ -97,7 +97,7 @@ impl PartitionsView {
         self.resident.push_back((view, batch.bytes()));
     }
 
-    /// Lets the oldest batches go until the rest fits.
+    /// Evicts the oldest batches from the tail until it is within its budget.
     fn evict(&mut self) {
         let share = self.memory.as_ref().map_or(usize::MAX, |(memory, lease)| memory.tail_bytes_max(lease));
         while self.resident_bytes > self.tail_bytes.min(share) {
@@ -110,8 +110,8 @@ impl PartitionsView {
         }
     }
 
-    /// Begins a partition.
-    fn begin(&mut self, id: PartitionId, state: State) {
+    /// Publishes a new partition.
+    fn add_partition(&mut self, id: PartitionId, state: PartitionState) {
         for layer in state.layers.iter().filter(|layer| layer.stored_id != id) {
             self.borrowers.entry(layer.stored_id).or_default().push(id);
         }
@@ -119,31 +119,31 @@ impl PartitionsView {
         assert!(old.is_none(), "a partition is created only once");
     }
 
-    /// Ends a partition.
-    fn end(&mut self, view: &PartitionView) {
+    /// Marks a removed partition as dropped, releases its extents and layers, and wakes its waiters.
+    fn close_partition(&mut self, view: &PartitionView) {
         let mut state = view.state.lock();
         state.dropped = true;
         self.shared.erasure.lock().orphans.extend(state.unsealed(Slot(u64::MAX)));
         for (id, extent) in state.extents.iter() {
-            self.release(id, Load::of(&extent, state.log_start), Load::default());
+            self.release(id, LiveSize::of(&extent, state.log_start), LiveSize::default());
         }
         for layer in state.layers.iter().filter(|layer| layer.stored_id != view.id) {
-            self.return_layer(layer.stored_id, view.id);
+            self.release_layer(layer.stored_id, view.id);
         }
         drop(state);
         view.waiters.wake();
     }
 
-    /// A partition has given up offsets of an extent. Loads are estimates, so `was` and `is` may be equal.
-    fn release(&mut self, id: SegmentId, was: Load, is: Load) {
-        self.segments.recount(id, was, is);
+    /// Records that a partition has deleted offsets of an extent. Live sizes are estimates, so `before` and `after` may be equal.
+    fn release(&mut self, id: SegmentId, before: LiveSize, after: LiveSize) {
+        self.segments.update_live_size(id, before, after);
         self.shared.erasure.lock().intact.remove(&id);
     }
 
-    /// A partition needs nothing any more that segments have under this id.
-    fn return_layer(&mut self, stored: PartitionId, by: PartitionId) {
+    /// Records that the partition `borrower` no longer needs any batch that is stored under the id `stored`.
+    fn release_layer(&mut self, stored: PartitionId, borrower: PartitionId) {
         if let Entry::Occupied(mut borrowers) = self.borrowers.entry(stored) {
-            borrowers.get_mut().retain(|id| *id != by);
+            borrowers.get_mut().retain(|id| *id != borrower);
             if borrowers.get().is_empty() {
                 borrowers.remove();
             }
@@ -152,38 +152,38 @@ impl PartitionsView {
 
     fn drop_topic(&mut self, topic: TopicId) {
         let mut gone: Vec<_> = self.shared.views.write().extract_if(|id, _| id.topic == topic).collect();
-        // Whoever is woken is woken in the same order in every run.
+        // Sort, so that waiters are woken in a deterministic order.
         gone.sort_unstable_by_key(|(id, _)| *id);
-        gone.iter().for_each(|(_, view)| self.end(view));
+        gone.iter().for_each(|(_, view)| self.close_partition(view));
     }
 
     fn move_log_start(&mut self, partition: PartitionId, to: Offset) {
-        self.start_at(partition, to, |_| {});
+        self.advance_log_start(partition, to, |_| {});
     }
 
-    /// A mirrored partition begins anew, beyond its end.
+    /// Restarts a mirrored partition as an empty log, at an offset beyond its end.
     fn skip(&mut self, partition: PartitionId, to: Offset) {
-        self.start_at(partition, to, |state| {
+        self.advance_log_start(partition, to, |state| {
             (state.high_watermark, state.mirrored_end) = (to, to);
             state.transactions = Transactions::default();
         });
     }
 
-    /// Moves a log start. Readers see the effect of `prepare` together with that.
-    fn start_at(&mut self, partition: PartitionId, to: Offset, prepare: impl FnOnce(&mut State)) {
+    /// Advances a partition's log start offset. Readers see the effect of `prepare` atomically with it.
+    fn advance_log_start(&mut self, partition: PartitionId, to: Offset, prepare: impl FnOnce(&mut PartitionState)) {
         let Some(view) = self.shared.get(partition) else { return };
         let mut state = view.state.lock();
         prepare(&mut state);
         for layer in state.layers.iter().filter(|layer| layer.end <= to && layer.stored_id != partition) {
-            self.return_layer(layer.stored_id, partition);
+            self.release_layer(layer.stored_id, partition);
         }
         if let Some(gone) = state.layers.iter().rfind(|layer| layer.end <= to) {
             let orphans =
                 state.unsealed(Slot(u64::MAX)).take_while(|(_, batch)| batch.base_offset < gone.end);
             self.shared.erasure.lock().orphans.extend(orphans);
         }
-        for (id, was, is) in state.move_log_start(to) {
-            self.release(id, was, is);
+        for (id, before, after) in state.move_log_start(to) {
+            self.release(id, before, after);
         }
         drop(state);
         view.waiters.wake();
@@ -196,15 +196,15 @@ impl PartitionsView {
                 let layers = layers::fork(&source.layers, fork.partition, source.log_start, fork.end);
                 source.fork(layers::all(&layers, fork.partition), fork.end)
             }
-            None => State::new(fork.end, layers::all(&[], fork.partition)),
+            None => PartitionState::new(fork.end, layers::all(&[], fork.partition)),
         };
         for (id, extent) in state.extents.iter() {
-            self.segments.recount(id, Load::default(), Load::of(&extent, state.log_start));
+            self.segments.update_live_size(id, LiveSize::default(), LiveSize::of(&extent, state.log_start));
         }
-        self.begin(fork.partition, state);
+        self.add_partition(fork.partition, state);
     }
 
-    /// A partition that arrived is served.
+    /// Starts serving a partition that was moved here, with the state from its source shard.
     fn serve(&mut self, id: PartitionId, partition: &Partition) {
         let view = self.shared.get(id).expect("a partition arrives before it is served");
         {
@@ -218,7 +218,7 @@ impl PartitionsView {
         view.state.lock().epochs.clone_from(&partition.epochs);
     }
 
-    fn parts(&self, info: &SegmentInfo) -> Parts {
+    fn extents_of(&self, info: &SegmentInfo) -> SegmentExtents {
         let mut extents = Vec::with_capacity(info.extents.len());
         let (mut is_sorted, mut is_intact) = (true, true);
         for extent in &info.extents {
@@ -228,7 +228,7 @@ impl PartitionsView {
             for id in [extent.partition].iter().chain(borrowers.into_iter().flatten()) {
                 if let Some(view) = self.shared.get(*id) {
                     let state = view.state.lock();
-                    let part = state.part(*extent);
+                    let part = state.own_part(*extent);
                     is_needed |= part == Some(*extent) && state.log_start <= extent.base_offset;
                     drop(state);
                     extents.extend(part.map(|part| (view, part)));
@@ -239,11 +239,11 @@ impl PartitionsView {
         if !is_sorted {
             extents.sort_by_key(|(view, part)| (view.id, part.base_offset));
         }
-        Parts { extents, is_intact }
+        SegmentExtents { extents, is_intact }
     }
 
-    /// For a read replica: all batches below `end` are in these segments now, whatever the owner has sealed, merged or deleted. Only
-    /// the extents of segments that came or went are visited.
+    /// Updates a read replica so that all batches below `end` are in `segments`, whatever the owner has sealed, merged or deleted. It
+    /// visits only the extents of segments that were added or removed.
     pub(crate) fn replace_segments(&mut self, end: Slot, segments: &[CompressedSegment]) {
         let removed = self.segments.retain(segments);
         let newest = self.segments.newest();
@@ -253,19 +253,19 @@ impl PartitionsView {
                 continue;
             }
             let (info, mut loads) = (segment.decompress(), Vec::new());
-            for (view, part) in self.parts(&info).extents {
+            for (view, part) in self.extents_of(&info).extents {
                 let log_start = view.state.lock().log_start;
                 if part.last_offset >= log_start {
                     added.entry(view.id).or_default().push(info.id, part);
                 }
-                loads.push(Load::of(&part, log_start));
+                loads.push(LiveSize::of(&part, log_start));
             }
-            self.segments.hold(&info, loads.into_iter());
+            self.segments.track(&info, loads.into_iter());
         }
         let is_sealed = |batch: &BatchAt| matches!(batch.place, Place::Journal { key, .. } if key.slot < end);
         for view in self.shared.views.read().values() {
             let extents = added.remove(&view.id).unwrap_or_default();
-            // All under one lock, so that readers see no gap.
+            // Update everything under one lock, so that readers see no gap.
             let mut state = view.state.lock();
             for run in &removed {
                 state.remove_segments(run);
@@ -281,14 +281,14 @@ impl PartitionsView {
         }
         let mut erasure = self.shared.erasure.lock();
         erasure.sealed(end);
-        // A replica erases nothing.
+        // A read replica never erases, so it does not track intact segments.
         erasure.intact.clear();
     }
 
-    /// Holds a segment; `take` says how much of an extent its partition needs.
-    fn hold(&mut self, info: &SegmentInfo, take: impl Fn(&mut State, Extent) -> Load) {
-        let Parts { extents, is_intact } = self.parts(info);
-        self.segments.hold(info, extents.iter().map(|(view, part)| take(&mut view.state.lock(), *part)));
+    /// Starts tracking a segment. `take` adds an extent to its partition's state, and returns the extent's live size.
+    fn track(&mut self, info: &SegmentInfo, take: impl Fn(&mut PartitionState, Extent) -> LiveSize) {
+        let SegmentExtents { extents, is_intact } = self.extents_of(info);
+        self.segments.track(info, extents.iter().map(|(view, part)| take(&mut view.state.lock(), *part)));
         if is_intact {
             self.shared.erasure.lock().intact.insert(info.id);
         }
@@ -299,15 +299,15 @@ impl View<Machine> for PartitionsView {
     fn restore(&mut self, machine: &Machine, segments: &[CompressedSegment]) {
         self.resident.clear();
         self.resident_bytes = 0;
-        self.unsealed = Unsealed::default();
+        self.unsealed = UnsealedCounts::default();
         self.segments.clear();
-        self.shared.break_off();
+        self.shared.abort_compaction();
         *self.shared.erasure.lock() = Default::default();
         let mut old: Vec<_> = std::mem::take(&mut *self.shared.views.write()).into_iter().collect();
         old.sort_unstable_by_key(|(id, _)| *id);
         self.borrowers.clear();
         for (id, partition) in machine.iter() {
-            let mut state = State::new(partition.log_start_offset, layers::all(&partition.layers, id));
+            let mut state = PartitionState::new(partition.log_start_offset, layers::all(&partition.layers, id));
             state.high_watermark = partition.next_offset;
             state.epochs.clone_from(&partition.epochs);
             state.transactions = partition.transactions.clone();
@@ -315,19 +315,19 @@ impl View<Machine> for PartitionsView {
             state.mirrored_end = partition.mirrored.end;
             state.epoch_lead = partition.epoch_lead;
             state.phase = partition.phase;
-            self.begin(id, state);
+            self.add_partition(id, state);
         }
         for info in segments.iter().map(CompressedSegment::decompress) {
-            self.hold(&info, |state, extent| state.restore(info.id, extent));
+            self.track(&info, |state, extent| state.restore(info.id, extent));
         }
-        // Whoever waits on the old views asks again.
+        // Wake the fetches that wait on the old views, so that they look their partitions up again.
         old.iter().for_each(|(_, view)| view.waiters.wake());
     }
 
     fn loaded(&mut self) {
         for (id, view) in self.shared.views.read().iter() {
             let mut state = view.state.lock();
-            // A fork or a moved partition may have the gaps of an earlier compaction.
+            // A fork or a moved partition may have gaps from an earlier compaction, which are not data loss.
             let is_original =
                 state.phase == MovePhase::Serving && state.layers.iter().all(|layer| layer.stored_id == *id);
             if is_original && let Some(offsets) = state.first_gap(0) {
@@ -338,27 +338,27 @@ impl View<Machine> for PartitionsView {
         }
     }
 
-    fn publish(&mut self, entry: Published<'_, PartitionRecord>) {
-        for Placed { record, at, served } in entry.records {
+    fn publish(&mut self, entry: PublishedEntry<'_, PartitionRecord>) {
+        for PositionedRecord { record, at, served } in entry.records {
             match record {
                 PartitionRecord::Batch(batch) => {
-                    self.batch(entry.key, *at, entry.at.time_ms, batch, served);
+                    self.publish_batch(entry.key, *at, entry.at.time_ms, batch, served);
                 }
                 PartitionRecord::Created { topic, partitions, .. } => {
                     for (index, start, _) in partitions {
                         let id = PartitionId { topic: *topic, index: *index };
-                        self.begin(id, State::new(*start, layers::all(&[], id)));
+                        self.add_partition(id, PartitionState::new(*start, layers::all(&[], id)));
                     }
                 }
                 PartitionRecord::Forked(fork) => self.fork(fork),
                 PartitionRecord::Arriving { partition, stored_id, start, .. } => {
-                    let state = State::new(*start, layers::all(&[], *stored_id));
-                    self.begin(*partition, State { phase: MovePhase::Arriving, ..state });
+                    let state = PartitionState::new(*start, layers::all(&[], *stored_id));
+                    self.add_partition(*partition, PartitionState { phase: MovePhase::Arriving, ..state });
                 }
                 PartitionRecord::Served { partition, state } => self.serve(*partition, state),
                 PartitionRecord::Forgotten(partition) => {
                     let view = self.shared.views.write().remove(partition);
-                    view.iter().for_each(|view| self.end(view));
+                    view.iter().for_each(|view| self.close_partition(view));
                 }
                 PartitionRecord::Dropped { topic } => self.drop_topic(*topic),
                 PartitionRecord::LogStartMoved { partition, to } => self.move_log_start(*partition, *to),
@@ -389,7 +389,7 @@ impl View<Machine> for PartitionsView {
             batches.extend(view.state.lock().unsealed(slots.end));
         }
         batches.sort_unstable_by_key(|(id, batch)| (*id, batch.base_offset));
-        // A fork and its source share some.
+        // A fork and its source list the batches that they share twice.
         batches.dedup_by_key(|(id, batch)| (*id, batch.base_offset));
         batches
     }
@@ -414,7 +414,7 @@ impl View<Machine> for PartitionsView {
     }
 
     fn adapt(&mut self, pressure: Option<SpacePressure>) {
-        // The share of an idle shard shrinks when others become busy.
+        // Evict here too, because an idle shard's share of the memory shrinks when other shards become busy.
         self.evict();
         self.segments.set_merge_bytes_max(pressure.map(|pressure| pressure.rewrite_bytes_max()));
     }
@@ -422,8 +422,8 @@ impl View<Machine> for PartitionsView {
     fn sealed(&mut self, segment: &SegmentInfo) {
         self.shared.erasure.lock().sealed(segment.slots.end);
         let (id, end) = (segment.id, segment.slots.end);
-        self.hold(segment, |state, extent| state.seal(id, end, extent));
-        self.unsealed = Unsealed::default();
+        self.track(segment, |state, extent| state.seal(id, end, extent));
+        self.unsealed = UnsealedCounts::default();
         for view in self.shared.views.read().values() {
             let batches = view.state.lock().open.len();
             self.unsealed.add(batches, batches);
@@ -435,19 +435,19 @@ impl View<Machine> for PartitionsView {
         for id in &dead {
             self.shared.erasure.lock().intact.remove(id);
         }
-        if let Some(figures) = self.segments.new_figures() {
-            *self.shared.figures.lock() = figures;
+        if let Some(metrics) = self.segments.take_changed_metrics() {
+            *self.shared.segment_metrics.lock() = metrics;
         }
         dead
     }
 
     fn plan_merge(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
-        // A partition uses the id under which segments have its batches, or some use that of another one.
+        // A stored id is shared if more than one partition uses it, counting its borrowers and the partition with that id.
         let is_shared = |stored: PartitionId| {
             let others = self.borrowers.get(&stored).map_or(0, Vec::len);
             others + usize::from(self.shared.get(stored).is_some()) > 1
         };
-        let step = self.shared.next_step(below, |id| self.segments.end_of(id), is_shared);
+        let step = self.shared.next_compaction_step(below, |id| self.segments.end_of(id), is_shared);
         let (inputs, rewrite) = match step {
             Some(step) => (vec![step.segment], step.rewrite),
             None => {
@@ -458,7 +458,7 @@ impl View<Machine> for PartitionsView {
                 (inputs?, BTreeMap::new())
             }
         };
-        Some(self.merge_of(inputs, rewrite))
+        Some(self.build_merge(inputs, rewrite))
     }
 
     fn merged(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
@@ -469,7 +469,7 @@ impl View<Machine> for PartitionsView {
     fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
         let is_allowed = || (self.format_level)() >= FormatLevel::MULTIPART_SEGMENTS;
         let inputs = self.segments.plan_combination(below, file_bytes, is_allowed)?;
-        Some(self.merge_of(inputs, BTreeMap::new()))
+        Some(self.build_merge(inputs, BTreeMap::new()))
     }
 
     fn combined(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
@@ -477,7 +477,7 @@ impl View<Machine> for PartitionsView {
     }
 
     fn merge_failed(&mut self, damaged: Option<SegmentId>) {
-        self.shared.break_off();
+        self.shared.abort_compaction();
         self.shared.erasure.lock().queue = None;
         self.segments.merge_failed(damaged);
     }

@@ -13,7 +13,7 @@ use super::PartitionView;
 pub(super) struct Waiters(Mutex<Vec<Arc<Notify>>>);
 
 impl Waiters {
-    /// Tells all.
+    /// Wakes all waiters of the partition.
     pub(super) fn wake(&self) {
         self.0.lock().iter().for_each(|waiter| waiter.notify_one());
     }
@@ -35,19 +35,19 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Also waits for this partition.
+    /// Adds a partition to those that this waiter waits for.
     pub fn watch(&mut self, partition: Arc<PartitionView>) {
         partition.waiters.add(&self.notify);
         self.partitions.push(partition);
     }
 
-    /// Whether these are the partitions that it waits for, in the order in which they were watched. After a shard was loaded
-    /// again, or a topic was made anew, the same partition is another one, and the old one tells nothing more.
+    /// Returns true if the waiter watches exactly these partition views, in the order in which they were added. A reloaded shard or a
+    /// recreated topic has new views, and the old ones never notify again.
     pub fn watches<'a>(&self, partitions: impl Iterator<Item = &'a Arc<PartitionView>>) -> bool {
         self.partitions.iter().map(Arc::as_ptr).eq(partitions.map(Arc::as_ptr))
     }
 
-    /// Waits until one of the partitions changed since it was watched, or since the last call.
+    /// Waits until one of the partitions has changed since it was watched, or since the last call.
     pub async fn changed(&self) {
         self.notify.notified().await;
     }

@@ -17,7 +17,7 @@ use klamm_store::{
 
 use super::Owner;
 use crate::{
-    Published, View,
+    PublishedEntry, View,
     handle::Ack,
     pipeline::{EntryContent, Draft, InFlight, Waiting, WriteNotice},
 };
@@ -94,7 +94,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             && let EntryContent::Records(records) = &entry.content
         {
             let at = ReplayContext { slot: entry.key.slot, epoch: self.epoch, time_ms };
-            self.view.publish(Published { key: entry.key, at, records });
+            self.view.publish(PublishedEntry { key: entry.key, at, records });
         }
         if self.in_flight.is_empty() {
             self.context.progress.set_waits_since(Some(self.now()));
@@ -120,7 +120,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             EntryContent::Records(_) if planted(Bug::ServePastHighWatermark) => {}
             EntryContent::Records(records) => {
                 let at = ReplayContext { slot: entry.key.slot, epoch: self.epoch, time_ms: entry.time_ms };
-                self.view.publish(Published { key: entry.key, at, records: &records });
+                self.view.publish(PublishedEntry { key: entry.key, at, records: &records });
             }
             EntryContent::Checkpoint(checkpoint) => self.start_trim(checkpoint),
         }

@@ -34,7 +34,7 @@ pub(super) async fn offsets(served: &Served, index: i32) -> Vec<i64> {
 /// Compacts all that is in segments; gives up to where.
 pub(super) async fn compact(served: &Served) -> i64 {
     let (view, mut last) = (served.view(0), LastOffsets::new([1, 2], 1000));
-    let dirt = view.dirt();
+    let dirt = view.dirty_stats();
     let mut at = dirt.compacted;
     while at < dirt.sealed_end {
         let fetched = served.partitions.read(&view, at, 1, true).await.unwrap();
@@ -51,11 +51,11 @@ pub(super) async fn compact(served: &Served) -> i64 {
     let compacted = loop {
         tokio::select! {
             told = &mut told => break told.unwrap(),
-            () = tokio::time::sleep(Duration::from_millis(1)) => served.shard.settled().await.unwrap(),
+            () = tokio::time::sleep(Duration::from_millis(1)) => served.shard.wait_until_durable().await.unwrap(),
         }
     };
     let [(_, until)] = compacted[..] else { panic!("{compacted:?}") };
-    served.shard.ask(Command::Compacted { partition: partition(0), until }).await.unwrap();
+    served.shard.submit_one(Command::Compacted { partition: partition(0), until }).await.unwrap();
     until
 }
 
@@ -69,10 +69,10 @@ async fn the_last_record_of_each_key_is_read() {
             served.send(0, keyed(["a", "b", "c"][number % 3], number)).await.unwrap().unwrap();
             served.write(1, "another").await;
         }
-        eventually(async || served.view(0).dirt().sealed_end > 50).await;
+        eventually(async || served.view(0).dirty_stats().sealed_end > 50).await;
         let until = compact(&served).await;
         assert!(until > 40, "{until}");
-        let dirt = served.view(0).dirt();
+        let dirt = served.view(0).dirty_stats();
         assert_eq!(dirt.compacted, until);
         assert!(dirt.clean_bytes < 6000, "{dirt:?}");
         served.shard.stop().await;
@@ -80,13 +80,13 @@ async fn the_last_record_of_each_key_is_read() {
         let served = serve(&store, 1500, 0).await;
         assert_eq!(offsets(&served, 0).await, (until - 3..60).collect::<Vec<_>>());
         assert_eq!(offsets(&served, 1).await, (0..60).collect::<Vec<_>>());
-        assert_eq!(served.view(0).dirt().compacted, until);
+        assert_eq!(served.view(0).dirty_stats().compacted, until);
         // What came since the last time is compacted with what stayed then.
         served.send(0, keyed("a", 60)).await.unwrap().unwrap();
         for _ in 0..60 {
             served.write(1, "another").await;
         }
-        eventually(async || served.view(0).dirt().sealed_end == 61).await;
+        eventually(async || served.view(0).dirty_stats().sealed_end == 61).await;
         eventually(async || compact(&served).await == 61).await;
         assert_eq!(offsets(&served, 0).await, [58, 59, 60]);
     }
@@ -106,7 +106,7 @@ async fn with_gap(store: &ShardStore) -> Served {
 }
 
 async fn delete_before(served: &Served, index: i32, offset: i64) {
-    served.shard.ask(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
+    served.shard.submit_one(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
 }
 
 async fn fork(served: &Served, index: i32, end: i64) {
@@ -117,7 +117,7 @@ async fn fork(served: &Served, index: i32, end: i64) {
         reserved_end: i64::MAX,
         forgotten_below: 0,
     };
-    served.shard.ask(Command::Fork(fork)).await.unwrap();
+    served.shard.submit_one(Command::Fork(fork)).await.unwrap();
 }
 
 async fn erase(served: &Served) -> usize {
@@ -170,8 +170,8 @@ async fn a_topic_deleted_before_sealing_is_erased_after_a_restart() {
     let heir = PartitionId { topic, index: 0 };
     let fork =
         Fork { source: partition(1), partition: heir, end: 1, reserved_end: i64::MAX, forgotten_below: 0 };
-    served.shard.ask(Command::Fork(fork)).await.unwrap();
-    served.shard.ask(Command::Drop { topic: TOPIC }).await.unwrap();
+    served.shard.submit_one(Command::Fork(fork)).await.unwrap();
+    served.shard.submit_one(Command::Drop { topic: TOPIC }).await.unwrap();
     assert!(served.shard.checkpoint().await);
     served.shard.stop().await;
     let served = serve(&store, 1 << 20, 0).await;
@@ -194,7 +194,7 @@ async fn retention_passes_the_gap_at_the_end_of_a_fork() {
     delete_before(&served, 2, 2).await;
     let nothing = crate::Keep { since_ms: Some(i64::MAX), bytes: None };
     for start in [9, 10] {
-        assert_eq!(served.partitions.kept_from(&served.view(2), &nothing).await.unwrap(), start);
+        assert_eq!(served.partitions.retention_start_offset(&served.view(2), &nothing).await.unwrap(), start);
         delete_before(&served, 2, start).await;
     }
 }

@@ -95,7 +95,7 @@ async fn an_owner_that_was_replaced_does_not_judge_producers() {
     old.send(0, sent(0)).await.unwrap().unwrap();
     let new = serve(&shared(&memory), 1000, 0).await;
     new.send(0, sent(1)).await.unwrap().unwrap();
-    assert_eq!(new.shard.proven().await, Ok(()));
+    assert_eq!(new.shard.prove_ownership().await, Ok(()));
     // By the old one's state, a batch is missing.
     assert_eq!(old.send(0, sent(2)).await, Err(ShardError::NotServing));
     let gap = SequenceError::OutOfOrder { expected: 2, got: 5 };
@@ -109,10 +109,10 @@ async fn an_owner_that_was_replaced_does_not_judge_producers() {
 async fn an_owner_that_was_replaced_can_prove_nothing() {
     let memory = Arc::new(MemoryStore::default());
     let old = serve(&shared(&memory), 1000, 0).await;
-    assert_eq!(old.shard.proven().await, Ok(()));
+    assert_eq!(old.shard.prove_ownership().await, Ok(()));
     let _new = serve(&shared(&memory), 1000, 0).await;
-    assert_eq!(old.shard.settled().await, Ok(()), "it does not know yet");
-    assert_eq!(old.shard.proven().await, Err(ShardError::NotServing));
+    assert_eq!(old.shard.wait_until_durable().await, Ok(()), "it does not know yet");
+    assert_eq!(old.shard.prove_ownership().await, Err(ShardError::NotServing));
 }
 
 /// An owner that made a checkpoint the head, and a second one whose trim is still to come.

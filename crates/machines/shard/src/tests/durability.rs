@@ -154,18 +154,18 @@ async fn an_image_keeps_what_it_has_while_its_shard_loads_again() {
     shard.ready().await.unwrap();
     let create =
         |index| Command::Create { topic: TOPIC, partitions: vec![(index, 0, i64::MAX)], forgotten_below: 0 };
-    shard.ask(create(0)).await.unwrap(); // takes the one permit
+    shard.submit_one(create(0)).await.unwrap(); // takes the one permit
     let partitions = || image.load().iter().count();
     assert_eq!(partitions(), 1);
     fence(&store).await;
     *gate.unreadable.lock() = Some(ReadError::Io("no answer".to_owned()));
-    assert_eq!(shard.ask(create(1)).await.err(), Some(ShardError::NotServing));
+    assert_eq!(shard.submit_one(create(1)).await.err(), Some(ShardError::NotServing));
     super::eventually(async || shard.state() == ShardState::Loading).await;
     tokio::time::sleep(SOON).await;
     assert_eq!(partitions(), 1, "it loads, and readers see what was durable");
     *gate.unreadable.lock() = None;
     gate.appends.add_permits(100);
-    super::eventually(async || shard.ask(create(2)).await.is_ok()).await;
+    super::eventually(async || shard.submit_one(create(2)).await.is_ok()).await;
     assert_eq!(partitions(), 2);
 }
 

@@ -26,7 +26,7 @@ async fn a_large_request_is_several_entries() {
         let replies = served.shard.submit(commands(from), ack).await.unwrap();
         assert!(replies.len() == 20 && replies.iter().all(is_produced), "{replies:?}");
     }
-    served.shard.settled().await.unwrap();
+    served.shard.wait_until_durable().await.unwrap();
     assert!(served.shard.durable() >= Slot(before.0 + 8), "{:?} after {before:?}", served.shard.durable());
     let entries = store.journal.read(Slot(0), usize::MAX).await.unwrap();
     let records = entries.iter().filter(|entry| entry.header.kind == EntryKind::Records);

@@ -90,7 +90,7 @@ impl Counting {
 }
 
 async fn delete_records(served: &Served, to: i64) {
-    served.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(to) }).await.unwrap();
+    served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(to) }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -58,7 +58,7 @@ impl Story {
                 partitions: vec![(0, 0, i64::MAX)],
                 forgotten_below: 0,
             };
-            story.shards[shard].shard.ask(create).await.unwrap();
+            story.shards[shard].shard.submit_one(create).await.unwrap();
             story.logs.insert(partition, Log { shard, ..Log::default() });
         }
         story
@@ -102,7 +102,7 @@ impl Story {
             foreign_producer: false,
             transaction: None,
         });
-        let reply = self.shards[log.shard].shard.ask(command).await.unwrap();
+        let reply = self.shards[log.shard].shard.submit_one(command).await.unwrap();
         assert!(matches!(reply, Reply::Produced(Ok(produced)) if produced.base_offset == log.end()));
         log.values.push(value);
     }
@@ -112,7 +112,7 @@ impl Story {
         let count = self.dice(log.values.len() + 1);
         let end = log.start + count as Offset;
         let fork = Fork { source, partition, end, reserved_end: i64::MAX, forgotten_below: 0 };
-        self.shards[log.shard].shard.ask(Command::Fork(fork)).await.unwrap();
+        self.shards[log.shard].shard.submit_one(Command::Fork(fork)).await.unwrap();
         self.logs.insert(partition, Log { values: log.values[..count].to_vec(), ..log });
     }
 
@@ -123,17 +123,17 @@ impl Story {
         log.values.drain(..gone);
         log.start += gone as Offset;
         let command = Command::MoveLogStart { partition, to: Some(log.start) };
-        self.shards[log.shard].shard.ask(command).await.unwrap();
+        self.shards[log.shard].shard.submit_one(command).await.unwrap();
     }
 
     async fn drop(&mut self, partition: PartitionId) {
         let log = self.logs.remove(&partition).unwrap();
-        self.shards[log.shard].shard.ask(Command::Drop { topic: partition.topic }).await.unwrap();
+        self.shards[log.shard].shard.submit_one(Command::Drop { topic: partition.topic }).await.unwrap();
     }
 
     async fn step(&self, shard: usize, partition: PartitionId, step: MoveStep) -> Option<MoveState> {
         let command = Command::Move(Move { partition, number: self.next, step });
-        match self.shards[shard].shard.ask(command).await.unwrap() {
+        match self.shards[shard].shard.submit_one(command).await.unwrap() {
             Reply::MoveState(standing) => standing,
             other => panic!("{other:?}"),
         }
@@ -219,9 +219,9 @@ async fn story(stores: [ShardStore; 2]) {
         for _ in 0..3 * FILE_BYTES / 5000 {
             served.write(partition.index, &"y".repeat(5000)).await;
         }
-        served.shard.ask(Command::Drop { topic: partition.topic }).await.unwrap();
+        served.shard.submit_one(Command::Drop { topic: partition.topic }).await.unwrap();
         merging::quiet(served, store).await;
-        let bytes = served.partitions.figures().bytes;
+        let bytes = served.partitions.segment_metrics().bytes;
         assert!(bytes < 3 * FILE_BYTES, "{bytes} bytes are left");
     }
 }

@@ -31,7 +31,7 @@ async fn what_follows_a_batch_that_had_no_room_is_refused_too() {
     // A producer that may have been forgotten goes on anywhere. Its first batch is too large; its second, if it were taken,
     // would make the first a gap for ever.
     let create = Command::Create { topic: TOPIC, partitions: vec![(0, 0, i64::MAX)], forgotten_below: 2 };
-    served.shard.ask(create).await.unwrap();
+    served.shard.submit_one(create).await.unwrap();
     let commands = vec![
         produce(0, batch(&"large".repeat(1000), 0, Some((1, 0)))),
         produce(0, batch("small", 0, Some((1, 1)))),
@@ -114,7 +114,7 @@ async fn a_roll_without_space_is_asked_for_again_and_costs_nothing() {
     // On a disk that has no room at all records can be deleted.
     grudging.room.store(0, Ordering::Relaxed);
     assert_eq!(served.send(0, batch("x", 0, None)).await.unwrap(), Err(ProduceError::Full));
-    let deleted = served.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(5) }).await;
+    let deleted = served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(5) }).await;
     assert!(matches!(deleted, Ok(Reply::Moved(Ok(5)))), "{deleted:?}");
     grudging.room.store(u64::MAX, Ordering::Relaxed);
     grudging.no_file.store(false, Ordering::Relaxed);
@@ -143,7 +143,7 @@ async fn what_is_owed_leaves_the_last_of_the_reserve_alone() {
     assert_eq!(served.shard.state(), ShardState::Serving(served.epoch));
     assert!(served.partitions.get(partition(9)).is_some() && served.partitions.get(partition(10)).is_none());
     grudging.room_owed.store(u64::MAX, Ordering::Relaxed);
-    assert!(matches!(served.shard.ask(create(0..21)).await, Ok(Reply::Done)));
+    assert!(matches!(served.shard.submit_one(create(0..21)).await, Ok(Reply::Done)));
 }
 
 /// A store whose head can't be written so often, with a file that is sealed; the head is to move without another.

@@ -69,7 +69,7 @@ async fn a_dropped_topic_gives_its_files_back() {
     }
     eventually(async || store.segments.list().await.unwrap().len() > 1).await;
     let view = served.view(0);
-    served.shard.ask(Command::Drop { topic: TOPIC }).await.unwrap();
+    served.shard.submit_one(Command::Drop { topic: TOPIC }).await.unwrap();
     // A file that is being sealed has batches of it, and the next topic has the same id, but in tests alone.
     eventually(async || store.segments.unsealed().is_empty()).await;
     assert!(served.partitions.get(partition(0)).is_none());
@@ -251,7 +251,7 @@ async fn records_before_the_log_start_are_gone() {
     }
     eventually(async || store.segments.list().await.unwrap().len() > 1).await;
     let moved =
-        served.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(50) }).await.unwrap();
+        served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(50) }).await.unwrap();
     assert!(matches!(moved, klamm_partition::Reply::Moved(Ok(50))));
     let check = async |served: &super::Served| {
         let view = served.view(0);

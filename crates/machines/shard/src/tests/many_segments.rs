@@ -107,7 +107,7 @@ async fn look_ups_read_only_the_indexes_that_they_need() {
     let served = serve(&open(&journal, &blobs), FILE_BYTES, 0).await;
     let (view, batch_bytes) = (served.view(0), batch(&value(0), 0, None).bytes().len() as u64);
     assert_eq!(view.bytes(), SEGMENTS as u64 * batch_bytes);
-    assert_eq!(view.dirt().dirty_bytes, view.bytes());
+    assert_eq!(view.dirty_stats().dirty_bytes, view.bytes());
     assert_eq!(view.available_bytes(10, 140, u64::MAX), 130 * batch_bytes);
     assert_eq!(blobs.take_index_loads(), 0, "a start and sizes need no index");
 
@@ -117,16 +117,16 @@ async fn look_ups_read_only_the_indexes_that_they_need() {
         assert_eq!(blobs.take_index_loads(), 1, "{query:?}");
     }
     let keep = Keep { since_ms: Some(700), bytes: None };
-    assert_eq!(served.partitions.kept_from(&view, &keep).await, Ok(70));
+    assert_eq!(served.partitions.retention_start_offset(&view, &keep).await, Ok(70));
     assert_eq!(blobs.take_index_loads(), 2, "those at the old start and at the new one");
 
-    served.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(30) }).await.unwrap();
+    served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(30) }).await.unwrap();
     assert_eq!(view.bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
     served.shard.stop().await;
 
     // An owner of larger files joins the segments, over the ends of pages.
     let served = serve(&open(&journal, &blobs), 100_000, 0).await;
-    eventually(async || served.partitions.figures().merged_bytes > 0).await;
+    eventually(async || served.partitions.segment_metrics().merged_bytes > 0).await;
     assert_eq!(served.values(0, 30).await, (30..SEGMENTS).map(value).collect::<Vec<_>>());
     assert_eq!(served.view(0).bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
 }
@@ -184,7 +184,7 @@ async fn a_large_local_shard_keeps_fewer_extents_for_the_same_records() {
             assert_eq!(extents, 120);
         }
 
-        served.shard.ask(Command::MoveLogStart { partition: partition(4), to: Some(8) }).await.unwrap();
+        served.shard.submit_one(Command::MoveLogStart { partition: partition(4), to: Some(8) }).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(write_round_robin(&served, &store).await.1, 120, "a small shard has small files again");
         served.shard.stop().await;

@@ -50,14 +50,14 @@ async fn create(served: &Served, model: &mut Model, topic: u8, partitions: i32) 
     let topic_id = TopicId([topic; 16]);
     served
         .shard
-        .ask(Command::Create { topic: topic_id, partitions: indexes, forgotten_below: 0 })
+        .submit_one(Command::Create { topic: topic_id, partitions: indexes, forgotten_below: 0 })
         .await
         .unwrap();
     model.extend((0..partitions).map(|index| (id(topic, index), (0, 0))));
 }
 
 async fn drop_topic(served: &Served, model: &mut Model, topic: u8) {
-    served.shard.ask(Command::Drop { topic: TopicId([topic; 16]) }).await.unwrap();
+    served.shard.submit_one(Command::Drop { topic: TopicId([topic; 16]) }).await.unwrap();
     model.retain(|partition, _| partition.topic.0[0] != topic);
 }
 
@@ -85,7 +85,7 @@ async fn write(served: &Served, model: &mut Model, partitions: &[PartitionId]) -
 }
 
 async fn move_log_start(served: &Served, model: &mut Model, partition: PartitionId, to: Offset) {
-    let reply = served.shard.ask(Command::MoveLogStart { partition, to: Some(to) }).await.unwrap();
+    let reply = served.shard.submit_one(Command::MoveLogStart { partition, to: Some(to) }).await.unwrap();
     assert!(matches!(reply, Reply::Moved(Ok(_))), "{reply:?}");
     model.get_mut(&partition).unwrap().0 = to;
 }
@@ -149,7 +149,7 @@ pub(super) async fn quiet(served: &Served, store: &ShardStore) {
     let mut same = 0;
     for _ in 0..600 {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let now = (store.segments.list().await.unwrap(), Some(served.partitions.figures()));
+        let now = (store.segments.list().await.unwrap(), Some(served.partitions.segment_metrics()));
         let idle = store.segments.unsealed().is_empty() && store.segments.replaced().is_empty();
         same = if now == last && idle { same + 1 } else { 0 };
         if same == 10 {
@@ -204,7 +204,7 @@ async fn mixed_retention_keeps_the_disk_free() {
     }
     quiet(&served, &opened.store).await;
     let (bytes, live) = measure(&opened.store, &model).await.expect("nothing goes on");
-    let figures = served.partitions.figures();
+    let figures = served.partitions.segment_metrics();
     let (amplification, rewritten) =
         (bytes as f64 / live as f64, figures.merged_bytes as f64 / produced as f64);
     println!(
@@ -273,7 +273,7 @@ async fn readers_see_nothing_of_a_merge() {
             move_log_start(&served, &mut model, id(2, 0), end - 1).await;
         }
     }
-    eventually(async || served.partitions.figures().merged_bytes > 100_000).await;
+    eventually(async || served.partitions.segment_metrics().merged_bytes > 100_000).await;
     let _ = stop.send(true);
     assert!(reader.await.unwrap() > 10);
     check(&served, &model).await;
@@ -436,6 +436,6 @@ async fn what_fails_is_tried_again() {
     assert_eq!(grudging.refusals_left.load(Ordering::Relaxed), 0);
     let after = store.segments.list().await.unwrap();
     assert!(after.len() < before, "{after:?}");
-    assert!(store.segments.replaced().is_empty() && served.partitions.figures().merged_bytes > 0);
+    assert!(store.segments.replaced().is_empty() && served.partitions.segment_metrics().merged_bytes > 0);
     check(&served, &model).await;
 }

@@ -108,7 +108,7 @@ fn values(from: usize) -> Vec<String> {
 }
 
 async fn delete_before(served: &Served, index: i32, offset: i64) {
-    served.shard.ask(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
+    served.shard.submit_one(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +118,7 @@ async fn combining_copies_no_record() {
     let parts = remote.names("segments").await;
     let served = remote.combine().await;
     assert_eq!(remote.names("segments").await, parts);
-    assert_eq!(served.partitions.figures().merged_bytes, 0);
+    assert_eq!(served.partitions.segment_metrics().merged_bytes, 0);
     served.shard.stop().await;
 
     let served = serve_newest(&remote.open()).await;

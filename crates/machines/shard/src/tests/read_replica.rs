@@ -58,7 +58,7 @@ async fn follows_checkpoints_and_merges() {
         checkpoint(&owner, &journal, &mut replica).await;
         owner.write(0, &format!("open {round}")).await;
         if round == 20 {
-            owner.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(25) }).await.unwrap();
+            owner.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(25) }).await.unwrap();
         }
         replica.advance_to(owner.shard.durable()).await.unwrap();
         for index in 0..2 {
@@ -125,7 +125,7 @@ async fn a_segment_that_the_owner_deleted_is_not_damage() {
     let replica = remote.replica().await;
     let has_segments = async || !remote.blobs.list("shard-0001/segments").await.unwrap().is_empty();
     assert!(has_segments().await);
-    owner.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(1) }).await.unwrap();
+    owner.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(1) }).await.unwrap();
     eventually(async || !has_segments().await).await;
 
     let follower = reader(&replica);

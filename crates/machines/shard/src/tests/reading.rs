@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_records::DecompressCap;
 
 use super::{eventually, memory, serve};
-use crate::{ReadError, Room, TimestampQuery, Waiter, tests::batch};
+use crate::{ReadError, ReadLimits, TimestampQuery, Waiter, tests::batch};
 
 fn value(number: usize) -> String {
     format!("{number:0>200}")
@@ -56,7 +56,7 @@ async fn what_comes_from_a_store_has_room_of_its_own() {
         }
         let view = served.view(0);
         let read = async |stored_bytes, at_least_one| {
-            let room = Room { stored_bytes, ..Room::from(1500) };
+            let room = ReadLimits { stored_bytes, ..ReadLimits::from(1500) };
             let fetched = served.partitions.read(&view, 0, room, at_least_one).await.unwrap();
             assert_eq!(fetched.stored_bytes, if tail_bytes == 0 { fetched.bytes } else { 0 });
             fetched.pieces.len()

@@ -123,7 +123,7 @@ async fn only_segments_with_live_records_are_reported_missing() {
         served.write(0, value).await;
         assert!(served.shard.checkpoint().await);
     }
-    served.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(1) }).await.unwrap();
+    served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(1) }).await.unwrap();
     eventually(async || remote.segments().await == 1).await;
     let missing = async || inspect_partitions(&remote.open()).await.unwrap().storage.missing;
     assert_eq!(missing().await, Vec::<String>::new());

@@ -22,12 +22,12 @@ fn value(number: i64) -> String {
 }
 
 impl Served {
-    async fn kept_from(&self, since_ms: Option<i64>, bytes: Option<u64>) -> i64 {
-        self.partitions.kept_from(&self.view(0), &Keep { since_ms, bytes }).await.unwrap()
+    async fn retention_start_offset(&self, since_ms: Option<i64>, bytes: Option<u64>) -> i64 {
+        self.partitions.retention_start_offset(&self.view(0), &Keep { since_ms, bytes }).await.unwrap()
     }
 
     async fn begin_at(&self, to: i64) {
-        let moved = self.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(to) }).await;
+        let moved = self.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(to) }).await;
         assert!(matches!(moved, Ok(Reply::Moved(Ok(start))) if start == to), "{moved:?}");
     }
 }
@@ -38,7 +38,7 @@ async fn the_start_is_exact_to_a_batch_in_every_source() {
         let store = memory();
         let served = serve(&store, file_bytes, 0).await;
         served.create(2).await;
-        assert_eq!(served.kept_from(Some(i64::MAX), Some(0)).await, 0, "an empty partition");
+        assert_eq!(served.retention_start_offset(Some(i64::MAX), Some(0)).await, 0, "an empty partition");
         for number in 0..100 {
             served.send(0, batch(&value(number), number, None)).await.unwrap().unwrap();
             served.write(1, "other").await;
@@ -48,26 +48,26 @@ async fn the_start_is_exact_to_a_batch_in_every_source() {
         }
         let size = served.view(0).bytes() / 100;
         for start in [0, 1, 7, 50, 98, 100] {
-            assert_eq!(served.kept_from(Some(start), None).await, start);
+            assert_eq!(served.retention_start_offset(Some(start), None).await, start);
             let keep = (100 - start as u64) * size;
-            assert_eq!(served.kept_from(None, Some(keep)).await, start);
-            assert_eq!(served.kept_from(None, Some(keep.saturating_sub(1))).await, start);
-            assert_eq!(served.kept_from(Some(1), Some(keep)).await, start.max(1));
+            assert_eq!(served.retention_start_offset(None, Some(keep)).await, start);
+            assert_eq!(served.retention_start_offset(None, Some(keep.saturating_sub(1))).await, start);
+            assert_eq!(served.retention_start_offset(Some(1), Some(keep)).await, start.max(1));
         }
         // What lies before the start does not count, also in the segment that it lies in.
         for start in [3, 5, 41] {
             served.begin_at(start).await;
-            assert_eq!(served.kept_from(None, Some((100 - start as u64) * size)).await, start);
+            assert_eq!(served.retention_start_offset(None, Some((100 - start as u64) * size)).await, start);
             assert_eq!(served.view(0).bytes(), (100 - start as u64) * size, "its index was read");
-            assert_eq!(served.kept_from(None, Some((90 - start as u64) * size)).await, start + 10);
-            assert_eq!(served.kept_from(Some(2), None).await, start, "never back");
-            assert_eq!(served.kept_from(Some(start + 1), None).await, start + 1);
+            assert_eq!(served.retention_start_offset(None, Some((90 - start as u64) * size)).await, start + 10);
+            assert_eq!(served.retention_start_offset(Some(2), None).await, start, "never back");
+            assert_eq!(served.retention_start_offset(Some(start + 1), None).await, start + 1);
         }
         served.begin_at(100).await;
-        assert_eq!(served.kept_from(Some(i64::MAX), Some(0)).await, 100);
+        assert_eq!(served.retention_start_offset(Some(i64::MAX), Some(0)).await, 100);
         served.send(0, batch("new", 5, None)).await.unwrap().unwrap();
-        assert_eq!(served.kept_from(Some(5), None).await, 100);
-        assert_eq!(served.kept_from(Some(6), None).await, 101);
+        assert_eq!(served.retention_start_offset(Some(5), None).await, 100);
+        assert_eq!(served.retention_start_offset(Some(6), None).await, 101);
     }
 }
 
@@ -103,7 +103,7 @@ impl Served {
     /// Each of them ages from its append, and clients see no timestamp.
     async fn ages(&self) {
         for start in [0, 1, 7, 50, 98, 100] {
-            assert_eq!(self.kept_from(Some(start), None).await, start);
+            assert_eq!(self.retention_start_offset(Some(start), None).await, start);
         }
         let view = self.view(0);
         let query = |query| self.partitions.find_by_time(&view, query, DecompressCap::default());
@@ -124,8 +124,8 @@ async fn without_timestamps_the_append_counts() {
         served.ages().await;
         // One behind them that is older waits for them.
         served.send(0, batch("old", 3, None)).await.unwrap().unwrap();
-        assert_eq!(served.kept_from(Some(50), None).await, 50);
-        assert_eq!(served.kept_from(Some(100), None).await, 101);
+        assert_eq!(served.retention_start_offset(Some(50), None).await, 50);
+        assert_eq!(served.retention_start_offset(Some(100), None).await, 101);
     }
 }
 
@@ -136,8 +136,8 @@ async fn without_timestamps_the_append_counts_in_sealed_and_merged_files() {
     let served = Served::without_timestamps(&opened.store, 20_000).await;
     eventually(async || opened.store.segments.unsealed().is_empty()).await;
     served.ages().await;
-    served.shard.ask(Command::MoveLogStart { partition: partition(1), to: None }).await.unwrap();
-    eventually(async || served.partitions.figures().merged_bytes > 0).await;
+    served.shard.submit_one(Command::MoveLogStart { partition: partition(1), to: None }).await.unwrap();
+    eventually(async || served.partitions.segment_metrics().merged_bytes > 0).await;
     served.ages().await;
     served.shard.stop().await;
     opened.files.close().await;

@@ -3,7 +3,7 @@
 use klamm_partition::{TransactionEnd, Reply};
 
 use super::*;
-use crate::Room;
+use crate::ReadLimits;
 
 /// One record of a producer's transaction. The producer's id is its number, too.
 async fn write(served: &Served, producer: i64, sequence: i32) -> i64 {
@@ -13,7 +13,7 @@ async fn write(served: &Served, producer: i64, sequence: i32) -> i64 {
     let batch = validate(single(&builder.build().unwrap()).unwrap(), &Limits::client(1 << 20)).unwrap();
     let Command::Produce(produce) = produce(0, batch) else { panic!("it is a batch") };
     let produce = Produce { transaction: Some(producer as u64), ..produce };
-    match served.shard.ask(Command::Produce(produce)).await.unwrap() {
+    match served.shard.submit_one(Command::Produce(produce)).await.unwrap() {
         Reply::Produced(result) => result.unwrap().base_offset,
         other => panic!("{other:?}"),
     }
@@ -22,7 +22,7 @@ async fn write(served: &Served, producer: i64, sequence: i32) -> i64 {
 async fn end(served: &Served, producer_id: i64, commit: bool) {
     let number = Some(producer_id as u64);
     let ending = TransactionEnd { producer_id, producer_epoch: 0, number, commit, coordinator_epoch: 1 };
-    let reply = served.shard.ask(Command::End { partition: partition(0), ending }).await.unwrap();
+    let reply = served.shard.submit_one(Command::End { partition: partition(0), ending }).await.unwrap();
     assert!(matches!(reply, Reply::Ended(Ok(()))));
 }
 
@@ -31,7 +31,7 @@ async fn committed(served: &Served) -> (i64, Vec<i64>) {
     let (view, mut at, mut aborted) = (served.view(0), 0, Vec::new());
     let end = view.watermarks().last_stable_offset;
     loop {
-        let room = Room { end, ..Room::from(400) };
+        let room = ReadLimits { end, ..ReadLimits::from(400) };
         let fetched = served.partitions.read(&view, at, room, true).await.unwrap();
         if fetched.bytes == 0 {
             return (at, aborted);

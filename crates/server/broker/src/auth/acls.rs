@@ -104,7 +104,7 @@ impl Broker {
         if changes.is_empty() {
             return Ok(());
         }
-        let submitted = async { self.local_shards.cluster()?.ask(Command::AlterSecurity(changes)).await };
+        let submitted = async { self.local_shards.cluster()?.submit_one(Command::AlterSecurity(changes)).await };
         match submitted.await.map_err(|error| errors::of_shard(&error))? {
             Reply::Done => Ok(()),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
@@ -127,6 +127,6 @@ impl Broker {
         let changes =
             users.iter().flat_map(|user| Mechanism::ALL.map(|mechanism| set_credential(user, mechanism))).collect();
         // A failure is ignored, because the next controller submits the same command.
-        let _ = cluster.ask(Command::AddFirstUser(changes)).await;
+        let _ = cluster.submit_one(Command::AddFirstUser(changes)).await;
     }
 }

@@ -92,7 +92,7 @@ impl RoleAdmin<'_> {
     /// image that nothing has to change.
     async fn require_controller(&self) -> Result<(), Failure> {
         self.broker.require_authorizer()?;
-        let proven = async { self.broker.local_shards.cluster()?.proven().await };
+        let proven = async { self.broker.local_shards.cluster()?.prove_ownership().await };
         proven
             .await
             .map(drop)
@@ -129,7 +129,7 @@ impl Broker {
     pub(super) async fn alter_security_and_propagate(&self, changes: Vec<SecurityChange>) -> Result<(), Failure> {
         let unavailable = |error| Failure::Unavailable(format!("the change may not have been made: {error}"));
         let cluster = self.local_shards.cluster().map_err(unavailable)?;
-        match cluster.ask(Command::AlterSecurity(changes)).await.map_err(unavailable)? {
+        match cluster.submit_one(Command::AlterSecurity(changes)).await.map_err(unavailable)? {
             Reply::Done => {
                 self.followers.await_propagation(cluster.durable()).await;
                 Ok(())

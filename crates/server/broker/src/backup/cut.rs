@@ -46,7 +46,7 @@ pub(super) async fn release(broker: &Broker, request: api::ReleaseCommits) -> Re
     let mut proofs = Vec::new();
     for id in epochs.keys() {
         let groups = shards.get(&ShardId(*id));
-        proofs.push(groups.ok_or_else(|| Failure::retriable(ShardError::NotServing))?.shard.proven());
+        proofs.push(groups.ok_or_else(|| Failure::retriable(ShardError::NotServing))?.shard.prove_ownership());
     }
     let proofs: Result<Vec<()>, ShardError> = join_all(proofs).await.into_iter().collect();
     proofs.map_err(Failure::retriable)?;
@@ -79,7 +79,7 @@ async fn drain(broker: &Broker, epochs: &BTreeMap<u32, u32>) -> Result<(), Shard
 
 async fn drain_shard(groups: &GroupShard) -> Result<(), ShardError> {
     // A request whose connection broke has released its commit permit, but its command may still be in the shard's queue.
-    groups.shard.settled().await?;
+    groups.shard.wait_until_durable().await?;
     while has_unfinished_commit(groups) {
         sleep(POLL_INTERVAL).await;
     }
@@ -151,7 +151,7 @@ pub(super) async fn ends(broker: &Broker) -> api::LogEnds {
     // Confirming ownership also makes writes durable that were acknowledged with acks=1.
     let mut proofs = Vec::new();
     for (_, shard) in &shards {
-        proofs.push(timeout(LEASE_DURATION, shard.shard.proven()));
+        proofs.push(timeout(LEASE_DURATION, shard.shard.prove_ownership()));
     }
     let proofs = join_all(proofs).await;
     let (mut proven, mut logs) = (BTreeMap::new(), Vec::new());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_backup_api::{self as api, Failure};
-use klamm_shard::{ReadError, Room};
+use klamm_shard::{ReadError, ReadLimits};
 
 use super::{Caller, not_leader, partition_id};
 use crate::{Operation, Resource};
@@ -24,7 +24,7 @@ pub(super) async fn read(caller: &Caller, request: api::ReadBatches) -> Result<(
     let located = broker.locate(Arc::clone(&topic), id.index).map_err(|_| not_leader())?;
     let (view, epoch) = located.leading_view(-1).map_err(|_| not_leader())?;
 
-    let compacted = view.dirt().compacted;
+    let compacted = view.dirty_stats().compacted;
     let (offsets, transactions) = view.offsets_and_transactions();
     let stable = transactions.last_stable_offset(offsets.end).max(offsets.start);
     let from = request.offset.max(offsets.start);
@@ -47,7 +47,7 @@ pub(super) async fn read(caller: &Caller, request: api::ReadBatches) -> Result<(
             break;
         }
         let fetched =
-            match located.shard.view.read(&view, next, Room { end, ..Room::from(bytes_left) }, is_first).await {
+            match located.shard.view.read(&view, next, ReadLimits { end, ..ReadLimits::from(bytes_left) }, is_first).await {
                 Ok(fetched) => fetched,
                 Err(ReadError::Storage(reason)) => return Err(Failure::retriable(reason)),
                 Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader()),
@@ -58,7 +58,7 @@ pub(super) async fn read(caller: &Caller, request: api::ReadBatches) -> Result<(
         (next, bytes_left) = (fetched.end, bytes_left.saturating_sub(fetched.bytes));
         pieces.extend(fetched.pieces);
     }
-    if view.dirt().compacted != compacted {
+    if view.dirty_stats().compacted != compacted {
         return Err(Failure::retriable("the partition was compacted while it was read"));
     }
     let aborted = if next > from { transactions.aborted(from, next) } else { Vec::new() };

@@ -29,7 +29,7 @@ const ID_BYTES_MAX: usize = 64;
 
 pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
-    broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
+    broker.local_shards.cluster().map_err(Failure::retriable)?.prove_ownership().await.map_err(Failure::retriable)?;
     check_permissions(caller, &request)?;
     check_contents(broker, &request)?;
     let image = broker.local_shards.image.load();

@@ -60,7 +60,7 @@ pub(super) async fn create(
 
 /// Confirms that this broker is still the controller, so that its metadata is current.
 async fn require_controller(broker: &Broker) -> Result<(), Failure> {
-    broker.local_shards.cluster().map_err(Failure::retriable)?.proven().await.map(drop).map_err(Failure::retriable)
+    broker.local_shards.cluster().map_err(Failure::retriable)?.prove_ownership().await.map(drop).map_err(Failure::retriable)
 }
 
 /// Returns the id of the topic if an earlier run of this restore created it. Any other topic with that name is an error.

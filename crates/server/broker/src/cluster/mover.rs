@@ -77,7 +77,7 @@ pub(crate) async fn place_partitions(cluster: &Shard<Cluster>, image: &Image<Clu
         let Some(topic) = image.load().misplaced().next() else { return Ok(placed_any) };
         placed_any = true;
         cluster.ready().await.map_err(|_| ShardError::NotServing)?;
-        if cluster.ask(Command::PlacePartitions(topic)).await? != Reply::Done {
+        if cluster.submit_one(Command::PlacePartitions(topic)).await? != Reply::Done {
             // The disk is full.
             return Err(ShardError::Busy);
         }

@@ -368,7 +368,7 @@ impl Broker {
         let broker = Arc::clone(self);
         let change = tokio::spawn(async move {
             let (cluster, tasks) = (broker.local_shards.cluster()?, broker.controller_tasks()?);
-            let reply = match cluster.ask(command).await {
+            let reply = match cluster.submit_one(command).await {
                 Ok(reply) => reply,
                 Err(error) => {
                     // The command may still have taken effect. Wake the outbox once shard 0 has reloaded, to deliver any effects.
@@ -393,7 +393,7 @@ impl LocalShards {
     pub(crate) async fn reserve_block(&self, id: PartitionId) -> Result<Offset, EffectError> {
         let location = self.image.load().partition(id).ok_or(ShardError::NotServing)?;
         let end = location.reserved_end + OFFSETS_RESERVED;
-        match self.cluster()?.ask(Command::ReserveOffsets { partition: id, end }).await? {
+        match self.cluster()?.submit_one(Command::ReserveOffsets { partition: id, end }).await? {
             Reply::Full => Err(EffectError::Full),
             _ => Ok(end),
         }
@@ -409,6 +409,6 @@ impl LocalShards {
             None => self.reserve_block(id).await?,
         };
         let shard = self.shard(location.shard).ok_or(ShardError::NotServing)?;
-        check_not_full(&shard.shard.ask(PartitionCommand::Reserve { partition: id, end }).await?)
+        check_not_full(&shard.shard.submit_one(PartitionCommand::Reserve { partition: id, end }).await?)
     }
 }

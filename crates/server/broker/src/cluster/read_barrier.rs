@@ -43,7 +43,7 @@ impl ReadBarrier {
         let mut proven_at = self.0.lock().await;
         let now = broker.env.clock.monotonic();
         if proven_at.is_none_or(|proven_at| now > proven_at + PROOF_LIFETIME) {
-            timeout(WRITE_TIMEOUT, cluster.ask(Command::ControllerHeartbeat))
+            timeout(WRITE_TIMEOUT, cluster.submit_one(Command::ControllerHeartbeat))
                 .await
                 .map_err(|_| ShardError::Busy)??;
             *proven_at = Some(now);
@@ -62,7 +62,7 @@ impl ReadBarrier {
         let mut proven_at = self.0.lock().await;
         if proven_at.is_none_or(|proven_at| called_at > proven_at + valid_for) {
             let started_at = clock.monotonic();
-            timeout(WRITE_TIMEOUT, cluster.proven()).await.map_err(|_| ShardError::Busy)??;
+            timeout(WRITE_TIMEOUT, cluster.prove_ownership()).await.map_err(|_| ShardError::Busy)??;
             *proven_at = Some(started_at);
         }
         Ok(())
@@ -81,8 +81,8 @@ async fn prove_by_shards(broker: &Broker) -> Result<(), ShardError> {
         return Ok(());
     }
     let (partitions, groups) = (local_shards.shards(), local_shards.groups());
-    let partitions = try_join_all(partitions.values().map(|served| served.shard.proven()));
-    let groups = try_join_all(groups.values().map(|served| served.shard.proven()));
+    let partitions = try_join_all(partitions.values().map(|served| served.shard.prove_ownership()));
+    let groups = try_join_all(groups.values().map(|served| served.shard.prove_ownership()));
     let both = futures_util::future::try_join(partitions, groups);
     timeout(WRITE_TIMEOUT, both).await.map_err(|_| ShardError::Busy)?.map(drop)
 }

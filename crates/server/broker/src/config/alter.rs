@@ -196,7 +196,7 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
     let failed = |error| (errors::of_shard(&error), "try again".to_owned());
     let cluster = parts.cluster().map_err(failed)?;
     let Reply::Done =
-        cluster.ask(Command::SetBrokerStatus { id, incarnation, status }).await.map_err(failed)?
+        cluster.submit_one(Command::SetBrokerStatus { id, incarnation, status }).await.map_err(failed)?
     else {
         return Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned()));
     };
@@ -209,7 +209,7 @@ async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChang
     let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
     let cluster = broker.local_shards.cluster().map_err(failed)?;
     let before = broker.local_shards.image.load().configs_of(&owner);
-    match cluster.ask(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
+    match cluster.submit_one(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
         Reply::Configured(Ok(())) => {
             match &owner {
                 ConfigOwner::Group(group) => audit::group_configured(incoming, group, &before),
@@ -247,7 +247,7 @@ async fn apply(
     } else {
         let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
         let cluster = broker.local_shards.cluster().map_err(failed)?;
-        match cluster.ask(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
+        match cluster.submit_one(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
             Reply::Configured(result) => {
                 if result.is_ok() {
                     audit::configs_changed(incoming, topic);

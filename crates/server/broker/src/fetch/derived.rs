@@ -105,7 +105,7 @@ async fn open(
     let log = incoming.broker.derived_log(&partition).await?;
     if !(0..=log.end()).contains(&requested.offset) {
         // The offset may be a successor's, and the client resets its position for this error.
-        partition.shard.shard.proven().await.map_err(|error| errors::of_shard(&error))?;
+        partition.shard.shard.prove_ownership().await.map_err(|error| errors::of_shard(&error))?;
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let bytes_max = requested.bytes_max.max(0).unsigned_abs();
@@ -123,7 +123,7 @@ async fn await_records(readers: &[DerivedReader], bytes_min: u64) {
                 reader.log.available_bytes(reader.offset, bytes_min.min(u64::from(reader.bytes_max)));
             let has_ended = async move {
                 tokio::select! { biased;
-                    () = reader.shard.shard.ended() => true,
+                    () = reader.shard.shard.terminated() => true,
                     _ = appends.changed() => false,
                 }
             };

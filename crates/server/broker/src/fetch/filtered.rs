@@ -9,7 +9,7 @@ use klamm_env::offload;
 use klamm_filter::{Filter, Picked};
 use klamm_model::Offset;
 use klamm_records::{BatchError, BatchHeader, ControlType, DecompressCap, RecordIter, decompress};
-use klamm_shard::{Fetched, PartitionView, Partitions, ReadError, Room};
+use klamm_shard::{Fetched, PartitionView, Partitions, ReadError, ReadLimits};
 
 use crate::fetch::{
     batches::{Stored, batches, gap_batch},
@@ -40,7 +40,7 @@ pub(crate) struct ScanRange {
     pub(crate) from: Offset,
     /// The offset that the client asked for. It is below `from` if an earlier read of the same fetch found no match.
     pub(crate) requested: Offset,
-    pub(crate) room: Room,
+    pub(crate) room: ReadLimits,
     /// Whether the first match is returned even if it exceeds `room`.
     pub(crate) at_least_one: bool,
 }
@@ -63,7 +63,7 @@ impl Selection {
         let mut selected = Fetched { end: from, ..Fetched::default() };
         let (mut returned_end, mut has_records, mut unyielded_bytes) = (requested, false, 0);
         while budget > 0 {
-            let step = Room {
+            let step = ReadLimits {
                 bytes: room.bytes.saturating_sub(selected.bytes).min(STEP_BYTES),
                 stored_bytes: room.stored_bytes.saturating_sub(selected.stored_bytes).min(STEP_BYTES),
                 ..room

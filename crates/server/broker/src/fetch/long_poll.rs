@@ -133,7 +133,7 @@ async fn confirm_log_ends(
         if is_ahead && confirmed_shards.insert(readable.shard_id) {
             waited = true;
             // If the shard has stopped, the next lookup reports that.
-            let _ = readable.shard.shard.proven().await;
+            let _ = readable.shard.shard.prove_ownership().await;
         }
     }
     waited

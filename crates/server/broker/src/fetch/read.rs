@@ -8,7 +8,7 @@ use bytes::Bytes;
 use klamm_model::{ShardId, TopicId};
 use klamm_partition::{AbortedTransaction, MovePhase, Transactions};
 use klamm_protocol::ErrorCode;
-use klamm_shard::{Fetched, PartitionRead, PartitionView, ReadError, Room, Watermarks, read_partitions};
+use klamm_shard::{Fetched, PartitionRead, PartitionView, ReadError, ReadLimits, Watermarks, read_partitions};
 
 use crate::{
     PartitionShard,
@@ -143,7 +143,7 @@ impl<'a> Reader<'a> {
             volumes: Vec::new(),
             scan: ScanProgress::default(),
         };
-        let mut remaining = Room { stored_bytes: STORED_BYTES_MAX, ..Room::from(self.params.bytes_max) };
+        let mut remaining = ReadLimits { stored_bytes: STORED_BYTES_MAX, ..ReadLimits::from(self.params.bytes_max) };
         for first in (0..count).step_by(CHUNK_PARTITIONS_MAX) {
             let chunk = first..count.min(first + CHUNK_PARTITIONS_MAX);
             let (reads, states) = self.plan(chunk.clone());
@@ -189,7 +189,7 @@ impl<'a> Reader<'a> {
         selection: &Selection,
         reads: &[PartitionRead<'_>],
         states: &[StateBeforeRead],
-        mut remaining: Room,
+        mut remaining: ReadLimits,
         scan: &mut ScanProgress,
     ) -> Vec<Result<Fetched, ReadError>> {
         // Each partition has its own scan budget, so that a partition with few matches does not starve the others.
@@ -200,7 +200,7 @@ impl<'a> Reader<'a> {
             let range = ScanRange {
                 from: read.offset,
                 requested: self.requested[state.position].offset,
-                room: Room { bytes: remaining.bytes.min(read.bytes_max), end: read.end, ..remaining },
+                room: ReadLimits { bytes: remaining.bytes.min(read.bytes_max), end: read.end, ..remaining },
                 at_least_one: !scan.has_records,
             };
             let selected = selection.read(self.filter_pools, read.partitions, read.view, range, budget).await;
@@ -280,7 +280,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Subtracts the fetched bytes from the space that remains in the response.
-fn consume_budget(remaining: &mut Room, fetched: &Fetched) {
+fn consume_budget(remaining: &mut ReadLimits, fetched: &Fetched) {
     remaining.bytes = remaining.bytes.saturating_sub(fetched.bytes);
     remaining.stored_bytes = remaining.stored_bytes.saturating_sub(fetched.stored_bytes);
 }

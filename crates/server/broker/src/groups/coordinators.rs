@@ -115,7 +115,7 @@ pub(crate) async fn ask_groups(
     shard: &Shard<Coordinators>,
     command: GroupCommand,
 ) -> Result<GroupReply, ShardError> {
-    match shard.ask(Either::Group(command)).await? {
+    match shard.submit_one(Either::Group(command)).await? {
         Either::Group(reply) => Ok(reply),
         Either::Transaction(_) => unreachable!("each machine replies to its own commands"),
     }
@@ -126,7 +126,7 @@ pub(crate) async fn ask_transactions(
     shard: &Shard<Coordinators>,
     command: TransactionCommand,
 ) -> Result<TransactionReply, ShardError> {
-    match shard.ask(Either::Transaction(command)).await? {
+    match shard.submit_one(Either::Transaction(command)).await? {
         Either::Transaction(reply) => Ok(reply),
         Either::Group(_) => unreachable!("each machine replies to its own commands"),
     }

@@ -92,7 +92,7 @@ pub(super) async fn run(
     // Once the shard has stopped, this task exits, and further requests fail on the closed channel.
     while let Ok(epoch) = shard.ready().await {
         // The previous coordinator may have submitted commands in the same epoch. Wait until the image includes them.
-        if shard.settled().await.is_err() {
+        if shard.wait_until_durable().await.is_err() {
             continue;
         }
         let now_ms = || u64::try_from(env.clock.monotonic().as_millis()).unwrap_or(u64::MAX);

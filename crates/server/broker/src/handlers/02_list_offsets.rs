@@ -158,7 +158,7 @@ async fn find_offset(
     let (view, epoch) = located.leading_view(requested.current_leader_epoch)?;
     let response = empty_response(requested.partition_index);
     if settled_shards.insert(located.shard_id) {
-        located.shard.shard.settled().await.map_err(|error| errors::of_shard(&error))?;
+        located.shard.shard.wait_until_durable().await.map_err(|error| errors::of_shard(&error))?;
     }
     let marks = view.watermarks();
     let end = if read_committed { marks.last_stable_offset } else { marks.high_watermark };

@@ -72,7 +72,7 @@ async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: Tran
         Ok(located) => located,
         Err(code) => return code,
     };
-    match located.shard.shard.ask(Command::End { partition: located.id, ending }).await {
+    match located.shard.shard.submit_one(Command::End { partition: located.id, ending }).await {
         Ok(Reply::Ended(Ok(()))) => ErrorCode::NONE,
         Ok(Reply::Ended(Err(error))) => match error {
             EndError::UnknownPartition | EndError::Moving => ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -78,7 +78,7 @@ async fn describe_producers(
         return Ok((PartitionId { topic: topic.id, index }, Vec::new()));
     }
     let located = incoming.broker.locate(Arc::clone(topic), index)?;
-    let reply = located.shard.shard.ask(Command::DescribeProducers { partition: located.id }).await;
+    let reply = located.shard.shard.submit_one(Command::DescribeProducers { partition: located.id }).await;
     let Reply::Producers(Some(producers)) = reply.map_err(|error| errors::of_shard(&error))? else {
         // The partition is in the metadata, but its shard does not have it yet, or no longer. As for produce and fetch, this error makes
         // the client refresh its metadata.

@@ -28,7 +28,7 @@ async fn unregister(incoming: &Incoming, id: i32) -> Result<(), (ErrorCode, Stri
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
-    let reply = async { incoming.broker.local_shards.cluster()?.ask(Command::Unregister(id)).await };
+    let reply = async { incoming.broker.local_shards.cluster()?.submit_one(Command::Unregister(id)).await };
     match reply.await.map_err(|error| with_message(errors::of_shard(&error)))? {
         Reply::Unregistered(Ok(())) => {
             audit::broker_unregistered(incoming, id);

@@ -16,7 +16,7 @@ use klamm_env::busy;
 use klamm_model::{Offset, PartitionId, ShardId};
 use klamm_partition::{Command, Compaction as Rules, LastOffsets, MovePhase};
 use klamm_records::{Limits, batches, validate};
-use klamm_shard::{Ack, CompactionPlan, ReadError, Room, ShardState};
+use klamm_shard::{Ack, CompactionPlan, ReadError, ReadLimits, ShardState};
 use tokio::{sync::Mutex, task::JoinHandle};
 
 use self::schedule::{DueReason, Schedule};
@@ -172,7 +172,7 @@ impl Broker {
             if !is_current || keys >= keys_max || searched_bytes >= TOMBSTONE_SEARCH_BYTES_MAX {
                 continue; // left for a later round
             }
-            let dirt = schedule.view.dirt();
+            let dirt = schedule.view.dirty_stats();
             searched_bytes += if due == DueReason::Tombstones { dirt.clean_bytes } else { 0 };
             match self.plan_compaction(shard, schedule, due, keys_max - keys).await {
                 Ok(None) => {}
@@ -192,7 +192,7 @@ impl Broker {
         if plans.is_empty() {
             return;
         }
-        let (started, before) = (self.env.clock.monotonic(), shard.view.figures());
+        let (started, before) = (self.env.clock.monotonic(), shard.view.segment_metrics());
         let reached = self.rewrite_segments(shard, state, plans).await.unwrap_or_default();
         for (schedule, rules) in planned {
             let is_complete = reached.get(&schedule.view.id) == Some(&rules.until());
@@ -200,7 +200,7 @@ impl Broker {
         }
         if !reached.is_empty() {
             let took_ms = (self.env.clock.monotonic() - started).as_millis() as u64;
-            let rewritten_bytes = shard.view.figures().merged_bytes.saturating_sub(before.merged_bytes);
+            let rewritten_bytes = shard.view.segment_metrics().merged_bytes.saturating_sub(before.merged_bytes);
             tracing::info!(
                 partitions = reached.len(),
                 keys,
@@ -223,10 +223,10 @@ impl Broker {
             return None;
         }
         let rewrite = shard.view.compact(plans);
-        shard.shard.settled().await.ok()?;
+        shard.shard.wait_until_durable().await.ok()?;
         let mut reached = tokio::select! { biased;
             reached = rewrite => reached.ok()?,
-            () = shard.shard.ended() => return None,
+            () = shard.shard.terminated() => return None,
         };
         // A remote store retains the old segments until a checkpoint refers to the new ones, and the next owner would use the old ones.
         if reached.is_empty() || (shard.shard.is_remote() && !shard.shard.checkpoint().await) {
@@ -256,7 +256,7 @@ impl Broker {
         let damaged = |error: klamm_records::BatchError| ReadError::Storage(error.to_string());
         // Read the watermarks before the transactions: a transaction that ends between the two reads then lies beyond `end`.
         let marks = view.watermarks();
-        let (dirt, transactions) = (view.dirt(), view.transactions());
+        let (dirt, transactions) = (view.dirty_stats(), view.transactions());
         let end = dirt.sealed_end.min(marks.last_stable_offset);
         let now_ms = self.env.clock.steady_ms();
         let lag_cutoff_ms = now_ms.saturating_sub(log.compaction_lag_min_ms);
@@ -264,7 +264,7 @@ impl Broker {
         let mut offset = dirt.compacted.max(marks.log_start);
         // A pass for expired tombstones reads no new keys. That would set new delete horizons, and each of them would cause another pass.
         'reading: while offset < end && due != DueReason::Tombstones {
-            let fetched = shard.view.read(view, offset, Room { end, ..Room::from(READ_CHUNK_BYTES) }, true).await?;
+            let fetched = shard.view.read(view, offset, ReadLimits { end, ..ReadLimits::from(READ_CHUNK_BYTES) }, true).await?;
             if fetched.bytes == 0 {
                 break;
             }

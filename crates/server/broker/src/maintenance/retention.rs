@@ -1,5 +1,5 @@
 //! Applies `retention.ms` and `retention.bytes`. At each interval, one pass over this broker's partitions advances their log start offsets
-//! past the batches that may be deleted. [`Partitions::kept_from`] computes the new log start offset, and the shard frees the space below
+//! past the batches that may be deleted. [`Partitions::retention_start_offset`] computes the new log start offset, and the shard frees the space below
 //! it. Failures are logged and retried in the next round.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -124,7 +124,7 @@ impl Broker {
 /// Returns the log start offset that retention requires for a partition, or None if its log start stays where it is.
 async fn new_log_start(partitions: &Partitions, id: PartitionId, keep: &Keep) -> Option<i64> {
     let view = partitions.get(id)?;
-    match partitions.kept_from(&view, keep).await {
+    match partitions.retention_start_offset(&view, keep).await {
         Ok(to) => (to > view.watermarks().log_start).then_some(to),
         Err(error) => {
             tracing::warn!(partition = %id, %error, "retention can't determine which records have expired; trying again in the next round");

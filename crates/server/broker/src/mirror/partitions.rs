@@ -127,7 +127,7 @@ impl Host {
     pub async fn seal(&self, partition: PartitionId) -> Result<Offset, WriteError> {
         let (shard, mut markers) = (self.locate(partition)?.1.shard, 0);
         loop {
-            match shard.ask(Command::Mirror { partition, step: MirrorStep::Seal }).await.ok() {
+            match shard.submit_one(Command::Mirror { partition, step: MirrorStep::Seal }).await.ok() {
                 Some(Reply::MirrorProgress(Ok(mirrored))) if mirrored.is_sealed => {
                     return Ok(mirrored.end - markers);
                 }

@@ -12,7 +12,7 @@ use klamm_env::{Counted, LatencyHistogram};
 use klamm_group::{Group, GroupState, GroupType};
 use klamm_model::{BrokerId, PartitionId, ShardId};
 use klamm_protocol::{ApiKey, Uuid};
-use klamm_shard::{Progress, ShardState};
+use klamm_shard::{ShardProgress, ShardState};
 
 use crate::{Broker, request::apis::served};
 
@@ -145,7 +145,7 @@ impl Broker {
     }
 
     /// Returns the write progress of each shard that this broker serves: shard 0 first if this broker is the controller, then the others.
-    pub fn shard_metrics(&self) -> Vec<(ShardId, Arc<Progress>)> {
+    pub fn shard_metrics(&self) -> Vec<(ShardId, Arc<ShardProgress>)> {
         let cluster = self.local_shards.cluster().ok().map(|cluster| (ShardId::CLUSTER, cluster.progress()));
         let (partitions, groups) = (self.local_shards.shards(), self.local_shards.groups());
         let partitions = partitions.iter().map(|(id, shard)| (*id, shard.shard.progress()));

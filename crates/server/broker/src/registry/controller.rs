@@ -144,7 +144,7 @@ impl Broker {
     /// it.
     async fn decide_for_registry(&self, command: Command) -> Result<RegistryDecision, AttemptError> {
         let cluster = self.local_shards.cluster().map_err(|_| AttemptError::ControllerChanged)?;
-        let reply = cluster.ask(klamm_cluster::Command::Registry(command)).await;
+        let reply = cluster.submit_one(klamm_cluster::Command::Registry(command)).await;
         Ok(match reply? {
             Reply::Registry { outcome, revision } => {
                 self.followers.await_propagation(cluster.durable()).await;

@@ -15,7 +15,7 @@ use klamm_records::{
     BatchBuilder, BatchError, BatchHeader, Compression, DecompressCap, Limits, RecordIter, decompress,
     single, validate,
 };
-use klamm_shard::Room;
+use klamm_shard::ReadLimits;
 
 use super::{cursor::Cursor, leading::LeaderPartition};
 use crate::{
@@ -176,7 +176,7 @@ async fn copy(
         let mut next_offset = start.max(marks.log_start).min(end);
         while next_offset < end && letters.batch.bytes() < BATCH_BYTES {
             let fetched =
-                leading.partitions.read(&leading.view, next_offset, Room { end, ..Room::from(0) }, true).await;
+                leading.partitions.read(&leading.view, next_offset, ReadLimits { end, ..ReadLimits::from(0) }, true).await;
             let first = batches(fetched.map_err(|error| errors::of_read(&error))?.pieces).next();
             next_offset = match first {
                 Some(stored) => offload(|| letters.add_batch(&stored, next_offset..end, pending)).await,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use klamm_model::Offset;
 use klamm_partition::AbortedTransaction;
 use klamm_records::BatchHeader;
-use klamm_shard::{Fetched, ReadError, Room};
+use klamm_shard::{Fetched, ReadError, ReadLimits};
 
 use super::{cursor::Candidates, leading::LeaderPartition};
 use crate::fetch::batches::batches;
@@ -59,13 +59,13 @@ async fn read(
     budget: &Budget,
 ) -> Result<Fetched, ReadError> {
     let LeaderPartition { partitions, view, .. } = leading;
-    let room = Room { bytes: budget.bytes, stored_bytes: budget.stored_bytes, end: offsets.end };
+    let room = ReadLimits { bytes: budget.bytes, stored_bytes: budget.stored_bytes, end: offsets.end };
     let fetched = partitions.read(view, offsets.start, room, budget.is_first_batch).await?;
     if fetched.bytes > 0 || !budget.is_first_batch {
         return Ok(fetched);
     }
     // Compaction has removed all of these offsets. Read the next batch to find where the gap ends.
-    partitions.read(view, offsets.start, Room { end: log_end, ..Room::from(0) }, true).await
+    partitions.read(view, offsets.start, ReadLimits { end: log_end, ..ReadLimits::from(0) }, true).await
 }
 
 impl Offer {

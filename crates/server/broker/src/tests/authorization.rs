@@ -479,7 +479,7 @@ fn rows() -> Vec<Row> {
 async fn every_api_authorizes_before_acting() {
     let parts = Stores::default().start().await;
     let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::CONSUMER_GROUPS);
-    parts.cluster().unwrap().ask(raise).await.unwrap();
+    parts.cluster().unwrap().submit_one(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
     broker.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
@@ -509,7 +509,7 @@ async fn every_api_authorizes_before_acting() {
 async fn any_one_required_permission_is_enough() {
     let parts = Stores::default().start().await;
     let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::CONSUMER_GROUPS);
-    parts.cluster().unwrap().ask(raise).await.unwrap();
+    parts.cluster().unwrap().submit_one(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
     broker.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();

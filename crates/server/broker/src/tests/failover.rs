@@ -66,7 +66,7 @@ async fn batches_after_a_rejected_batch_get_a_retriable_error() {
 async fn requests_are_held_in_order_while_their_shard_loads() {
     let mut connection = Connection::open().await;
     let cluster = connection.local_shards.cluster().unwrap();
-    cluster.ask(Command::Assign(vec![(connection.id, 1)])).await.unwrap();
+    cluster.submit_one(Command::Assign(vec![(connection.id, 1)])).await.unwrap();
     connection.serve(false);
     let mut first = connection.send(0);
     assert_eq!((&mut first).now_or_never(), None);

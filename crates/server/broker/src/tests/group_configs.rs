@@ -20,7 +20,7 @@ type Operation = (&'static str, i8, &'static str);
 
 async fn broker_at_level(level: FormatLevel) -> Arc<Broker> {
     let parts = Stores::default().start().await;
-    parts.cluster().unwrap().ask(Command::RaiseFormatLevel(level)).await.unwrap();
+    parts.cluster().unwrap().submit_one(Command::RaiseFormatLevel(level)).await.unwrap();
     broker(parts, Arc::new(AllowClients)).await
 }
 

@@ -15,7 +15,7 @@ const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 async fn relocate(parts: &LocalShards, class: StorageClass) {
     let set = ConfigChange::Set(class.name().to_owned());
     let change = ConfigsChange::Incremental(vec![("klamm.storage.class".to_owned(), set)]);
-    parts.cluster().unwrap().ask(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
+    parts.cluster().unwrap().submit_one(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
     mover::place_partitions(&parts.cluster().unwrap(), &parts.image).await.unwrap();
 }
 
@@ -43,7 +43,7 @@ async fn a_log_that_starts_within_a_batch_moves() {
     assert!(append(&broker, -1, None).await.is_ok());
     let shard = parts.image.load().partition(PARTITION).unwrap().shard;
     let start = PartitionCommand::MoveLogStart { partition: PARTITION, to: Some(1) };
-    parts.shard(shard).unwrap().shard.ask(start).await.unwrap();
+    parts.shard(shard).unwrap().shard.submit_one(start).await.unwrap();
     relocate(&parts, StorageClass::Memory).await;
     broker.wake_controller_tasks();
     assert_eq!(wait_for_move(&parts, StorageClass::Memory).await, (1, 2));
@@ -103,7 +103,7 @@ async fn replicas_are_listed_in_the_order_of_their_reassignment() {
         Command::SetReplicas(vec![(location.shard, replicas)]),
         Command::OrderReplicas(vec![(PARTITION, vec![1, 3, 2])]),
     ] {
-        parts.cluster().unwrap().ask(command).await.unwrap();
+        parts.cluster().unwrap().submit_one(command).await.unwrap();
     }
     assert_eq!(broker.leadership(PARTITION, &location).replicas, [1, 3, 2]);
 }

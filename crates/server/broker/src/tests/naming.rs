@@ -57,7 +57,7 @@ async fn errors_without_messages_are_bounded_too() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     // The outbox is not woken, so the topic is in the metadata but not yet in its shard.
-    parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
+    parts.cluster().unwrap().submit_one(new_topic(StorageClass::Disk, 1)).await.unwrap();
     let response = send_request(&broker, 0, &describe_producers([0; 100].into_iter())).await.unwrap();
     assert!(response.topics[0].partitions.iter().all(|p| p.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER));
     assert!(send_request(&broker, 0, &describe_producers([0; 30_000].into_iter())).await.is_none());

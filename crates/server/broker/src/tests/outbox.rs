@@ -168,8 +168,8 @@ async fn stuck_shard_does_not_delay_other_shards() {
 async fn redelivered_effect_does_not_recreate_a_deleted_topic() {
     let mut stores = Stores::default();
     let parts = stores.start().await;
-    parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
-    parts.cluster().unwrap().ask(ClusterCommand::DeleteTopic(TOPIC)).await.unwrap();
+    parts.cluster().unwrap().submit_one(new_topic(StorageClass::Disk, 1)).await.unwrap();
+    parts.cluster().unwrap().submit_one(ClusterCommand::DeleteTopic(TOPIC)).await.unwrap();
     assert!(parts.image.load().outbox().count() > 1, "made and deleted, and nothing was delivered");
     let _broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     eventually(|| parts.image.load().outbox().next().is_none()).await;
@@ -181,7 +181,7 @@ async fn redelivered_effect_does_not_recreate_a_deleted_topic() {
 async fn in_memory_topics_restart_at_unused_offsets() {
     let mut stores = Stores::default();
     let parts = stores.start().await;
-    parts.cluster().unwrap().ask(new_topic(StorageClass::Memory, 1)).await.unwrap();
+    parts.cluster().unwrap().submit_one(new_topic(StorageClass::Memory, 1)).await.unwrap();
     let reserved = parts.image.load().partition(PARTITION).unwrap().reserved_end;
     assert!(reserved > 0);
     // The effect that creates the partition at offset 0 is still in the outbox.
@@ -207,7 +207,7 @@ async fn a_partition_has_no_leader_until_its_shard_has_it() {
         seen
     };
     // The topic is in the metadata, but its shard has not been notified yet.
-    parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
+    parts.cluster().unwrap().submit_one(new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert_eq!(leader().await, (ErrorCode::LEADER_NOT_AVAILABLE, -1));
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert_eq!(leader().await, (ErrorCode::NONE, 1));
@@ -219,7 +219,7 @@ async fn a_partition_has_no_leader_until_its_shard_has_it() {
 async fn producer_created_before_in_memory_topics_are_restored_counts_as_new() {
     let mut stores = Stores::default();
     let gate = GatedJournal::of(&mut stores, ShardId::CLUSTER);
-    stores.start().await.cluster().unwrap().ask(new_topic(StorageClass::Memory, 1)).await.unwrap();
+    stores.start().await.cluster().unwrap().submit_one(new_topic(StorageClass::Memory, 1)).await.unwrap();
     let parts = stores.start().await;
     gate.refused.store(1, Ordering::Relaxed);
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;

@@ -18,7 +18,7 @@ async fn raising_retention_during_a_pass_prevents_deletion() {
     let set_retention_ms = async |ms: &str| {
         let set = ConfigChange::Set(ms.to_owned());
         let change = ConfigsChange::Incremental(vec![("retention.ms".to_owned(), set)]);
-        parts.cluster().unwrap().ask(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
+        parts.cluster().unwrap().submit_one(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
     };
     let log_start = || {
         let id = PartitionId { topic: TOPIC, index: 0 };

@@ -27,7 +27,7 @@ async fn broker_with_backlog_in(mut stores: Stores) -> Arc<Broker> {
     parts
         .cluster()
         .unwrap()
-        .ask(klamm_cluster::Command::RaiseFormatLevel(FormatLevel::SHARE_GROUPS))
+        .submit_one(klamm_cluster::Command::RaiseFormatLevel(FormatLevel::SHARE_GROUPS))
         .await
         .unwrap();
     let broker = broker(parts, Arc::new(AllowClients)).await;

@@ -73,7 +73,7 @@ impl Broker {
         let topic = self.local_shards.image.load().topic(id.topic).cloned();
         let located = self.locate(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, id.index)?;
         // The fork must include all records that were acknowledged before this call.
-        located.shard.shard.settled().await.map_err(|error| errors::of_shard(&error))?;
+        located.shard.shard.wait_until_durable().await.map_err(|error| errors::of_shard(&error))?;
         let (view, _) = located.leading_view(-1)?;
         let (reader, watermarks) = (&located.shard.view, view.watermarks());
         let offset = match until {
@@ -125,7 +125,7 @@ impl Broker {
             foreign_producer: false,
             transaction: None,
         });
-        match shard.shard.ask(produce).await.map_err(|error| errors::of_shard(&error))? {
+        match shard.shard.submit_one(produce).await.map_err(|error| errors::of_shard(&error))? {
             Reply::Produced(Ok(_)) => Ok(()),
             Reply::Produced(Err(error)) => Err(errors::of_produce(error).0),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),

@@ -32,7 +32,7 @@ pub(super) async fn move_partition(
     id: PartitionId,
 ) -> Result<u64, MoveError> {
     let cluster = local_shards.cluster()?;
-    cluster.ask(Command::StartMoveAttempt(id)).await?;
+    cluster.submit_one(Command::StartMoveAttempt(id)).await?;
     let image = local_shards.image.load();
     let (location, pending) = image.partition(id).zip(image.move_of(id)).ok_or(MoveError::Aborted)?;
     let (from, to) = (MoveShard::find(local_shards, &image, location.shard)?, MoveShard::find(local_shards, &image, pending.to)?);
@@ -52,7 +52,7 @@ pub(super) async fn move_partition(
     };
     let (leader_epoch, epoch_lead) = (served.leader_epoch, served.partition.epoch_lead);
     let moved = Command::Moved { partition: id, number: pending.number, reserved_end, leader_epoch, epoch_lead };
-    if cluster.ask(moved).await.is_err() {
+    if cluster.submit_one(moved).await.is_err() {
         // The command may still have taken effect. The image shows whether it did once shard 0 has reloaded.
         cluster.ready().await.map_err(|_| ShardError::NotServing)?;
     }

@@ -63,7 +63,7 @@ impl Schedule {
 
     /// Updates the first unsealed offset and the first dirty offset. After each compaction, this reads one batch to get its timestamp.
     pub(super) async fn observe(&mut self, partitions: &Partitions, now_ms: i64) {
-        let (stable_end, dirt) = (self.view.watermarks().last_stable_offset, self.view.dirt());
+        let (stable_end, dirt) = (self.view.watermarks().last_stable_offset, self.view.dirty_stats());
         let known = self.first_unsealed.filter(|(offset, _)| *offset == dirt.sealed_end);
         self.first_unsealed = known.or((dirt.sealed_end < stable_end).then_some((dirt.sealed_end, now_ms)));
         self.first_dirty = self.first_dirty.filter(|(offset, _)| *offset == dirt.compacted);
@@ -97,11 +97,11 @@ impl Schedule {
 
     pub(super) fn has_expired_tombstones(&self, now_ms: i64) -> bool {
         // If the log start offset has passed the compacted range, it may lie inside a batch whose keys were never in an offset map.
-        now_ms >= self.horizon_ms && self.view.dirt().compacted > self.view.watermarks().log_start
+        now_ms >= self.horizon_ms && self.view.dirty_stats().compacted > self.view.watermarks().log_start
     }
 
     pub(super) fn due(&self, now_ms: i64) -> Option<DueReason> {
-        let dirt = self.view.dirt();
+        let dirt = self.view.dirty_stats();
         match self.overdue_since(now_ms) {
             Some(since_ms) if dirt.dirty_bytes > 0 => Some(DueReason::Lag(since_ms)),
             _ if dirt.ratio() > self.log.dirty_ratio_min => {
