@@ -32,7 +32,7 @@ use tokio::{
 use self::sasl::{Credentials, Session, SendPermit};
 use crate::{
     Error, Options, Result, TokenSource,
-    versions::{API_VERSIONS, Missing, Versions},
+    versions::{API_VERSIONS_VERSION_MAX, Unsupported, Versions},
 };
 
 /// The timeout for each step of opening a connection.
@@ -160,7 +160,7 @@ impl Connection {
     /// Negotiates API versions. An old broker responds to a too new ApiVersions request in version 0, with an error and its supported
     /// versions, and the request is then repeated in a lower version.
     async fn negotiate(&mut self, wait_max: Duration) -> Result<()> {
-        let mut version = API_VERSIONS;
+        let mut version = API_VERSIONS_VERSION_MAX;
         loop {
             let request = ApiVersionsRequest {
                 client_software_name: "klamm".into(),
@@ -202,8 +202,8 @@ impl Connection {
     pub(crate) fn version(&self, api: ApiKey, cap: i16) -> Result<i16> {
         let address = self.address.clone();
         self.versions.pick(api, cap).map_err(|missing| match missing {
-            Missing::Api => Error::NotServed { address, api },
-            Missing::Version(theirs) => {
+            Unsupported::Api => Error::NotServed { address, api },
+            Unsupported::Version(theirs) => {
                 let ours = (api.version_min(), api.version_max().min(cap));
                 Error::NoCommonVersion { address, api, theirs, ours }
             }

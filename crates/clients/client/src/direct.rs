@@ -6,7 +6,7 @@ use crate::{
     Acks, Client, Error, ErrorCode, Fetched, Fetcher, Isolation, Origin, Record, Result, TopicPartition,
     accumulator::Batch,
     decode::BATCH_BYTES_MAX,
-    sender::{How, try_send},
+    sender::{ProduceOptions, try_send},
 };
 
 impl Client {
@@ -28,7 +28,7 @@ impl Client {
         let bytes = batch.builder.build().map_err(|error| Error::Other(format!("{what}: {error}")))?;
         let batches = vec![(tp.clone(), bytes)];
         let mut backoff = self.backoff();
-        let options = How { acks: Acks::All, transactional_id: None, wait: self.timeout() };
+        let options = ProduceOptions { acks: Acks::All, transactional_id: None, wait: self.timeout() };
         loop {
             if self.known().leader(tp).is_none() {
                 self.partitions(&tp.topic, Some(tp.partition)).await?;

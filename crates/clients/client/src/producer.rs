@@ -1,9 +1,9 @@
 //! A producer. It collects records into batches, and a separate task sends the batches.
 //!
-//! Contract: the records of a partition arrive in order. Each arrives once if the broker serves idempotence
-//! (InitProducerId) and acks is `All`; otherwise a retry may write a batch twice. A record that the broker refuses holds up no
-//! other. What became of records is reported when it is known, and [`Producer::finish`] counts them. With a transactional id, records become
-//! visible together, or not at all.
+//! Contract: the records of a partition arrive in order. Each arrives once if the broker supports idempotence (InitProducerId) and acks is
+//! `All`; otherwise a retry may write a batch twice. A record that the broker rejects does not block other records. The outcome of each
+//! record is reported as soon as it is known, and [`Producer::finish`] returns the totals. With a transactional id, records become visible
+//! together, or not at all.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,18 +21,18 @@ use crate::{
     accumulator::Accumulator,
     partitioner::{self, Sticky},
     producer_id::ProducerId,
-    sender::{Report, Sender, Work},
+    sender::{DeliveryReporter, Sender, SenderCommand},
     transaction::Transaction,
 };
 
-/// Whose confirmation a record needs.
+/// The acknowledgement that a record needs before it counts as written (`acks`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Acks {
-    /// Nobody's: the broker does not answer.
+    /// No acknowledgement: the broker sends no response.
     None,
-    /// The leader's.
+    /// The leader acknowledges the write.
     Leader,
-    /// That of all replicas in sync.
+    /// All in-sync replicas acknowledge the write.
     #[default]
     All,
 }
@@ -47,28 +47,29 @@ impl Acks {
     }
 }
 
-/// How a producer behaves.
+/// The configuration of a `Producer`.
 #[derive(Debug, Clone)]
 pub struct ProducerOptions {
-    /// Whose confirmation a record needs.
+    /// The acknowledgement that a record needs.
     pub acks: Acks,
-    /// How batches are compressed.
+    /// The compression of batches.
     pub compression: Compression,
-    /// The partition of a key, of so many. By default as Java's producer chooses it.
+    /// Maps a key to one of `count` partitions. The default matches Java's producer.
     pub partitioner: fn(key: &[u8], count: usize) -> usize,
-    /// A batch's size, uncompressed.
+    /// The maximum uncompressed size of a batch.
     pub batch_bytes_max: usize,
-    /// How long a batch waits for more records. None if only full batches go out by themselves.
+    /// The time for which a batch waits for more records (`linger.ms`). If None, only full batches are sent without a flush.
     pub linger: Option<Duration>,
-    /// Whether the broker may make the topic.
+    /// Whether the broker may auto-create a missing topic.
     pub create: bool,
-    /// Whether repeated batches are recognised, where the broker can.
+    /// Whether to produce idempotently, so that the broker detects retried batches. It applies only if the broker supports it.
     pub idempotent: bool,
-    /// By this id, the broker knows the producer again when it comes back. Its records are written in transactions.
+    /// The id that identifies the producer across restarts (`transactional.id`). If set, records are written in transactions.
     pub transactional_id: Option<String>,
-    /// The broker aborts a transaction that takes longer.
+    /// The time after which the broker aborts an unfinished transaction.
     pub transaction_timeout: Duration,
-    /// Whether later records of a partition fail, too, without reports of their own, once a batch of it got no answer in time. Otherwise each is tried.
+    /// If true, once a batch fails, for example by timing out, all later records of its partition fail too, without delivery reports of
+    /// their own. If false, each batch is attempted.
     pub stops_at_failure: bool,
 }
 
@@ -89,66 +90,67 @@ impl Default for ProducerOptions {
     }
 }
 
-/// What became of the records.
+/// The totals of a producer's written and failed records.
 #[derive(Debug, Clone, Default)]
 pub struct Summary {
-    /// Records that the broker took.
+    /// The number of records that the broker accepted.
     pub records: u64,
-    /// Bytes of their batches, compressed.
+    /// The compressed size of the accepted batches.
     pub bytes: u64,
-    /// Records that it did not take.
+    /// The number of records that failed.
     pub failed: u64,
 }
 
-/// What became of records that were sent together.
+/// The delivery report for records that were sent together.
 #[derive(Debug, Clone, Copy)]
 pub struct Delivery<'a> {
-    /// Their partition.
+    /// The partition that the records were sent to.
     pub of: &'a TopicPartition,
-    /// As [`Producer::send`] was told.
+    /// The origins of the records, as they were passed to [`Producer::send`].
     pub records: &'a [Origin],
-    /// The offset of the first; the others follow it. -1 if the broker does not tell. Or why they were not written.
+    /// The offset of the first record, which the others follow consecutively, or the error. The offset is -1 if the broker does not report
+    /// it.
     pub outcome: std::result::Result<i64, &'a Error>,
 }
 
-/// Batches that wait to be sent.
-const READY_MAX: usize = 16;
-/// Bytes of open batches, all together.
+/// The capacity of the queue of closed batches that wait for the sender task.
+const QUEUED_BATCHES_MAX: usize = 16;
+/// The maximum total size of the open batches. Above it, all of them are closed and sent.
 const OPEN_BYTES_MAX: usize = 32 << 20;
 
-/// A producer.
+/// A producer that batches records, and sends the batches from a background task.
 pub struct Producer {
     client: Client,
     options: ProducerOptions,
-    counts: BTreeMap<String, usize>,
+    partition_counts: BTreeMap<String, usize>,
     sticky: BTreeMap<String, Sticky>,
-    open: Arc<Open>,
-    work: mpsc::Sender<Work>,
+    open: Arc<OpenBatches>,
+    work: mpsc::Sender<SenderCommand>,
     summary: Arc<Mutex<Summary>>,
     sender: JoinHandle<()>,
-    _lingering: Option<Lingering>,
+    _linger_task: Option<LingerTask>,
 }
 
-/// Open batches, and word that there are some.
-struct Open {
+/// The open batches, with the signal that wakes the linger task when a record is added.
+struct OpenBatches {
     batches: Mutex<Accumulator>,
-    begun: Notify,
+    record_added: Notify,
 }
 
-/// The task that sends batches that waited long enough; ends when it is dropped.
-struct Lingering(JoinHandle<()>);
+/// The handle of the task that sends batches whose linger time has expired. Dropping it aborts the task.
+struct LingerTask(JoinHandle<()>);
 
-impl Drop for Lingering {
+impl Drop for LingerTask {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-async fn linger(open: Arc<Open>, work: mpsc::Sender<Work>, clock: Arc<dyn Clock>, linger: Duration) {
+async fn linger(open: Arc<OpenBatches>, work: mpsc::Sender<SenderCommand>, clock: Arc<dyn Clock>, linger: Duration) {
     loop {
         let oldest = open.batches.lock().oldest();
         let Some(oldest) = oldest else {
-            open.begun.notified().await;
+            open.record_added.notified().await;
             continue;
         };
         let now = clock.monotonic();
@@ -156,17 +158,17 @@ async fn linger(open: Arc<Open>, work: mpsc::Sender<Work>, clock: Arc<dyn Clock>
             tokio::time::sleep(oldest + linger - now).await;
             continue;
         }
-        let Ok(room) = work.reserve().await else { return };
-        // Under the lock, so that a later batch of the partition can't overtake it.
+        let Ok(permit) = work.reserve().await else { return };
+        // Queue the batch while holding the lock, so that a later batch of the partition can't overtake it.
         let mut batches = open.batches.lock();
         if let Some(batch) = batches.close_since(now - linger) {
-            room.send(Work::Batch(batch));
+            permit.send(SenderCommand::Batch(batch));
         }
     }
 }
 
 impl Producer {
-    /// Starts a producer; `on_delivery` is called from the task that sends.
+    /// Starts a producer. `on_delivery` is called from the sender task.
     pub async fn start(
         client: Client,
         options: ProducerOptions,
@@ -181,35 +183,36 @@ impl Producer {
         options: ProducerOptions,
         on_delivery: Box<dyn Fn(Delivery<'_>) + Send + Sync>,
     ) -> Result<Self> {
-        let wanted = options.idempotent && options.acks == Acks::All;
+        let is_idempotent = options.idempotent && options.acks == Acks::All;
         let timeout_ms = i32::try_from(options.transaction_timeout.as_millis()).unwrap_or(i32::MAX);
         let transaction = options.transactional_id.clone().map(|id| Transaction::new(id, timeout_ms));
         let id = if let Some(transaction) = &transaction {
-            if !wanted {
+            if !is_idempotent {
                 return Err(Error::Other("transactions need acks=all and idempotence".to_owned()));
             }
-            Some(client.transactional_producer(&transaction.id, timeout_ms, None).await?)
-        } else if wanted && client.serves(ApiKey::InitProducerId).await? {
+            Some(client.init_transactional_producer(&transaction.id, timeout_ms, None).await?)
+        } else if is_idempotent && client.serves(ApiKey::InitProducerId).await? {
             Some(producer_id(&client).await?)
         } else {
             None
         };
-        let (work, queue) = mpsc::channel(READY_MAX);
+        let (work, queue) = mpsc::channel(QUEUED_BATCHES_MAX);
         let summary = Arc::<Mutex<Summary>>::default();
-        let report = Report { summary: Arc::clone(&summary), on_delivery };
-        let sender = Sender::new(client.clone(), &options, id, transaction, report);
+        let reporter = DeliveryReporter { summary: Arc::clone(&summary), on_delivery };
+        let sender = Sender::new(client.clone(), &options, id, transaction, reporter);
         let sender = tokio::spawn(sender.run(queue));
         let batches = Mutex::new(Accumulator::new(options.compression, options.batch_bytes_max));
-        let open = Arc::new(Open { batches, begun: Notify::new() });
-        let lingering = options.linger.map(|time| {
+        let open = Arc::new(OpenBatches { batches, record_added: Notify::new() });
+        let linger_task = options.linger.map(|time| {
             let clock = Arc::clone(&client.env().clock);
-            Lingering(tokio::spawn(linger(Arc::clone(&open), work.clone(), clock, time)))
+            LingerTask(tokio::spawn(linger(Arc::clone(&open), work.clone(), clock, time)))
         });
-        let (counts, sticky) = Default::default();
-        Ok(Self { client, options, counts, sticky, open, work, summary, sender, _lingering: lingering })
+        let (partition_counts, sticky) = Default::default();
+        Ok(Self { client, options, partition_counts, sticky, open, work, summary, sender, _linger_task: linger_task })
     }
 
-    /// Adds a record; waits while too much is under way. Errors are about the topic or the partition, not the record.
+    /// Adds a record to its partition's batch, and waits while the send queue is full. Errors concern the topic or the partition; the
+    /// record's own outcome is reported to `on_delivery`.
     pub async fn send(
         &mut self,
         topic: &str,
@@ -217,7 +220,7 @@ impl Producer {
         record: &Record,
         origin: Origin,
     ) -> Result<()> {
-        let count = self.count(topic).await?;
+        let count = self.partition_count(topic).await?;
         let partition = match (partition, &record.key) {
             (Some(partition), _) if usize::try_from(partition).is_ok_and(|partition| partition < count) => {
                 partition as usize
@@ -226,130 +229,132 @@ impl Producer {
                 return Err(Error::NoPartition { topic: topic.to_owned(), partition, count });
             }
             (None, Some(key)) => (self.options.partitioner)(key, count) % count.max(1),
-            (None, None) => self.keyless(topic, count, record),
+            (None, None) => self.sticky_partition(topic, count, record),
         };
-        let of = TopicPartition::new(topic, partition as i32);
+        let tp = TopicPartition::new(topic, partition as i32);
         let record = &*record.with_time(self.client.env().clock.wall_ms());
-        // The record is taken only once there is room: who stops waiting for this call has not lost anything.
-        let is_full = self.open.batches.lock().is_full(&of, record);
-        let room = match is_full {
-            true => Some(self.work.reserve().await.map_err(|_| ended())?),
+        // Cancel safety: reserve queue capacity before taking the record, so that dropping this future loses nothing.
+        let is_full = self.open.batches.lock().is_full(&tp, record);
+        let permit = match is_full {
+            true => Some(self.work.reserve().await.map_err(|_| sender_stopped_error())?),
             false => None,
         };
         let bytes = {
             let mut open = self.open.batches.lock();
-            let full = open.push(&of, record, origin, self.client.env().clock.monotonic());
-            if let (Some(room), Some(full)) = (room, full) {
-                room.send(Work::Batch(full));
+            let full = open.push(&tp, record, origin, self.client.env().clock.monotonic());
+            if let (Some(permit), Some(full)) = (permit, full) {
+                permit.send(SenderCommand::Batch(full));
             }
             open.bytes()
         };
-        self.open.begun.notify_one();
+        self.open.record_added.notify_one();
         if bytes > OPEN_BYTES_MAX {
             self.close_all().await?;
         }
         Ok(())
     }
 
-    fn keyless(&mut self, topic: &str, count: usize, record: &Record) -> usize {
+    fn sticky_partition(&mut self, topic: &str, count: usize, record: &Record) -> usize {
         let env = self.client.env();
         let sticky = self.sticky.entry(topic.to_owned()).or_default();
         let partition = sticky.partition(count, env.entropy.u64());
-        let (open, of) = (self.open.batches.lock(), TopicPartition::new(topic, partition as i32));
-        if !open.has(&of) {
-            // If its last batch is on its way, the next one goes to another partition.
+        let (open, tp) = (self.open.batches.lock(), TopicPartition::new(topic, partition as i32));
+        if !open.has(&tp) {
+            // If this partition's previous batch was already closed, start the next batch in another partition.
             if !sticky.begin() {
                 sticky.move_on(count, env.entropy.u64());
                 sticky.begin();
             }
             return sticky.partition(count, 0);
         }
-        if open.is_full(&of, record) {
+        if open.is_full(&tp, record) {
             sticky.move_on(count, env.entropy.u64());
         }
-        // The record still closes the full batch.
+        // This record still goes to the old partition, where it closes the full batch.
         partition
     }
 
-    async fn count(&mut self, topic: &str) -> Result<usize> {
-        if let Some(count) = self.counts.get(topic) {
+    async fn partition_count(&mut self, topic: &str) -> Result<usize> {
+        if let Some(count) = self.partition_counts.get(topic) {
             return Ok(*count);
         }
         let count = self.client.topic(topic, self.options.create).await?.partitions.len();
-        self.counts.insert(topic.to_owned(), count);
+        self.partition_counts.insert(topic.to_owned(), count);
         Ok(count)
     }
 
-    /// Sends what is open; does not wait for the broker.
+    /// Closes all open batches, and queues them for the sender task. Does not wait for the broker.
     async fn close_all(&self) -> Result<()> {
         loop {
-            let room = self.work.reserve().await.map_err(|_| ended())?;
+            let permit = self.work.reserve().await.map_err(|_| sender_stopped_error())?;
             let mut open = self.open.batches.lock();
             match open.close_one() {
-                Some(batch) => room.send(Work::Batch(batch)),
+                Some(batch) => permit.send(SenderCommand::Batch(batch)),
                 None => return Ok(()),
             }
         }
     }
 
-    /// Sends all records, and waits until their fate is known.
+    /// Sends all records, and waits until each has been written or has failed.
     pub async fn flush(&mut self) -> Result<()> {
-        self.told(Work::Settle).await
+        self.run_command(SenderCommand::Flush).await
     }
 
-    /// Commits the transaction: the records since the last one become visible to readers of committed records, all at once.
+    /// Commits the transaction: the records sent since the previous transaction become visible to `read_committed` consumers, all at once.
     ///
     /// # Errors
-    /// If one of them was not written: then the transaction can only be aborted. If another producer has the transactional id by now.
+    /// Fails if one of the records was not written; the transaction can then only be aborted. Also fails if another producer has taken over
+    /// the transactional id.
     pub async fn commit(&mut self) -> Result<()> {
-        self.told(|told| Work::End(true, told)).await?
+        self.run_command(|reply| SenderCommand::EndTransaction(true, reply)).await?
     }
 
-    /// Aborts the transaction: readers of committed records never see its records.
+    /// Aborts the transaction: `read_committed` consumers never see its records.
     ///
     /// # Errors
-    /// If another producer has the transactional id by now.
+    /// Fails if another producer has taken over the transactional id.
     pub async fn abort(&mut self) -> Result<()> {
-        self.told(|told| Work::End(false, told)).await?
+        self.run_command(|reply| SenderCommand::EndTransaction(false, reply)).await?
     }
 
-    /// Commits offsets of a group with the transaction (KIP-98): what was read and what was written for it count together, or not at all.
+    /// Commits a group's offsets as part of the transaction (KIP-98), so that the consumed offsets and the produced records are committed
+    /// atomically.
     ///
     /// # Errors
-    /// If the group has moved on meanwhile: then another member reads these records again.
+    /// Fails if the group has rebalanced in the meantime. Another member then reads these records again.
     pub async fn send_offsets(
         &mut self,
         group: GroupMetadata,
         offsets: BTreeMap<TopicPartition, i64>,
     ) -> Result<()> {
-        self.told(|told| Work::Offsets(group, offsets, told)).await?
+        self.run_command(|reply| SenderCommand::Offsets(group, offsets, reply)).await?
     }
 
-    /// Sends everything, then an order; waits for the answer.
-    async fn told<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Work) -> Result<T> {
+    /// Queues all open batches and then a command for the sender task, and waits for the command's reply.
+    async fn run_command<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> SenderCommand) -> Result<T> {
         self.close_all().await?;
-        let (told, answer) = oneshot::channel();
-        self.work.send(order(told)).await.map_err(|_| ended())?;
-        answer.await.map_err(|_| ended())
+        let (reply, result) = oneshot::channel();
+        self.work.send(command(reply)).await.map_err(|_| sender_stopped_error())?;
+        result.await.map_err(|_| sender_stopped_error())
     }
 
-    /// What became of the records so far.
+    /// Returns the totals of the records that were written or have failed so far.
     pub fn so_far(&self) -> Summary {
         self.summary.lock().clone()
     }
 
-    /// Sends everything and waits for it.
+    /// Sends all records, waits for their outcomes, and returns the totals.
     pub async fn finish(self) -> Result<Summary> {
         self.close_all().await?;
-        let Self { work, sender, summary, _lingering: lingering, .. } = self;
-        drop((work, lingering));
+        let Self { work, sender, summary, _linger_task: linger_task, .. } = self;
+        drop((work, linger_task));
         sender.await.map_err(|error| Error::Other(format!("the sending task failed: {error}")))?;
         Ok(summary.lock().clone())
     }
 }
 
-fn ended() -> Error {
-    Error::Other("the sending task has ended".to_owned())
+fn sender_stopped_error() -> Error {
+    Error::Other("the sending task has stopped".to_owned())
 }
 
 async fn producer_id(client: &Client) -> Result<ProducerId> {
@@ -360,14 +365,14 @@ async fn producer_id(client: &Client) -> Result<ProducerId> {
             transaction_timeout_ms: i32::MAX,
             ..Default::default()
         };
-        let what = "asking for a producer id";
-        let tried = async {
-            let answer = client.send_to_any(&request).await?;
-            let answer = answer.get()?;
-            Error::check(answer.error_code, None, || what.to_owned())?;
-            Ok(ProducerId { id: answer.producer_id, epoch: answer.producer_epoch })
+        let what = "requesting a producer id";
+        let attempt = async {
+            let raw_response = client.send_to_any(&request).await?;
+            let response = raw_response.get()?;
+            Error::check(response.error_code, None, || what.to_owned())?;
+            Ok(ProducerId { id: response.producer_id, epoch: response.producer_epoch })
         };
-        match tried.await {
+        match attempt.await {
             Ok(id) => return Ok(id),
             Err(error @ Error::Connect { .. }) => return Err(error),
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => return Err(error),

@@ -1,20 +1,20 @@
-//! A record as programs see it: owned, with its place.
+//! The client's owned record type, and the types that identify a record's partition and origin.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
-/// A topic and a partition of it.
+/// Identifies a partition by topic name and index.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
-    /// The topic.
+    /// The topic's name.
     pub topic: String,
-    /// The partition.
+    /// The partition's index.
     pub partition: i32,
 }
 
 impl TopicPartition {
-    /// Of a topic by its name.
+    /// Creates the identifier from a topic name and a partition index.
     pub fn new(topic: impl Into<String>, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
     }
@@ -26,28 +26,28 @@ impl std::fmt::Display for TopicPartition {
     }
 }
 
-/// Where a producer's user has a record from; named when the record fails.
+/// The position of a record in the caller's input. Delivery reports include it, so that the caller can identify a failed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Origin {
-    /// The number of the input, such as a file.
+    /// The index of the input, such as a file.
     pub input: usize,
-    /// The number of the record in it.
+    /// The record's number within that input.
     pub line: u64,
 }
 
 /// A header's key and value.
 pub type Header = (String, Option<Bytes>);
 
-/// A record.
+/// A Kafka record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Its offset; what a producer sets does not matter.
+    /// The record's offset. A producer ignores this field.
     pub offset: i64,
-    /// Milliseconds since 1970. -1 for none; a producer makes it now.
+    /// The timestamp, in milliseconds since 1970. -1 means none, and a producer replaces it with the current time.
     pub timestamp_ms: i64,
     /// The key.
     pub key: Option<Bytes>,
-    /// The value; `None` is a tombstone where topics are compacted.
+    /// The value. `None` is a tombstone in a compacted topic.
     pub value: Option<Bytes>,
     /// The headers.
     pub headers: Vec<Header>,
@@ -60,17 +60,17 @@ impl Default for Record {
 }
 
 impl Record {
-    /// A record with this value.
+    /// Creates a record with this value.
     pub fn new(value: impl Into<Bytes>) -> Self {
         Self { value: Some(value.into()), ..Self::default() }
     }
 
-    /// The same, with this key.
+    /// Sets the record's key.
     pub fn key(self, key: impl Into<Bytes>) -> Self {
         Self { key: Some(key.into()), ..self }
     }
 
-    /// The same, at this time if it has none.
+    /// Returns the record with `now_ms` as its timestamp if it has none, and otherwise unchanged.
     pub(crate) fn with_time(&self, now_ms: i64) -> Cow<'_, Self> {
         match self.timestamp_ms {
             -1 => Cow::Owned(Self { timestamp_ms: now_ms, ..self.clone() }),
@@ -78,13 +78,13 @@ impl Record {
         }
     }
 
-    /// The same, with one header more.
+    /// Appends a header to the record.
     pub fn header(mut self, key: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.headers.push((key.into(), Some(value.into())));
         self
     }
 
-    /// About how many bytes it takes in a batch, at most.
+    /// Returns an upper estimate of the record's size in a batch.
     pub fn bytes_max(&self) -> usize {
         let field = |bytes: Option<usize>| 5 + bytes.unwrap_or_default();
         let headers = self.headers.iter();

@@ -1,7 +1,7 @@
-//! What to do with a batch that the broker refused because of its records. Pure.
+//! Splits a batch that the broker rejected because of its records. It has no I/O.
 //!
-//! Contract: the broker wrote nothing of such a batch. A record fails if the broker named it, or if it was refused alone; the others
-//! are sent again. If the broker named none, each half of the batch is sent for itself.
+//! Contract: the broker wrote nothing of such a batch. A record fails if the response lists it, or if it was the batch's only record; the
+//! other records are retried. If the response lists no record, each half of the batch is retried separately.
 
 use std::collections::BTreeMap;
 
@@ -11,76 +11,76 @@ use klamm_records::{BatchError, Compression};
 
 use crate::{Error, Origin, accumulator::Batch, decode};
 
-/// Refusals that are the fault of records, not of the partition or the producer.
-const CODES: [ErrorCode; 4] = [
+/// The error codes that are caused by records, not by the partition or the producer.
+const RECORD_ERROR_CODES: [ErrorCode; 4] = [
     ErrorCode::MESSAGE_TOO_LARGE,
     ErrorCode::RECORD_LIST_TOO_LARGE,
     ErrorCode::INVALID_TIMESTAMP,
     ErrorCode::INVALID_RECORD,
 ];
 
-/// The records that the broker named: place in the batch, and the broker's words.
-pub(crate) type Named = BTreeMap<usize, String>;
+/// The broker's error message for each rejected record, by the record's index in the batch.
+pub(crate) type RecordErrors = BTreeMap<usize, String>;
 
-/// The records that an answer names.
-pub(crate) fn named(errors: &[BatchIndexAndErrorMessage<'_>]) -> Named {
-    let one = |error: &BatchIndexAndErrorMessage<'_>| {
-        let why = error.batch_index_error_message.as_deref().unwrap_or_default();
-        Some((usize::try_from(error.batch_index).ok()?, why.to_owned()))
+/// Collects the per-record errors of a Produce response.
+pub(crate) fn collect_record_errors(errors: &[BatchIndexAndErrorMessage<'_>]) -> RecordErrors {
+    let entry = |error: &BatchIndexAndErrorMessage<'_>| {
+        let message = error.batch_index_error_message.as_deref().unwrap_or_default();
+        Some((usize::try_from(error.batch_index).ok()?, message.to_owned()))
     };
-    errors.iter().filter_map(one).collect()
+    errors.iter().filter_map(entry).collect()
 }
 
-/// Whether the broker refused a batch because of its records.
-pub(crate) fn is_for_records(error: &Error) -> bool {
-    error.code().is_some_and(|code| CODES.contains(&code))
+/// Whether the broker rejected a batch because of its records.
+pub(crate) fn is_record_error(error: &Error) -> bool {
+    error.code().is_some_and(|code| RECORD_ERROR_CODES.contains(&code))
 }
 
-/// A refused batch, taken apart.
+/// The result of splitting a rejected batch.
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
-    /// Records that can't be written, and why.
+pub(crate) struct SplitBatch {
+    /// The records that can't be written, each with its error.
     pub(crate) failed: Vec<(Origin, Error)>,
-    /// What is sent again, in order.
-    pub(crate) again: Vec<Batch>,
+    /// The batches to retry, in order.
+    pub(crate) retry: Vec<Batch>,
 }
 
-/// Takes a refused batch apart. `origins` has an entry for each record.
-pub(crate) fn take_apart(
+/// Splits a rejected batch into failed records and batches to retry. `origins` has an entry for each record.
+pub(crate) fn split_rejected_batch(
     batch: &Bytes,
     origins: &[Origin],
     error: &Error,
-    named: &Named,
+    record_errors: &RecordErrors,
     compression: Compression,
-) -> Result<Parts, BatchError> {
-    let mut parts = Parts::default();
-    if let [alone] = origins {
-        parts.failed.push((*alone, reason(error, named.get(&0))));
-        return Ok(parts);
+) -> Result<SplitBatch, BatchError> {
+    let mut split = SplitBatch::default();
+    if let [only] = origins {
+        split.failed.push((*only, error_for_record(error, record_errors.get(&0))));
+        return Ok(split);
     }
     let records = decode::records(batch, 0, None, None, decode::BATCH_BYTES_MAX)?.records;
-    let halves = named.range(..records.len()).next().is_none();
+    let splits_in_half = record_errors.range(..records.len()).next().is_none();
     let mut open = Batch::new(compression);
     for (index, (record, origin)) in records.iter().zip(origins).enumerate() {
-        if halves && index == records.len() / 2 {
-            parts.again.push(std::mem::replace(&mut open, Batch::new(compression)));
+        if splits_in_half && index == records.len() / 2 {
+            split.retry.push(std::mem::replace(&mut open, Batch::new(compression)));
         }
-        match named.get(&index) {
-            Some(why) => parts.failed.push((*origin, reason(error, Some(why)))),
+        match record_errors.get(&index) {
+            Some(message) => split.failed.push((*origin, error_for_record(error, Some(message)))),
             None => open.push(record, *origin),
         }
     }
     if !open.origins.is_empty() {
-        parts.again.push(open);
+        split.retry.push(open);
     }
-    Ok(parts)
+    Ok(split)
 }
 
-/// The refusal, with the broker's words about one record where it has some.
-fn reason(error: &Error, words: Option<&String>) -> Error {
-    match (error, words) {
-        (Error::Refused { what, code, .. }, Some(words)) if !words.is_empty() => {
-            let (what, message) = (what.clone(), Some(words.clone()));
+/// Returns the batch's error, with the broker's message for one record in place of the batch's message if there is one.
+fn error_for_record(error: &Error, record_message: Option<&String>) -> Error {
+    match (error, record_message) {
+        (Error::Refused { what, code, .. }, Some(record_message)) if !record_message.is_empty() => {
+            let (what, message) = (what.clone(), Some(record_message.clone()));
             Error::Refused { what, code: *code, message }
         }
         _ => error.clone(),
@@ -92,24 +92,24 @@ mod tests {
     use super::*;
     use crate::Record;
 
-    fn check(count: u64, named: &[(usize, &str)], failed: &str, again: &str) {
+    fn check(count: u64, record_errors: &[(usize, &str)], failed: &str, retried: &str) {
         let mut batch = Batch::new(Compression::default());
         for line in 1..=count {
             let record = Record { value: Some(line.to_string().into()), ..Record::default() };
             batch.push(&record, Origin { input: 0, line });
         }
-        let named: Named = named.iter().map(|(index, why)| (*index, (*why).to_owned())).collect();
+        let record_errors: RecordErrors = record_errors.iter().map(|(index, reason)| (*index, (*reason).to_owned())).collect();
         let error = Error::Refused {
             what: "producing".to_owned(),
             code: ErrorCode::INVALID_RECORD,
             message: Some("bad batch".to_owned()),
         };
         let bytes = batch.builder.build().unwrap();
-        let parts = take_apart(&bytes, &batch.origins, &error, &named, Compression::default()).unwrap();
-        let told: Vec<_> =
-            parts.failed.iter().map(|(origin, why)| format!("{}: {why}", origin.line)).collect();
-        assert_eq!(told.join("; "), failed);
-        let sent = parts.again.into_iter().map(|batch| {
+        let split = split_rejected_batch(&bytes, &batch.origins, &error, &record_errors, Compression::default()).unwrap();
+        let failures: Vec<_> =
+            split.failed.iter().map(|(origin, reason)| format!("{}: {reason}", origin.line)).collect();
+        assert_eq!(failures.join("; "), failed);
+        let sent = split.retry.into_iter().map(|batch| {
             let records =
                 decode::records(&batch.builder.build().unwrap(), 0, None, None, decode::BATCH_BYTES_MAX)
                     .unwrap()
@@ -119,11 +119,11 @@ mod tests {
             assert!(values.eq(lines.iter().map(|line| line.as_bytes())), "a record keeps its line");
             lines.join(" ")
         });
-        assert_eq!(sent.collect::<Vec<_>>().join(" | "), again);
+        assert_eq!(sent.collect::<Vec<_>>().join(" | "), retried);
     }
 
     #[test]
-    fn named_records_fail_and_others_are_sent_again() {
+    fn listed_records_fail_and_others_are_retried() {
         check(
             4,
             &[(1, "no key"), (2, "")],
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_are_sent_again_until_a_record_is_alone() {
+    fn halves_are_retried_until_one_record_remains() {
         check(5, &[], "", "1 2 | 3 4 5");
         check(2, &[(2, "of another batch")], "", "1 | 2");
         check(1, &[], "1: producing: INVALID_RECORD (87): bad batch", "");

@@ -1,4 +1,4 @@
-//! Calls Klamm's schema registry over a Kafka connection, with the client's login and rights. The broker's `registry/wire.rs` has the
+//! Calls Klamm's schema registry over a Kafka connection, with the client's login and permissions. The broker's `registry/wire.rs` has the
 //! layout of the frames.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -7,7 +7,7 @@ use crate::{Client, Error, Result};
 
 /// The key and the version of the private API.
 const API: (i16, i16) = (0x4b52, 0);
-/// How often a request is sent whose connection breaks.
+/// The maximum number of attempts for a request whose connection breaks.
 const ATTEMPTS_MAX: usize = 3;
 
 impl Client {

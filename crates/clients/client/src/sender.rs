@@ -1,10 +1,10 @@
-//! Sends batches in rounds. Each round takes the oldest batch of each partition and sends to all leaders at
-//! once. Temporary errors are retried.
+//! Sends batches in rounds. Each round takes the oldest batch of each partition and sends to all leaders at once. Temporary errors are
+//! retried.
 //!
-//! Invariant: a partition has at most one batch in flight. The next batch is sent only when the fate of the last one is
-//! known. Batches in transactions are sent once their partitions take part. With a producer id, each partition has its own
-//! sequence: a batch gets its number when it is sent, so that refused
-//! records leave no gap. After a batch whose fate is unknown, the partition goes on in the producer's next epoch, from sequence 0 (KIP-360).
+//! Invariant: a partition has at most one batch in flight. The next batch is sent only when the outcome of the previous one is known. A
+//! transactional batch is sent only after its partition was added to the transaction. With a producer id, each partition has its own
+//! sequence: a batch gets its sequence number when it is sent, so that rejected records leave no gap. After a batch whose outcome is
+//! unknown, the partition continues in the producer's next epoch, from sequence 0 (KIP-360).
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -29,69 +29,69 @@ use crate::{
     accumulator::{Batch, Ready},
     backoff::Backoff,
     producer_id::ProducerId,
-    refused::{Named, is_for_records, named, take_apart},
+    refused::{RecordErrors, is_record_error, collect_record_errors, split_rejected_batch},
     transaction::{self, Transaction},
 };
 
-/// What a sender is told, in order.
-pub(crate) enum Work {
-    /// To send a batch.
+/// A command for the sender task. Commands are processed in order.
+pub(crate) enum SenderCommand {
+    /// Sends a batch.
     Batch(Ready),
-    /// To say when all before it has its fate.
-    Settle(oneshot::Sender<()>),
-    /// To commit offsets with the transaction.
+    /// Replies once all earlier batches have been written or have failed.
+    Flush(oneshot::Sender<()>),
+    /// Commits a group's offsets as part of the transaction.
     Offsets(GroupMetadata, BTreeMap<TopicPartition, i64>, oneshot::Sender<Result<()>>),
-    /// To commit the transaction, or to abort it.
-    End(bool, oneshot::Sender<Result<()>>),
+    /// Commits the transaction if the flag is true, and otherwise aborts it.
+    EndTransaction(bool, oneshot::Sender<Result<()>>),
 }
 
-/// Batches of one round's request, at most; above it they wait for the next round.
+/// The maximum size of the batches in one Produce request. Further batches wait for the next round.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// How often a batch is sent to leaders that don't answer.
-const TRIES: u32 = 3;
-/// Batches that wait here.
-const WAITING_MAX: usize = 64;
+/// The number of attempts that fit in the client's timeout when a leader does not respond.
+const ATTEMPTS_PER_TIMEOUT: u32 = 3;
+/// The maximum number of unfinished batches that the sender holds. At this limit it stops reading its queue.
+const UNFINISHED_BATCHES_MAX: usize = 64;
 
-/// A partition that is written to.
+/// The sender's state for one partition.
 #[derive(Default)]
-struct Partition {
-    /// The next batch's.
+struct PartitionState {
+    /// The sequence number of the next batch.
     sequence: i32,
-    /// How many epochs later than the producer's first it is.
-    epochs: i16,
-    /// Whether its batches fail, since one before them did and that was asked for.
-    lost: bool,
-    under_way: Option<UnderWay>,
+    /// The number of epoch bumps in this partition, which is added to the producer's epoch.
+    epoch_bumps: i16,
+    /// Whether all further batches fail, because an earlier one failed and `stops_at_failure` is set.
+    has_failed: bool,
+    in_flight: Option<InFlightBatch>,
     waiting: VecDeque<Batch>,
 }
 
-/// A batch that was sent at least once: the same bytes each time.
-struct UnderWay {
+/// An encoded batch that is being sent. Every retry sends the same bytes.
+struct InFlightBatch {
     bytes: Bytes,
     origins: Vec<Origin>,
     backoff: Backoff,
 }
 
-/// Where the fate of records is told.
-pub(crate) struct Report {
+/// Reports the outcome of records: it updates the summary and calls the delivery callback.
+pub(crate) struct DeliveryReporter {
     pub(crate) summary: Arc<Mutex<Summary>>,
     pub(crate) on_delivery: Box<dyn Fn(Delivery<'_>) + Send + Sync>,
 }
 
-impl Report {
-    fn written(&self, of: &TopicPartition, batch: &UnderWay, offset: i64) {
+impl DeliveryReporter {
+    fn written(&self, tp: &TopicPartition, batch: &InFlightBatch, offset: i64) {
         {
             let mut summary = self.summary.lock();
             summary.records += batch.origins.len() as u64;
             summary.bytes += batch.bytes.len() as u64;
         }
-        (self.on_delivery)(Delivery { of, records: &batch.origins, outcome: Ok(offset) });
+        (self.on_delivery)(Delivery { of: tp, records: &batch.origins, outcome: Ok(offset) });
     }
 
-    fn failed(&self, of: &TopicPartition, origins: &[Origin], why: &Error) {
+    fn failed(&self, tp: &TopicPartition, origins: &[Origin], reason: &Error) {
         if !origins.is_empty() {
             self.summary.lock().failed += origins.len() as u64;
-            (self.on_delivery)(Delivery { of, records: origins, outcome: Err(why) });
+            (self.on_delivery)(Delivery { of: tp, records: origins, outcome: Err(reason) });
         }
     }
 }
@@ -103,13 +103,14 @@ pub(crate) struct Sender {
     id: Option<ProducerId>,
     stops_at_failure: bool,
     transaction: Option<Transaction>,
-    partitions: BTreeMap<TopicPartition, Partition>,
-    report: Report,
+    partitions: BTreeMap<TopicPartition, PartitionState>,
+    reporter: DeliveryReporter,
 }
 
-pub(crate) type Round = Vec<(TopicPartition, Bytes)>;
-/// What became of a batch: the offset of its first record; -1 if the broker does not tell. And the records that the broker named when it refused it.
-type Fate = (TopicPartition, Result<i64>, Named);
+pub(crate) type PartitionBatches = Vec<(TopicPartition, Bytes)>;
+/// The outcome of a batch: its partition, the offset of its first record or the error, and the per-record errors of a rejected batch. The
+/// offset is -1 if the broker does not report it.
+type BatchOutcome = (TopicPartition, Result<i64>, RecordErrors);
 
 impl Sender {
     pub(crate) fn new(
@@ -117,70 +118,70 @@ impl Sender {
         options: &ProducerOptions,
         id: Option<ProducerId>,
         transaction: Option<Transaction>,
-        report: Report,
+        reporter: DeliveryReporter,
     ) -> Self {
         let &ProducerOptions { acks, compression, stops_at_failure, .. } = options;
         let partitions = BTreeMap::new();
-        Self { client, acks, compression, id, stops_at_failure, transaction, partitions, report }
+        Self { client, acks, compression, id, stops_at_failure, transaction, partitions, reporter }
     }
 
-    /// Until the queue is closed and everything has its fate.
-    pub(crate) async fn run(mut self, mut queue: mpsc::Receiver<Work>) {
+    /// Runs the sender until the queue is closed and every batch has an outcome.
+    pub(crate) async fn run(mut self, mut queue: mpsc::Receiver<SenderCommand>) {
         loop {
-            let mut order = None;
-            while order.is_none() && self.waiting() < WAITING_MAX {
-                let next = match self.waiting() {
+            let mut command = None;
+            while command.is_none() && self.unfinished_count() < UNFINISHED_BATCHES_MAX {
+                let next = match self.unfinished_count() {
                     0 => queue.recv().await,
                     _ => queue.try_recv().ok(),
                 };
                 match next {
-                    Some(Work::Batch(ready)) => self.take(ready),
-                    Some(other) => order = Some(other),
-                    None if self.waiting() == 0 => {
-                        // What was not committed would hold up readers.
+                    Some(SenderCommand::Batch(ready)) => self.enqueue(ready),
+                    Some(other) => command = Some(other),
+                    None if self.unfinished_count() == 0 => {
+                        // Abort an uncommitted transaction, because it would block `read_committed` consumers.
                         if self.transaction.is_some() {
-                            let _ = self.end(false).await;
+                            let _ = self.finish_transaction(false).await;
                         }
                         return;
                     }
                     None => break,
                 }
             }
-            self.round().await;
-            if let Some(order) = order {
-                while self.waiting() > 0 {
-                    self.round().await;
+            self.send_round().await;
+            if let Some(command) = command {
+                while self.unfinished_count() > 0 {
+                    self.send_round().await;
                 }
-                self.obey(order).await;
+                self.execute(command).await;
             }
         }
     }
 
-    /// Does what had to wait until all batches before it had their fate.
-    async fn obey(&mut self, order: Work) {
-        match order {
-            Work::Batch(ready) => self.take(ready),
-            Work::Settle(told) => _ = told.send(()),
-            Work::Offsets(group, offsets, told) => {
-                let done = match (&mut self.transaction, self.id) {
+    /// Executes a command that had to wait until all earlier batches had an outcome.
+    async fn execute(&mut self, command: SenderCommand) {
+        match command {
+            SenderCommand::Batch(ready) => self.enqueue(ready),
+            SenderCommand::Flush(reply) => _ = reply.send(()),
+            SenderCommand::Offsets(group, offsets, reply) => {
+                let result = match (&mut self.transaction, self.id) {
                     (Some(transaction), Some(producer)) => {
                         transaction.add_offsets(&self.client, producer, &group, &offsets).await
                     }
                     _ => Err(no_transactions()),
                 };
-                _ = told.send(done);
+                _ = reply.send(result);
             }
-            Work::End(commits, told) => {
-                let is_unheard = told.send(self.end(commits).await).is_err();
-                if let Some(transaction) = self.transaction.as_mut().filter(|_| commits && is_unheard) {
+            SenderCommand::EndTransaction(commits, reply) => {
+                let is_reply_dropped = reply.send(self.finish_transaction(commits).await).is_err();
+                if let Some(transaction) = self.transaction.as_mut().filter(|_| commits && is_reply_dropped) {
                     transaction.may_be_committed = true;
                 }
             }
         }
     }
 
-    async fn end(&mut self, commits: bool) -> Result<()> {
-        let failed = self.report.summary.lock().failed;
+    async fn finish_transaction(&mut self, commits: bool) -> Result<()> {
+        let failed = self.reporter.summary.lock().failed;
         let (Some(transaction), Some(before)) = (&mut self.transaction, self.id) else {
             return Err(no_transactions());
         };
@@ -193,11 +194,11 @@ impl Sender {
         ended
     }
 
-    /// Has the partitions of batches under way take part in the transaction.
+    /// Adds the partitions of the in-flight batches to the transaction. If that fails, the batches of the new partitions fail.
     async fn add_partitions(&mut self) {
         let (Some(transaction), Some(producer)) = (&self.transaction, self.id) else { return };
-        let is_new = |of: &&TopicPartition| !transaction.added.contains(*of);
-        let new: Vec<_> = self.under_way().map(|(of, _)| of).filter(is_new).cloned().collect();
+        let is_new = |tp: &&TopicPartition| !transaction.added.contains(*tp);
+        let new: Vec<_> = self.in_flight().map(|(tp, _)| tp).filter(is_new).cloned().collect();
         if new.is_empty() {
             return;
         }
@@ -205,77 +206,78 @@ impl Sender {
         match added {
             Ok(()) => self.transaction.iter_mut().for_each(|one| one.added.extend(new.iter().cloned())),
             Err(error) => {
-                for of in new {
-                    let batch = self.partitions.get_mut(&of).and_then(|partition| partition.under_way.take());
+                for tp in new {
+                    let batch = self.partitions.get_mut(&tp).and_then(|partition| partition.in_flight.take());
                     let origins = batch.map(|batch| batch.origins).unwrap_or_default();
-                    self.report.failed(&of, &origins, &error);
+                    self.reporter.failed(&tp, &origins, &error);
                 }
             }
         }
     }
 
-    /// Batches without a fate.
-    fn waiting(&self) -> usize {
-        self.partitions.values().map(|one| one.waiting.len() + usize::from(one.under_way.is_some())).sum()
+    /// Returns the number of batches that are queued or in flight.
+    fn unfinished_count(&self) -> usize {
+        self.partitions.values().map(|one| one.waiting.len() + usize::from(one.in_flight.is_some())).sum()
     }
 
-    fn take(&mut self, (of, batch): Ready) {
-        let partition = self.partitions.entry(of).or_default();
-        if partition.lost {
-            self.report.summary.lock().failed += batch.origins.len() as u64;
+    fn enqueue(&mut self, (tp, batch): Ready) {
+        let partition = self.partitions.entry(tp).or_default();
+        if partition.has_failed {
+            self.reporter.summary.lock().failed += batch.origins.len() as u64;
         } else {
             partition.waiting.push_back(batch);
         }
     }
 
-    async fn round(&mut self) {
+    async fn send_round(&mut self) {
         let mut sends = JoinSet::new();
         self.prepare();
         self.add_partitions().await;
-        // A silent leader may have a successor. Whoever can't repeat a batch safely waits for as long as it can.
-        let wait = if self.id.is_some() { self.client.timeout() / TRIES } else { self.client.timeout() };
+        // An unresponsive leader may have been replaced, so an idempotent producer times out early and retries. Without a producer id a
+        // retry could write duplicates, so the producer waits for the full timeout.
+        let wait = if self.id.is_some() { self.client.timeout() / ATTEMPTS_PER_TIMEOUT } else { self.client.timeout() };
         let transactional_id =
             self.transaction.as_ref().map(|transaction| Arc::<str>::from(&*transaction.id));
-        for (leader, partitions) in self.client.by_leader(self.under_way().map(|(of, _)| of)) {
-            let (mut bytes, mut round) = (0, Round::new());
-            for of in partitions {
-                let Some(batch) = &self.partitions[of].under_way else { continue };
+        for (leader, partitions) in self.client.by_leader(self.in_flight().map(|(tp, _)| tp)) {
+            let (mut bytes, mut batches) = (0, PartitionBatches::new());
+            for tp in partitions {
+                let Some(batch) = &self.partitions[tp].in_flight else { continue };
                 if bytes > 0 && bytes + batch.bytes.len() > REQUEST_BYTES_MAX {
                     break;
                 }
                 bytes += batch.bytes.len();
-                round.push((of.clone(), batch.bytes.clone()));
+                batches.push((tp.clone(), batch.bytes.clone()));
             }
-            let how = How { acks: self.acks, transactional_id: transactional_id.clone(), wait };
-            sends.spawn(send(self.client.clone(), leader, how, round));
+            let options = ProduceOptions { acks: self.acks, transactional_id: transactional_id.clone(), wait };
+            sends.spawn(send(self.client.clone(), leader, options, batches));
         }
-        let mut pause = None;
-        while let Some(fates) = sends.join_next().await {
-            for fate in fates.unwrap_or_default() {
-                pause = pause.max(self.settle(fate));
+        let mut delay = None;
+        while let Some(outcomes) = sends.join_next().await {
+            for outcome in outcomes.unwrap_or_default() {
+                delay = delay.max(self.handle_outcome(outcome));
             }
         }
-        if let Some(pause) = pause {
-            tokio::time::sleep(pause).await;
-            let mut topics: Vec<_> = self.under_way().map(|(of, _)| of.topic.clone()).collect();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+            let mut topics: Vec<_> = self.in_flight().map(|(tp, _)| tp.topic.clone()).collect();
             topics.dedup();
             let _ = self.client.refresh(Some(&topics), false).await;
         }
     }
 
-    fn under_way(&self) -> impl Iterator<Item = (&TopicPartition, &UnderWay)> {
-        self.partitions.iter().filter_map(|(of, partition)| Some((of, partition.under_way.as_ref()?)))
+    fn in_flight(&self) -> impl Iterator<Item = (&TopicPartition, &InFlightBatch)> {
+        self.partitions.iter().filter_map(|(tp, partition)| Some((tp, partition.in_flight.as_ref()?)))
     }
 
-    /// Brings the next batch of each partition under way that has none: compresses it and gives it its sequence.
+    /// Prepares the next batch of each partition that has none in flight: assigns its sequence number, and compresses it.
     fn prepare(&mut self) {
-        for (of, partition) in &mut self.partitions {
-            while partition.under_way.is_none()
+        for (tp, partition) in &mut self.partitions {
+            while partition.in_flight.is_none()
                 && let Some(Batch { mut builder, origins }) = partition.waiting.pop_front()
             {
                 if let Some(ProducerId { id, epoch }) = self.id {
                     builder =
-                        builder.producer(id, epoch.saturating_add(partition.epochs), partition.sequence);
+                        builder.producer(id, epoch.saturating_add(partition.epoch_bumps), partition.sequence);
                     if self.transaction.is_some() {
                         builder = builder.transactional();
                     }
@@ -283,13 +285,13 @@ impl Sender {
                 match builder.build() {
                     Ok(bytes) => {
                         let backoff = self.client.backoff();
-                        partition.under_way = Some(UnderWay { bytes, origins, backoff });
+                        partition.in_flight = Some(InFlightBatch { bytes, origins, backoff });
                     }
                     Err(error) => {
-                        self.report.failed(
-                            of,
+                        self.reporter.failed(
+                            tp,
                             &origins,
-                            &Error::Other(format!("a batch of {of} can't be written: {error}")),
+                            &Error::Other(format!("a batch of {tp} can't be written: {error}")),
                         );
                     }
                 }
@@ -297,40 +299,40 @@ impl Sender {
         }
     }
 
-    /// Takes note of a batch's fate; gives a pause if it is to be tried again.
-    fn settle(&mut self, (of, result, named): Fate) -> Option<Duration> {
-        let partition = self.partitions.get_mut(&of)?;
-        let mut batch = partition.under_way.take()?;
+    /// Processes the outcome of a batch. Returns the backoff delay if the batch is to be retried.
+    fn handle_outcome(&mut self, (tp, result, record_errors): BatchOutcome) -> Option<Duration> {
+        let partition = self.partitions.get_mut(&tp)?;
+        let mut batch = partition.in_flight.take()?;
         let error = match result {
             Ok(offset) => {
                 partition.sequence = next_sequence(partition.sequence, batch.origins.len() as i32);
-                self.report.written(&of, &batch, offset);
+                self.reporter.written(&tp, &batch, offset);
                 return None;
             }
             Err(error) => error,
         };
         if error.is_retriable() || matches!(error, Error::TimedOut { .. }) {
             let env = self.client.env();
-            if let Some(pause) = batch.backoff.wait(env.clock.monotonic(), env.entropy.u64()) {
-                partition.under_way = Some(batch);
-                return Some(pause);
+            if let Some(delay) = batch.backoff.wait(env.clock.monotonic(), env.entropy.u64()) {
+                partition.in_flight = Some(batch);
+                return Some(delay);
             }
         }
-        if is_for_records(&error)
-            && let Ok(parts) = take_apart(&batch.bytes, &batch.origins, &error, &named, self.compression)
+        if is_record_error(&error)
+            && let Ok(split) = split_rejected_batch(&batch.bytes, &batch.origins, &error, &record_errors, self.compression)
         {
-            parts.failed.into_iter().for_each(|(origin, why)| self.report.failed(&of, &[origin], &why));
-            parts.again.into_iter().rev().for_each(|batch| partition.waiting.push_front(batch));
+            split.failed.into_iter().for_each(|(origin, reason)| self.reporter.failed(&tp, &[origin], &reason));
+            split.retry.into_iter().rev().for_each(|batch| partition.waiting.push_front(batch));
             return None;
         }
         if self.transaction.is_none() {
-            (partition.epochs, partition.sequence) = (partition.epochs.saturating_add(1), 0);
+            (partition.epoch_bumps, partition.sequence) = (partition.epoch_bumps.saturating_add(1), 0);
         }
         if self.stops_at_failure {
-            partition.lost = true;
+            partition.has_failed = true;
             batch.origins.extend(partition.waiting.drain(..).flat_map(|batch| batch.origins));
         }
-        self.report.failed(&of, &batch.origins, &error);
+        self.reporter.failed(&tp, &batch.origins, &error);
         None
     }
 }
@@ -339,73 +341,73 @@ fn no_transactions() -> Error {
     Error::Other("the producer has no transactional_id".to_owned())
 }
 
-/// How batches are sent.
-pub(crate) struct How {
+/// The settings of a Produce request.
+pub(crate) struct ProduceOptions {
     pub(crate) acks: Acks,
     pub(crate) transactional_id: Option<Arc<str>>,
-    /// How long to wait for the answer.
+    /// The time to wait for the response.
     pub(crate) wait: Duration,
 }
 
-async fn send(client: Client, leader: Option<i32>, how: How, round: Round) -> Vec<Fate> {
-    let error = match try_send(&client, leader, &how, &round).await {
-        Ok(fate) => return fate,
+async fn send(client: Client, leader: Option<i32>, options: ProduceOptions, batches: PartitionBatches) -> Vec<BatchOutcome> {
+    let error = match try_send(&client, leader, &options, &batches).await {
+        Ok(outcomes) => return outcomes,
         Err(error) => error,
     };
-    round.into_iter().map(|(of, _)| (of, Err(error.clone()), Named::new())).collect()
+    batches.into_iter().map(|(tp, _)| (tp, Err(error.clone()), RecordErrors::new())).collect()
 }
 
 #[klamm_env::boxed]
 pub(crate) async fn try_send(
     client: &Client,
     leader: Option<i32>,
-    how: &How,
-    round: &Round,
-) -> Result<Vec<Fate>> {
-    let How { acks, transactional_id, wait } = how;
+    options: &ProduceOptions,
+    batches: &PartitionBatches,
+) -> Result<Vec<BatchOutcome>> {
+    let ProduceOptions { acks, transactional_id, wait } = options;
     let Some(leader) = leader else {
         let what = "producing to a partition without a leader".to_owned();
         return Err(Error::Refused { what, code: ErrorCode::LEADER_NOT_AVAILABLE, message: None });
     };
-    let known = client.known();
+    let metadata = client.known();
     let mut topic_data: Vec<TopicProduceData<'_>> = Vec::new();
-    for (of, bytes) in round {
-        if topic_data.last().is_none_or(|last| last.name != of.topic) {
-            let (name, topic_id) = (of.topic.as_str().into(), known.id(&of.topic));
+    for (tp, bytes) in batches {
+        if topic_data.last().is_none_or(|last| last.name != tp.topic) {
+            let (name, topic_id) = (tp.topic.as_str().into(), metadata.id(&tp.topic));
             topic_data.push(TopicProduceData { name, topic_id, ..Default::default() });
         }
         let records = Some(Records::from(bytes.clone()));
         let partitions = &mut topic_data.last_mut().expect("it was pushed").partition_data;
-        partitions.push(PartitionProduceData { index: of.partition, records });
+        partitions.push(PartitionProduceData { index: tp.partition, records });
     }
     let timeout_ms = i32::try_from(client.timeout().as_millis()).unwrap_or(i32::MAX);
-    let cap = transactional_id.as_ref().map_or(i16::MAX, |_| transaction::PRODUCE);
+    let cap = transactional_id.as_ref().map_or(i16::MAX, |_| transaction::PRODUCE_VERSION_MAX);
     let transactional_id = transactional_id.as_deref().map(Into::into);
     let request = ProduceRequest { transactional_id, acks: acks.wire(), timeout_ms, topic_data };
     let connection = client.broker_connection(leader).await?;
     if *acks == Acks::None {
         connection.send_without_response(&request, *wait).await?;
-        return Ok(round.iter().map(|(of, _)| (of.clone(), Ok(-1), Named::new())).collect());
+        return Ok(batches.iter().map(|(tp, _)| (tp.clone(), Ok(-1), RecordErrors::new())).collect());
     }
-    let answer = connection.request(&request, cap, *wait).await?;
-    let mut fate: Vec<Fate> = Vec::new();
-    for topic in answer.get()?.responses {
-        let Some(name) = known.name(&topic.name, topic.topic_id) else { continue };
-        for told in topic.partition_responses {
-            let of = TopicPartition::new(name, told.index);
-            let result = match told.error_code {
+    let raw_response = connection.request(&request, cap, *wait).await?;
+    let mut outcomes: Vec<BatchOutcome> = Vec::new();
+    for topic in raw_response.get()?.responses {
+        let Some(name) = metadata.name(&topic.name, topic.topic_id) else { continue };
+        for response in topic.partition_responses {
+            let tp = TopicPartition::new(name, response.index);
+            let result = match response.error_code {
                 ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Ok(-1),
-                code => Error::check(code, told.error_message.as_deref(), || format!("producing to {of}"))
-                    .map(|()| told.base_offset),
+                code => Error::check(code, response.error_message.as_deref(), || format!("producing to {tp}"))
+                    .map(|()| response.base_offset),
             };
-            fate.push((of, result, named(&told.record_errors)));
+            outcomes.push((tp, result, collect_record_errors(&response.record_errors)));
         }
     }
-    for (of, _) in
-        round.iter().filter(|(of, _)| !fate.iter().any(|(told, ..)| told == of)).collect::<Vec<_>>()
+    for (tp, _) in
+        batches.iter().filter(|(tp, _)| !outcomes.iter().any(|(reported, ..)| reported == tp)).collect::<Vec<_>>()
     {
-        let error = Error::Other(format!("the broker's response omits {of}"));
-        fate.push((of.clone(), Err(error), Named::new()));
+        let error = Error::Other(format!("the broker's response omits {tp}"));
+        outcomes.push((tp.clone(), Err(error), RecordErrors::new()));
     }
-    Ok(fate)
+    Ok(outcomes)
 }

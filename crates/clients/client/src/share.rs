@@ -1,10 +1,10 @@
 //! Reads topics as a member of a share group (KIP-932): a queue, whose records are acquired and acknowledged one by one.
 //!
-//! Contract: nothing is acknowledged implicitly. A record that is not accepted or rejected is delivered again when its lock expires or
-//! its session ends. An acknowledgement counts once [`ShareConsumer::commit`] has confirmed it. Records are fetched only by a poll that
-//! has none left to hand out. Dropping the future of a poll or a commit loses nothing.
+//! Contract: nothing is acknowledged implicitly. A record that is not accepted or rejected is delivered again when its lock expires or its
+//! session ends. An acknowledgement counts once [`ShareConsumer::commit`] has confirmed it. A poll fetches only when no buffered records
+//! are left. Dropping the future of a poll or a commit loses nothing.
 //!
-//! Code map: `session` has the requests to one broker, `acks` the acknowledgements that wait, `inbox` what the responses brought.
+//! Code map: `session` has the requests to one broker, `acks` the pending acknowledgements, and `inbox` the buffered results of responses.
 
 mod acks;
 mod inbox;
@@ -28,7 +28,7 @@ pub use self::{
 };
 use self::{
     inbox::Inbox,
-    session::{Call, Reply, Session},
+    session::{SessionRequest, SessionResponse, Session},
 };
 use crate::{
     Client, Error, Result,
@@ -36,44 +36,45 @@ use crate::{
     heartbeats::{Assignment, MemberStatus, Heartbeats, PartitionId, Subscriber, new_member_id},
 };
 
-/// The last version of ShareFetch and ShareAcknowledge that is filled in.
-const VERSION: i16 = 2;
+/// The highest version of ShareFetch and ShareAcknowledge that this client implements.
+const SHARE_VERSION_MAX: i16 = 2;
 
-/// How a broker keeps to [`ShareOptions::records_max`] (`share.acquire.mode`).
+/// How strictly a broker applies [`ShareOptions::records_max`] (`share.acquire.mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum AcquireMode {
-    /// It acquires whole batches, and may exceed the limit for that.
+    /// The broker acquires complete batches, and may exceed the limit to do so.
     #[default]
     BatchOptimized,
-    /// It acquires no more than the limit (KIP-1206). Apache Kafka before 4.2 acquires whole batches anyway.
+    /// The broker acquires no more records than the limit (KIP-1206). Apache Kafka before 4.2 acquires complete batches anyway.
     RecordLimit,
 }
 
-/// How a member of a share group behaves. Where the group begins, its isolation level and its lock timeout are the group's own
+/// The configuration of a `ShareConsumer`. The initial offsets, the isolation level and the lock timeout are part of the group's own
 /// configuration ([`Client::alter_group_configs`]).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ShareOptions {
-    /// The group.
+    /// The group's id.
     pub group: String,
     /// The topics to read.
     pub topics: Vec<String>,
-    /// How many records a poll returns at most, and a fetch asks each broker for (`max.poll.records`). 500 by default, and at least 1.
+    /// The maximum number of records that a poll returns, and that a fetch requests from each broker (`max.poll.records`). 500 by default,
+    /// and at least 1.
     pub records_max: usize,
-    /// How a broker keeps to that.
+    /// How strictly a broker applies `records_max`.
     pub acquire_mode: AcquireMode,
-    /// About how many bytes a broker sends at a time (`fetch.max.bytes`). 50 MiB by default.
+    /// The approximate size limit of a fetch response (`fetch.max.bytes`). 50 MiB by default.
     pub bytes_max: usize,
     /// How long a broker waits for records (`fetch.max.wait.ms`). 500 ms by default.
     pub wait_max: Duration,
-    /// Whether it asks one broker at a time, so that it acquires no more than one poll returns. Records that it acquires and does not
-    /// process use up their deliveries. False by default.
+    /// Whether the consumer fetches from one broker at a time, so that it acquires no more records than one poll returns. Records that it
+    /// acquires and does not process use up their delivery attempts. False by default.
     pub fetches_in_turn: bool,
 }
 
 impl ShareOptions {
-    /// The defaults, for this group and these topics.
+    /// Creates the default options for this group and these topics.
     pub fn new(group: impl Into<String>, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             group: group.into(),
@@ -103,35 +104,35 @@ impl ShareOptions {
 /// # }
 /// ```
 pub struct ShareConsumer {
-    /// For the coordinator, and for metadata.
+    /// The client for coordinator and metadata requests.
     client: Client,
-    /// For the sessions, whose fetches wait for records.
-    fetching: Client,
+    /// The client for the share sessions. It has its own connections, because fetches block while they wait for records.
+    fetch_client: Client,
     options: ShareOptions,
     member: String,
-    /// Whether the coordinator may know this member.
+    /// Whether a join was attempted, so that the coordinator may know this member and `close` must leave the group.
     has_joined: bool,
     heartbeats: Option<Heartbeats>,
     assignment: Assignment,
-    /// Tells when the assignment is out of date. None before it is taken.
+    /// Signals when the assignment is out of date. None until an assignment is taken.
     health: Option<watch::Receiver<MemberStatus>>,
-    /// By broker.
+    /// The share session with each broker, by broker id.
     sessions: BTreeMap<i32, Session>,
-    /// The requests under way. Each ends with its broker's id.
-    calls: JoinSet<(i32, Result<Reply>)>,
+    /// The requests in flight. Each task returns its broker's id with the response.
+    calls: JoinSet<(i32, Result<SessionResponse>)>,
     inbox: Inbox,
-    /// Whether the program has renewed a record since acknowledgements were last sent.
-    renews: bool,
-    /// How many fetches it has made in turn.
-    turns: usize,
+    /// Whether the application has renewed a record's lock since acknowledgements were last sent.
+    has_new_renewal: bool,
+    /// The number of round-robin fetches so far, which selects the next broker if `fetches_in_turn` is set.
+    round_robin_count: usize,
 }
 
 impl ShareConsumer {
-    /// A member to be; the first poll joins.
+    /// Creates a share consumer. The first poll joins the group.
     pub fn new(client: Client, options: ShareOptions) -> Self {
         Self {
             member: new_member_id(&client),
-            fetching: client.apart(),
+            fetch_client: client.apart(),
             client: client.apart(),
             options,
             has_joined: false,
@@ -141,17 +142,18 @@ impl ShareConsumer {
             sessions: BTreeMap::new(),
             calls: JoinSet::new(),
             inbox: Inbox::default(),
-            renews: false,
-            turns: 0,
+            has_new_renewal: false,
+            round_robin_count: 0,
         }
     }
 
-    /// Its id in the group.
+    /// Returns the consumer's member id in the group.
     pub fn member_id(&self) -> &str {
         &self.member
     }
 
-    /// How long an acquired record stays with this member, unless it is renewed. None until a broker has said so.
+    /// Returns the time for which an acquired record stays locked to this member, unless it is renewed. None until a broker has reported
+    /// it.
     pub fn lock_timeout(&self) -> Option<Duration> {
         self.inbox.lock_timeout
     }
@@ -161,58 +163,60 @@ impl ShareConsumer {
         self.options.records_max = records_max;
     }
 
-    /// Whether it has partitions, and the last fetch of each found no record. Other members may still hold and release some.
+    /// Whether the consumer has partitions, and the last fetch of each returned no records. Other members may still hold records and
+    /// release them later.
     pub fn is_idle(&self) -> bool {
         let is_drained = |id: PartitionId| self.sessions.values().any(|session| session.has_drained(id));
         self.inbox.records.is_empty()
             && !self.assignment.is_empty()
-            && self.assignment.iter().all(|(of, id)| is_drained((*id, of.partition)))
+            && self.assignment.iter().all(|(tp, id)| is_drained((*id, tp.partition)))
     }
 
-    /// The next records; maybe none, after [`ShareOptions::wait_max`] or sooner. It also sends the acknowledgements so far.
+    /// Returns the next records, or none after at most [`ShareOptions::wait_max`]. Also sends the pending acknowledgements.
     ///
-    /// Lost sessions, new leaders and a lost membership are recovered from. After an error, the next poll tries again.
+    /// The consumer recovers from lost sessions, leader changes and a lost membership. After an error, the next poll retries.
     pub async fn poll(&mut self) -> Result<Vec<ShareRecord>> {
         self.receive_finished();
-        if self.inbox.records.is_empty() && self.inbox.failed.is_none() {
-            self.follow_group().await?;
-            self.find_leaders().await;
+        if self.inbox.records.is_empty() && self.inbox.deferred_error.is_none() {
+            self.update_assignment().await?;
+            self.refresh_leaders().await;
             self.start_fetches();
             self.wait().await;
         } else {
             self.start_acknowledgements();
         }
         if self.inbox.records.is_empty() {
-            return self.inbox.failed.take().map_or(Ok(Vec::new()), Err);
+            return self.inbox.deferred_error.take().map_or(Ok(Vec::new()), Err);
         }
         let count = self.inbox.records.len().min(self.options.records_max.max(1));
         Ok(self.inbox.records.drain(..count).collect())
     }
 
-    /// Says what becomes of a record. The next poll or commit sends that, and [`Self::commit`] reports every failure.
+    /// Acknowledges a record. The next poll or commit sends the acknowledgement, and [`Self::commit`] reports every failure.
     ///
-    /// Until then, a later acknowledgement of the record replaces this one. A renewal replaces nothing, and also renews the records that
-    /// were acquired and not handed out yet.
-    pub fn acknowledge(&mut self, record: &ShareRecord, how: Acknowledgement) {
+    /// Until it is sent, a later acknowledgement of the record replaces this one. A renewal replaces nothing, and also renews the acquired
+    /// records that no poll has returned yet.
+    pub fn acknowledge(&mut self, record: &ShareRecord, acknowledgement: Acknowledgement) {
         let added = match self.sessions.get_mut(&record.session.broker) {
-            Some(session) => session.add(record, how),
+            Some(session) => session.add(record, acknowledgement),
             None => Err(Error::Other(format!("another consumer acquired this record of {}", record.of))),
         };
         if added.is_err() {
-            self.inbox.note(record.of.clone(), added);
+            self.inbox.record_ack_result(record.of.clone(), added);
         }
-        self.renews |= how == Acknowledgement::Renew;
+        self.has_new_renewal |= acknowledgement == Acknowledgement::Renew;
     }
 
-    /// Sends the acknowledgements, and waits for all of them. Returns their results since the last commit, with those that polls have sent.
-    /// Failed ones are not sent again: the broker has released their records, or does so when their locks expire.
+    /// Sends the pending acknowledgements, and waits for all results. Returns the results since the last commit, including those of
+    /// acknowledgements that polls have sent. Failed ones are not retried: the broker has released their records, or does so when their
+    /// locks expire.
     pub async fn commit(&mut self) -> Acknowledged {
         self.flush().await;
         std::mem::take(&mut self.inbox.acknowledged)
     }
 
-    /// Commits, releases the records that are still acquired, and leaves the group. If leaving fails, [`Self::commit`] still has the
-    /// results. A later poll joins again.
+    /// Commits, releases the records that are still acquired, and leaves the group. If leaving fails, [`Self::commit`] still returns the
+    /// acknowledgement results. A later poll rejoins the group.
     pub async fn close(&mut self) -> Result<Acknowledged> {
         while !self.calls.is_empty() {
             self.receive_next().await;
@@ -221,12 +225,12 @@ impl ShareConsumer {
         let mut closing = Vec::new();
         for (broker, session) in &mut self.sessions {
             if let Some(call) = session.close(&mut self.inbox) {
-                closing.push(send(self.fetching.clone(), *broker, call, self.client.timeout()));
+                closing.push(send(self.fetch_client.clone(), *broker, call, self.client.timeout()));
             }
         }
-        // A broker that does not get this releases the records when their locks expire, at the latest.
+        // Errors are ignored: a broker that misses the close request releases the records when their locks expire, at the latest.
         join_all(closing).await;
-        self.fetching = self.client.apart();
+        self.fetch_client = self.client.apart();
         self.assignment.clear();
         (self.heartbeats, self.health) = (None, None);
         if self.has_joined {
@@ -245,21 +249,21 @@ impl ShareConsumer {
         }
     }
 
-    /// Joins if it is no member, and takes the newest assignment.
+    /// Joins the group if the consumer is not a member, and takes the newest assignment.
     #[klamm_env::boxed]
-    async fn follow_group(&mut self) -> Result<()> {
+    async fn update_assignment(&mut self) -> Result<()> {
         let health = self.health.as_mut().map(|health| health.borrow_and_update().clone());
         if health == Some(MemberStatus::Stable) {
             return Ok(());
         }
         self.health = None;
-        if let Some(MemberStatus::Failed(why)) = health {
-            return Err(Error::Other(why));
+        if let Some(MemberStatus::Failed(reason)) = health {
+            return Err(Error::Other(reason));
         }
         loop {
             if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(Heartbeats::take_assignment)
             {
-                self.inbox.names.extend(assignment.iter().map(|(of, id)| (*id, of.topic.clone())));
+                self.inbox.topic_names.extend(assignment.iter().map(|(tp, id)| (*id, tp.topic.clone())));
                 (self.assignment, self.health) = (assignment, Some(health));
                 return Ok(());
             }
@@ -273,25 +277,26 @@ impl ShareConsumer {
         }
     }
 
-    /// Asks for metadata if a leader has moved or is not known. If that fails, so do the fetches or the heartbeats.
+    /// Refreshes the metadata if a leader has moved or is unknown. A failure is ignored, because the fetches or heartbeats then report it.
     #[klamm_env::boxed]
-    async fn find_leaders(&mut self) {
-        let known = self.client.known();
-        let is_unled = self.assignment.keys().any(|of| known.leader(of).is_none());
-        if is_unled || self.inbox.has_moved {
+    async fn refresh_leaders(&mut self) {
+        let metadata = self.client.known();
+        let lacks_leader = self.assignment.keys().any(|tp| metadata.leader(tp).is_none());
+        if lacks_leader || self.inbox.needs_refresh {
             let _ = self.client.refresh(Some(self.options.topics.as_slice()), false).await;
-            self.inbox.has_moved = false;
+            self.inbox.needs_refresh = false;
         }
     }
 
-    /// Starts a request at each broker that leads assigned partitions or is owed acknowledgements, unless one is under way there.
+    /// Starts a request at each broker that leads assigned partitions or has pending acknowledgements, unless one is already in flight
+    /// there.
     fn start_fetches(&mut self) {
         self.renew_buffered();
-        let (known, now) = (self.client.known(), self.client.env().clock.monotonic());
+        let (metadata, now) = (self.client.known(), self.client.env().clock.monotonic());
         let mut wanted = BTreeMap::<i32, BTreeSet<PartitionId>>::new();
-        for (of, id) in &self.assignment {
-            if let Some(leader) = known.leader(of) {
-                wanted.entry(leader.id).or_default().insert((*id, of.partition));
+        for (tp, id) in &self.assignment {
+            if let Some(leader) = metadata.leader(tp) {
+                wanted.entry(leader.id).or_default().insert((*id, tp.partition));
             }
         }
         for broker in wanted.keys() {
@@ -304,8 +309,8 @@ impl ShareConsumer {
             waiting = wanted.keys().copied().collect();
             options.wait_max /= u32::try_from(wanted.len()).unwrap_or(u32::MAX);
             if self.calls.is_empty() {
-                self.turns += 1;
-                let chosen = wanted.keys().nth(self.turns % wanted.len());
+                self.round_robin_count += 1;
+                let chosen = wanted.keys().nth(self.round_robin_count % wanted.len());
                 waiting.retain(|broker| Some(broker) != chosen);
             }
         }
@@ -329,39 +334,39 @@ impl ShareConsumer {
         self.start(calls);
     }
 
-    /// After a renewal, renews the records that wait for a poll: the program is slow, and does not know of them.
+    /// After a renewal, also renews the buffered records: the application is slow, and can't renew records that it has not received yet.
     fn renew_buffered(&mut self) {
-        if !std::mem::take(&mut self.renews) {
+        if !std::mem::take(&mut self.has_new_renewal) {
             return;
         }
         for record in &self.inbox.records {
             if let Some(session) = self.sessions.get_mut(&record.session.broker) {
-                // It fails only at a broker without renewals, which the program's own renewal reports.
+                // This fails only if the broker does not support renewals, and the application's own renewal already reports that.
                 let _ = session.add(record, Acknowledgement::Renew);
             }
         }
     }
 
-    fn start(&mut self, calls: Vec<(i32, Call)>) {
+    fn start(&mut self, calls: Vec<(i32, SessionRequest)>) {
         let wait_max = self.client.timeout().saturating_add(self.options.wait_max);
         for (broker, call) in calls {
-            let reply = send(self.fetching.clone(), broker, call, wait_max);
+            let reply = send(self.fetch_client.clone(), broker, call, wait_max);
             self.calls.spawn(async move { (broker, reply.await) });
         }
     }
 
-    /// Waits for a response, for news of the group, or until a fetch may be tried again.
+    /// Waits for a response, for a change of the member's status, or until a fetch may be retried.
     #[klamm_env::boxed]
     async fn wait(&mut self) {
         let now = self.client.env().clock.monotonic();
         let is_backing_off = self.sessions.values().any(|session| session.is_backing_off(now));
         let step = FETCH_BACKOFF.initial();
-        let pause = if is_backing_off { step } else { self.options.wait_max.max(step) };
+        let delay = if is_backing_off { step } else { self.options.wait_max.max(step) };
         let Some(health) = &mut self.health else { return };
         let done = tokio::select! { biased;
             Some(done) = self.calls.join_next() => done,
             _ = health.changed() => return,
-            () = sleep(pause) => return,
+            () = sleep(delay) => return,
         };
         self.receive(done);
     }
@@ -390,33 +395,33 @@ impl ShareConsumer {
         }
     }
 
-    fn receive(&mut self, done: std::result::Result<(i32, Result<Reply>), JoinError>) {
+    fn receive(&mut self, done: std::result::Result<(i32, Result<SessionResponse>), JoinError>) {
         match done {
             Ok((broker, reply)) => {
                 if let Some(session) = self.sessions.get_mut(&broker) {
                     session.receive(reply, &mut self.inbox, self.client.env().clock.monotonic());
                 }
             }
-            // It is not known whose request that was.
+            // The task's broker is unknown, so all sessions are reset.
             Err(error) => {
-                let error = Error::Other(format!("a request of the share consumer ended: {error}"));
+                let error = Error::Other(format!("a request task of the share consumer failed: {error}"));
                 self.calls = JoinSet::new();
                 for session in self.sessions.values_mut() {
-                    session.end(&error, &mut self.inbox);
+                    session.reset(&error, &mut self.inbox);
                 }
-                self.inbox.failed = Some(error);
+                self.inbox.deferred_error = Some(error);
             }
         }
     }
 }
 
 #[klamm_env::boxed]
-async fn send(client: Client, broker: i32, call: Call, wait_max: Duration) -> Result<Reply> {
+async fn send(client: Client, broker: i32, call: SessionRequest, wait_max: Duration) -> Result<SessionResponse> {
     let connection = client.broker_connection(broker).await?;
     match call {
-        Call::Fetch(request) => connection.request(&request, VERSION, wait_max).await.map(Reply::Fetch),
-        Call::Acknowledge(request) => {
-            connection.request(&request, VERSION, wait_max).await.map(Reply::Acknowledge)
+        SessionRequest::Fetch(request) => connection.request(&request, SHARE_VERSION_MAX, wait_max).await.map(SessionResponse::Fetch),
+        SessionRequest::Acknowledge(request) => {
+            connection.request(&request, SHARE_VERSION_MAX, wait_max).await.map(SessionResponse::Acknowledge)
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Finds the last records of a partition. Offsets do not count records: transaction markers, aborted records and what compaction removed have
-//! offsets, too. So the partition is read backwards, in growing windows.
+//! Finds the last records of a partition. Offsets do not count records, because transaction markers, aborted records and compacted records
+//! occupy offsets too. So the partition is read backwards, in growing windows.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -7,16 +7,16 @@ use futures_util::future::try_join_all;
 
 use crate::{At, Client, Error, ErrorCode, Isolation, Result, TopicPartition};
 
-/// The first window has so many offsets more than records are wanted, so that a few markers need no second fetch.
+/// The number of extra offsets in the first window, so that a few transaction markers do not require a second fetch.
 const WINDOW_SLACK: i64 = 4;
-/// Bounds the offsets that are kept in memory for a partition.
+/// The maximum size of a window, which bounds the number of offsets held in memory for a partition.
 const WINDOW_MAX: i64 = 1 << 18;
-/// Partitions that are searched at a time.
+/// The number of partitions that are searched concurrently.
 const CONCURRENCY: usize = 8;
 
 impl Client {
-    /// For each partition, the offset from which a reader with this isolation gets the last `count` records, or all if there are fewer.
-    /// It reads these records, about `bytes_max` at a time (see [`Fetcher::limit`](crate::Fetcher::limit)).
+    /// Returns, for each partition, the offset from which a consumer with this isolation level gets the last `count` records, or all
+    /// records if there are fewer. It fetches these records, about `bytes_max` at a time (see [`Fetcher::limit`](crate::Fetcher::limit)).
     pub async fn offsets_of_last(
         &self,
         partitions: &[TopicPartition],
@@ -26,14 +26,14 @@ impl Client {
     ) -> Result<BTreeMap<TopicPartition, i64>> {
         let committed = isolation == Isolation::ReadCommitted;
         let count = i64::try_from(count).unwrap_or(i64::MAX);
-        let begins = self.offsets(partitions, At::Earliest, committed).await?;
+        let starts = self.offsets(partitions, At::Earliest, committed).await?;
         let ends = self.offsets(partitions, At::Latest, committed).await?;
         let mut found = BTreeMap::new();
         for chunk in partitions.chunks(CONCURRENCY) {
             let mut searches = Vec::new();
-            for of in chunk {
-                let search = Search { client: self, of, isolation, bytes_max };
-                searches.push(search.last(begins[of]..ends[of], count));
+            for tp in chunk {
+                let search = TailSearch { client: self, tp, isolation, bytes_max };
+                searches.push(search.find_start(starts[tp]..ends[tp], count));
             }
             let offsets = try_join_all(searches).await?;
             found.extend(chunk.iter().cloned().zip(offsets));
@@ -42,27 +42,27 @@ impl Client {
     }
 }
 
-struct Search<'a> {
+struct TailSearch<'a> {
     client: &'a Client,
-    of: &'a TopicPartition,
+    tp: &'a TopicPartition,
     isolation: Isolation,
     bytes_max: usize,
 }
 
-impl Search<'_> {
-    async fn last(self, mut unread: Range<i64>, mut count: i64) -> Result<i64> {
+impl TailSearch<'_> {
+    async fn find_start(self, mut unread: Range<i64>, mut count: i64) -> Result<i64> {
         if count == 0 {
             return Ok(unread.end);
         }
         let mut window = count.saturating_add(WINDOW_SLACK).min(WINDOW_MAX);
         while unread.end - unread.start > count {
             let from = (unread.end - window).max(unread.start);
-            let offsets = match self.visible(from..unread.end).await {
+            let offsets = match self.visible_offsets(from..unread.end).await {
                 Err(error @ Error::OutOfRange { .. }) => {
                     // Retention may have moved the partition's start meanwhile.
-                    let begins =
-                        self.client.offsets(std::slice::from_ref(self.of), At::Earliest, false).await?;
-                    unread.start = Some(begins[self.of]).filter(|begin| *begin > from).ok_or(error)?;
+                    let starts =
+                        self.client.offsets(std::slice::from_ref(self.tp), At::Earliest, false).await?;
+                    unread.start = Some(starts[self.tp]).filter(|start| *start > from).ok_or(error)?;
                     continue;
                 }
                 offsets => offsets?,
@@ -76,13 +76,13 @@ impl Search<'_> {
         Ok(unread.start)
     }
 
-    /// The offsets in the window at which the reader gets a record.
+    /// Returns the offsets in `window` that have a record which is visible at this isolation level.
     #[klamm_env::boxed]
-    async fn visible(&self, window: Range<i64>) -> Result<Vec<i64>> {
+    async fn visible_offsets(&self, window: Range<i64>) -> Result<Vec<i64>> {
         let (mut next, mut offsets) = (window.start, Vec::new());
         let mut backoff = self.client.backoff();
         while next < window.end {
-            let fetched = self.client.read_limited(self.of, next, self.isolation, self.bytes_max).await?;
+            let fetched = self.client.read_limited(self.tp, next, self.isolation, self.bytes_max).await?;
             offsets.extend(
                 fetched.records.iter().map(|record| record.offset).filter(|offset| *offset < window.end),
             );
@@ -91,8 +91,8 @@ impl Search<'_> {
             }
             if fetched.next == next {
                 let (what, code) =
-                    (format!("fetching {} at {next}", self.of), ErrorCode::OFFSET_NOT_AVAILABLE);
-                // A broker that throttles responds without records.
+                    (format!("fetching {} at {next}", self.tp), ErrorCode::OFFSET_NOT_AVAILABLE);
+                // No progress: a broker that throttles the client responds without records.
                 let error = Error::Refused { what: what.clone(), code, message: None };
                 self.client.back_off(&mut backoff, &what, error).await?;
             } else {

@@ -1,7 +1,8 @@
-//! Transactions (KIP-98): what is known of the one under way, and their calls. [`Sender`](crate::sender::Sender) has them wait for its batches.
+//! Transactions (KIP-98): the state of the current transaction, and the requests to its coordinator. [`Sender`](crate::sender::Sender)
+//! sends those requests only after the preceding batches.
 //!
-//! Contract: partitions and groups are added by a call of their own, and a producer keeps its epoch from one transaction to the next. Brokers
-//! that know of transactions by themselves (KIP-890) serve such clients, too: the caps of the versions say so.
+//! Contract: partitions and groups are added by explicit requests, and a producer keeps its epoch from one transaction to the next. Brokers
+//! that add partitions implicitly (KIP-890) serve such clients too: the capped request versions select the older behavior.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,25 +17,25 @@ use crate::{
     Client, Error, GroupMetadata, Result, TopicPartition, coordinator::CoordinatorKey, producer_id::ProducerId,
 };
 
-/// The last versions for clients that add partitions and groups themselves.
-const ADD_PARTITIONS: i16 = 3;
-const END: i16 = 4;
-const COMMIT_OFFSETS: i16 = 4;
-/// The same of Produce.
-pub(crate) const PRODUCE: i16 = 11;
+/// The highest request versions for clients that add partitions and groups to a transaction explicitly.
+const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
+const END_TXN_VERSION_MAX: i16 = 4;
+const TXN_OFFSET_COMMIT_VERSION_MAX: i16 = 4;
+/// The highest Produce version for clients that add partitions to a transaction explicitly.
+pub(crate) const PRODUCE_VERSION_MAX: i16 = 11;
 
-/// The transactions of a producer, one after the other.
+/// The state of a producer's current transaction. It is reused for each successive transaction.
 pub(crate) struct Transaction {
     pub(crate) id: String,
     timeout_ms: i32,
-    /// The partitions that take part.
+    /// The partitions that were added to the transaction.
     pub(crate) added: BTreeSet<TopicPartition>,
     has_offsets: bool,
-    /// Whether offsets were to be committed with it, and were refused.
-    lacks_offsets: bool,
-    /// Whether it may be committed although the producer was not told so.
+    /// Whether adding a group's offsets to the transaction failed, so that it can only be aborted.
+    has_failed_offsets: bool,
+    /// Whether the transaction may have been committed although the caller received no confirmation.
     pub(crate) may_be_committed: bool,
-    /// How many records of the producer had failed when it began.
+    /// The producer's total of failed records when the transaction started.
     failed_before: u64,
 }
 
@@ -45,13 +46,13 @@ impl Transaction {
             timeout_ms,
             added: BTreeSet::new(),
             has_offsets: false,
-            lacks_offsets: false,
+            has_failed_offsets: false,
             may_be_committed: false,
             failed_before: 0,
         }
     }
 
-    /// Commits offsets of a group with it.
+    /// Adds a group's offsets to the transaction.
     pub(crate) async fn add_offsets(
         &mut self,
         client: &Client,
@@ -61,32 +62,32 @@ impl Transaction {
     ) -> Result<()> {
         self.has_offsets = true;
         let added = client.add_offsets(&self.id, producer, group, offsets).await;
-        self.lacks_offsets |= added.is_err();
+        self.has_failed_offsets |= added.is_err();
         added
     }
 
-    /// Commits or aborts it. `all_failed` counts the producer's records that were not written. The producer gets a new epoch if old batches
-    /// may still be on their way.
+    /// Commits or aborts the transaction. `total_failed` is the producer's total of records that were not written. The producer gets a new
+    /// epoch if old batches may still be in flight.
     pub(crate) async fn end(
         &mut self,
         client: &Client,
         producer: &mut ProducerId,
-        all_failed: u64,
+        total_failed: u64,
         commits: bool,
     ) -> Result<()> {
-        let failed = all_failed - self.failed_before;
-        if commits && (failed > 0 || self.lacks_offsets) {
+        let failed = total_failed - self.failed_before;
+        if commits && (failed > 0 || self.has_failed_offsets) {
             let what = if failed > 0 { format!("{failed} records") } else { "a group's offsets".to_owned() };
-            let why = format!("{what} of the transaction were not written; it can only be aborted");
-            return Err(Error::Other(why));
+            let reason = format!("{what} of the transaction were not written; it can only be aborted");
+            return Err(Error::Other(reason));
         }
         let mut is_stale = failed > 0;
         if !self.added.is_empty() || self.has_offsets {
             let ended = client.end_transaction(&self.id, *producer, commits).await;
             match ended.as_ref().err().and_then(Error::code) {
-                // It was committed, or it took too long and was aborted.
+                // The transaction was already committed, or it timed out and was aborted.
                 Some(ErrorCode::INVALID_TXN_STATE) if !commits => {}
-                // It took too long, and the broker went on without the producer: it may come back (KIP-588).
+                // The transaction timed out, and the broker bumped the epoch. The producer may recover by initializing again (KIP-588).
                 Some(ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH) if !commits => {
                     is_stale = true;
                 }
@@ -98,40 +99,40 @@ impl Transaction {
             }
         }
         if is_stale {
-            *producer = client.transactional_producer(&self.id, self.timeout_ms, Some(*producer)).await?;
+            *producer = client.init_transactional_producer(&self.id, self.timeout_ms, Some(*producer)).await?;
         }
-        (self.has_offsets, self.lacks_offsets, self.failed_before) = (false, false, all_failed);
+        (self.has_offsets, self.has_failed_offsets, self.failed_before) = (false, false, total_failed);
         self.added.clear();
         match std::mem::take(&mut self.may_be_committed) && !commits {
-            true => Err(Error::Other("the transaction was committed before".to_owned())),
+            true => Err(Error::Other("the transaction was already committed".to_owned())),
             false => Ok(()),
         }
     }
 }
 
 impl Client {
-    /// The producer of a transactional id. Whoever had the id before is fenced, and what it left open is aborted.
-    pub(crate) async fn transactional_producer(
+    /// Initializes the producer id of a transactional id. This fences the previous producer, and aborts its open transaction.
+    pub(crate) async fn init_transactional_producer(
         &self,
         id: &str,
         timeout_ms: i32,
-        known: Option<ProducerId>,
+        current: Option<ProducerId>,
     ) -> Result<ProducerId> {
-        let known = known.unwrap_or(ProducerId { id: -1, epoch: -1 });
+        let current = current.unwrap_or(ProducerId { id: -1, epoch: -1 });
         let request = InitProducerIdRequest {
             transactional_id: Some(id.into()),
             transaction_timeout_ms: timeout_ms,
-            producer_id: known.id,
-            producer_epoch: known.epoch,
+            producer_id: current.id,
+            producer_epoch: current.epoch,
         };
-        let of = CoordinatorKey::Transaction(id);
-        let answer = self.send_to_coordinator(of, &request, i16::MAX, |told| told.error_code).await?;
-        let told = answer.get()?;
-        Error::check(told.error_code, None, || format!("beginning to produce as {id}"))?;
-        Ok(ProducerId { id: told.producer_id, epoch: told.producer_epoch })
+        let key = CoordinatorKey::Transaction(id);
+        let raw_response = self.send_to_coordinator(key, &request, i16::MAX, |response| response.error_code).await?;
+        let response = raw_response.get()?;
+        Error::check(response.error_code, None, || format!("initializing the producer of transactional id {id}"))?;
+        Ok(ProducerId { id: response.producer_id, epoch: response.producer_epoch })
     }
 
-    /// Has partitions take part in the transaction.
+    /// Adds partitions to the transaction.
     pub(crate) async fn add_partitions(
         &self,
         id: &str,
@@ -139,8 +140,8 @@ impl Client {
         partitions: &[TopicPartition],
     ) -> Result<()> {
         let mut by_topic = BTreeMap::<&str, Vec<i32>>::new();
-        for of in partitions {
-            by_topic.entry(&of.topic).or_default().push(of.partition);
+        for tp in partitions {
+            by_topic.entry(&tp.topic).or_default().push(tp.partition);
         }
         let topic = |(name, partitions): (&str, Vec<i32>)| AddPartitionsToTxnTopic {
             name: name.to_owned().into(),
@@ -153,19 +154,19 @@ impl Client {
             v3_and_below_topics: by_topic.into_iter().map(topic).collect(),
             ..Default::default()
         };
-        let first = |told: &klamm_protocol::AddPartitionsToTxnResponse<'_>| {
-            let topics = told.results_by_topic_v3_and_below.iter();
+        let first_error = |response: &klamm_protocol::AddPartitionsToTxnResponse<'_>| {
+            let topics = response.results_by_topic_v3_and_below.iter();
             let codes = topics.flat_map(|topic| &topic.results_by_partition);
             let failed = codes.map(|one| one.partition_error_code).filter(|code| code.is_err());
-            // Those that others have kept from taking part say so.
+            // Prefer the root cause: partitions that failed only because of another one report OPERATION_NOT_ATTEMPTED.
             failed.max_by_key(|code| *code != ErrorCode::OPERATION_NOT_ATTEMPTED).unwrap_or_default()
         };
-        let answer =
-            self.send_to_coordinator(CoordinatorKey::Transaction(id), &request, ADD_PARTITIONS, first).await?;
-        Error::check(first(&answer.get()?), None, || format!("writing in a transaction of {id}"))
+        let raw_response =
+            self.send_to_coordinator(CoordinatorKey::Transaction(id), &request, ADD_PARTITIONS_VERSION_MAX, first_error).await?;
+        Error::check(first_error(&raw_response.get()?), None, || format!("writing in a transaction of {id}"))
     }
 
-    /// Commits offsets of a group when the transaction is committed.
+    /// Adds a group's offsets to the transaction, so that they are committed with it.
     pub(crate) async fn add_offsets(
         &self,
         id: &str,
@@ -182,16 +183,16 @@ impl Client {
             producer_epoch,
             group_id: group.into(),
         };
-        let of = CoordinatorKey::Transaction(id);
-        let answer = self.send_to_coordinator(of, &request, i16::MAX, |told| told.error_code).await?;
-        Error::check(answer.get()?.error_code, None, what)?;
+        let key = CoordinatorKey::Transaction(id);
+        let raw_response = self.send_to_coordinator(key, &request, i16::MAX, |response| response.error_code).await?;
+        Error::check(raw_response.get()?.error_code, None, what)?;
         let mut topics = Vec::<TxnOffsetCommitRequestTopic<'_>>::new();
-        for (of, offset) in offsets {
-            if topics.last().is_none_or(|last| last.name != of.topic) {
-                topics.push(TxnOffsetCommitRequestTopic { name: (&of.topic).into(), ..Default::default() });
+        for (tp, offset) in offsets {
+            if topics.last().is_none_or(|last| last.name != tp.topic) {
+                topics.push(TxnOffsetCommitRequestTopic { name: (&tp.topic).into(), ..Default::default() });
             }
             topics.last_mut().expect("it was pushed").partitions.push(TxnOffsetCommitRequestPartition {
-                partition_index: of.partition,
+                partition_index: tp.partition,
                 committed_offset: *offset,
                 committed_metadata: Some("".into()),
                 ..Default::default()
@@ -207,15 +208,15 @@ impl Client {
             topics,
             ..Default::default()
         };
-        let first = |told: &klamm_protocol::TxnOffsetCommitResponse<'_>| {
-            let codes = told.topics.iter().flat_map(|topic| &topic.partitions);
+        let first_error = |response: &klamm_protocol::TxnOffsetCommitResponse<'_>| {
+            let codes = response.topics.iter().flat_map(|topic| &topic.partitions);
             codes.map(|one| one.error_code).find(|code| code.is_err()).unwrap_or_default()
         };
-        let answer = self.send_to_coordinator(group, &request, COMMIT_OFFSETS, first).await?;
-        Error::check(first(&answer.get()?), None, what)
+        let raw_response = self.send_to_coordinator(group, &request, TXN_OFFSET_COMMIT_VERSION_MAX, first_error).await?;
+        Error::check(first_error(&raw_response.get()?), None, what)
     }
 
-    /// Ends the transaction.
+    /// Commits or aborts the transaction with an EndTxn request.
     pub(crate) async fn end_transaction(
         &self,
         id: &str,
@@ -228,9 +229,9 @@ impl Client {
             producer_epoch: producer.epoch,
             committed,
         };
-        let of = CoordinatorKey::Transaction(id);
-        let answer = self.send_to_coordinator(of, &request, END, |told| told.error_code).await?;
+        let key = CoordinatorKey::Transaction(id);
+        let raw_response = self.send_to_coordinator(key, &request, END_TXN_VERSION_MAX, |response| response.error_code).await?;
         let what = || format!("{} a transaction of {id}", if committed { "committing" } else { "aborting" });
-        Error::check(answer.get()?.error_code, None, what)
+        Error::check(raw_response.get()?.error_code, None, what)
     }
 }

@@ -1,22 +1,22 @@
-//! Which version of an API to speak: the highest that both sides have. Pure.
+//! Chooses the version of an API: the highest that both the broker and the client support. It has no I/O.
 
 use std::collections::BTreeMap;
 
 use klamm_protocol::ApiKey;
 
-/// The last version of ApiVersions that is sent. Version 5 names the cluster and the broker that the client expects (KIP-1242).
-pub(crate) const API_VERSIONS: i16 = 4;
+/// The highest ApiVersions version that this client sends. Version 5 names the cluster and the broker that the client expects (KIP-1242).
+pub(crate) const API_VERSIONS_VERSION_MAX: i16 = 4;
 
-/// What a broker serves.
+/// The lowest and highest version that a broker supports, by API key.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Versions(BTreeMap<i16, (i16, i16)>);
 
-/// Why there is no version to speak.
+/// The reason why no version of an API can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Missing {
-    /// The broker does not have the API.
+pub(crate) enum Unsupported {
+    /// The broker does not support the API.
     Api,
-    /// Its versions are these.
+    /// The broker supports only this range of versions, none of which the client can use.
     Version((i16, i16)),
 }
 
@@ -29,16 +29,16 @@ impl Versions {
         self.0.contains_key(&api.key())
     }
 
-    /// Whether the broker has this version of an API that need not be Kafka's.
+    /// Whether the broker supports this version of an API, which may be a private one.
     pub(crate) fn has(&self, key: i16, version: i16) -> bool {
         self.0.get(&key).is_some_and(|&(min, max)| (min..=max).contains(&version))
     }
 
-    /// The highest common version up to `cap`.
-    pub(crate) fn pick(&self, api: ApiKey, cap: i16) -> Result<i16, Missing> {
-        let &(min, max) = self.0.get(&api.key()).ok_or(Missing::Api)?;
+    /// Returns the highest common version up to `cap`.
+    pub(crate) fn pick(&self, api: ApiKey, cap: i16) -> Result<i16, Unsupported> {
+        let &(min, max) = self.0.get(&api.key()).ok_or(Unsupported::Api)?;
         let version = max.min(api.version_max()).min(cap);
-        if version < min.max(api.version_min()) { Err(Missing::Version((min, max))) } else { Ok(version) }
+        if version < min.max(api.version_min()) { Err(Unsupported::Version((min, max))) } else { Ok(version) }
     }
 }
 
@@ -47,13 +47,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_highest_common_version() {
+    fn picks_the_highest_common_version() {
         let versions = Versions::new([(0, 0, 9), (1, 0, 99), (3, 90, 99), (8, 2, 10)]);
         assert_eq!(versions.pick(ApiKey::Produce, i16::MAX), Ok(9));
         assert_eq!(versions.pick(ApiKey::Fetch, i16::MAX), Ok(ApiKey::Fetch.version_max()));
-        assert_eq!(versions.pick(ApiKey::Metadata, i16::MAX), Err(Missing::Version((90, 99))));
+        assert_eq!(versions.pick(ApiKey::Metadata, i16::MAX), Err(Unsupported::Version((90, 99))));
         assert_eq!(versions.pick(ApiKey::OffsetCommit, 9), Ok(9));
-        assert_eq!(versions.pick(ApiKey::Heartbeat, i16::MAX), Err(Missing::Api));
+        assert_eq!(versions.pick(ApiKey::Heartbeat, i16::MAX), Err(Unsupported::Api));
         assert!(versions.serves(ApiKey::Produce) && !versions.serves(ApiKey::Heartbeat));
     }
 }

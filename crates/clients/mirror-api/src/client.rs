@@ -1,4 +1,4 @@
-//! Calls the controller, and retries while the controller changes.
+//! The client of the mirror API. It sends each request to the controller, and retries during a controller change.
 
 use std::time::Duration;
 
@@ -7,87 +7,87 @@ use serde::de::DeserializeOwned;
 
 use crate::{API, Failure, FailureKind, MirrorStatus, Plan, Promotion, Request, Settings, Verification};
 
-/// ApiVersions names the API only to clients with this id.
+/// The client id that callers must use: ApiVersions advertises this API only to such clients.
 pub const CLIENT_ID: &str = "klamm-mirror";
 
-/// How long one call may take.
-const CALL_MAX: Duration = Duration::from_secs(120);
+/// The timeout of one call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Why a call failed.
+/// The error of a call to the mirror API.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The cluster refused it.
+    /// The cluster rejected the request.
     #[error(transparent)]
     Refused(#[from] Failure),
     /// The cluster did not respond.
     #[error(transparent)]
     Client(#[from] klamm_client::Error),
-    /// The cluster is no Klamm, or an earlier release.
+    /// The cluster is not Klamm, or is an earlier release.
     #[error(
         "the cluster at {0} has no mirrors; name the Klamm to copy to, and upgrade it if it is an earlier release"
     )]
     NotServed(String),
 }
 
-/// The mirrors of a cluster. All calls may be repeated.
+/// A client that manages the mirrors of a cluster. Every call may be repeated safely.
 #[derive(Clone)]
 pub struct Mirrors(Client);
 
 impl Mirrors {
-    /// Those of the cluster that `client` talks to, with that client's rights.
+    /// Creates a mirror client for the cluster of `client`, with that client's permissions.
     pub fn of(client: &Client) -> Self {
         Self(client.with_id(CLIENT_ID))
     }
 
-    /// Starts a mirror, or gives it other settings; failed topics are tried again. With `dry_run` nothing changes.
+    /// Starts a mirror, or updates its settings, and retries its failed topics. With `dry_run`, nothing is changed.
     pub async fn start(&self, name: &str, settings: Settings, dry_run: bool) -> Result<Plan, Error> {
         self.call(&Request::Start { name: name.to_owned(), settings: Box::new(settings), dry_run }).await
     }
 
-    /// All mirrors, by name.
+    /// Returns the status of all mirrors, sorted by name.
     pub async fn list(&self) -> Result<Vec<MirrorStatus>, Error> {
         self.call(&Request::List).await
     }
 
-    /// One mirror.
+    /// Returns the status of one mirror.
     pub async fn status(&self, name: &str) -> Result<MirrorStatus, Error> {
         self.call(&Request::Status { name: name.to_owned() }).await
     }
 
-    /// Begins to compare the topics that match these patterns, or all, in place of an earlier comparison. [`Self::verification`] has
-    /// the result.
+    /// Starts comparing the topics that match these patterns, or all topics, with the source. This replaces an earlier verification.
+    /// [`Self::verification`] returns the result.
     pub async fn verify(&self, name: &str, topics: &[String]) -> Result<Verification, Error> {
         self.call(&Request::Verify { name: name.to_owned(), topics: topics.to_vec() }).await
     }
 
-    /// The last comparison. It is not found after a change of the controller.
+    /// Returns the latest verification. A controller change discards it, and it is then not found.
     pub async fn verification(&self, name: &str) -> Result<Verification, Error> {
         self.call(&Request::Verification { name: name.to_owned() }).await
     }
 
-    /// Makes the topics that match these patterns writable, unless there are obstacles. Without patterns it promotes all, and the
-    /// mirror ends. With `force` there are no obstacles.
+    /// Makes the topics that match these patterns writable, unless there are obstacles. Without patterns it promotes all topics, which ends
+    /// the mirror. `force` ignores the obstacles.
     pub async fn promote(&self, name: &str, topics: &[String], force: bool) -> Result<Promotion, Error> {
         self.call(&Request::Promote { name: name.to_owned(), topics: topics.to_vec(), force }).await
     }
 
-    /// Stops a mirror. Returns the topics that stay read-only; if there are none, the mirror is gone.
+    /// Stops a mirror. Returns the topics that stay read-only; if there are none, the mirror is deleted.
     pub async fn stop(&self, name: &str) -> Result<Vec<String>, Error> {
         self.call(&Request::Stop { name: name.to_owned() }).await
     }
 
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
-        self.0.call_controller_json(request, CALL_MAX).await
+        self.0.call_controller_json(request, CALL_TIMEOUT).await
     }
 
-    /// Calls one broker, once.
+    /// Sends a request to one broker, without retrying.
     pub async fn call_broker<T: DeserializeOwned>(
         &self,
         broker: i32,
         request: &Request,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<T, Error> {
-        self.0.call_broker_json(broker, request, within).await
+        self.0.call_broker_json(broker, request, timeout).await
     }
 }
 

@@ -5,7 +5,8 @@
 //! | request | Kafka's request header of version 1; one byte, which is 1 if the call only reads; a [`Request`] as JSON |
 //! | response | the correlation id; a result as JSON, whose error is a [`Failure`] |
 //!
-//! The controller responds. Calls that only read need DescribeConfigs on the cluster, and the others Alter. No response has a secret.
+//! The controller serves these requests. Read-only calls need DescribeConfigs on the cluster, and all others need Alter. No response
+//! contains a secret.
 
 mod client;
 mod reports;

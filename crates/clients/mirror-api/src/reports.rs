@@ -1,11 +1,11 @@
-//! What the calls return.
+//! The responses of the mirror API.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::Part;
 
-/// What a mirror would do, or does.
+/// The data that a mirror copies, or would copy in a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = MirrorPlan)]
 pub struct Plan {
@@ -13,15 +13,15 @@ pub struct Plan {
     pub source_cluster_id: String,
     /// The topics that are copied.
     pub topics: Vec<PlannedTopic>,
-    /// How many groups have offsets in them.
+    /// The number of groups that have offsets in these topics.
     pub groups: u64,
-    /// How many ACLs are copied.
+    /// The number of ACLs that are copied.
     pub acls: u64,
-    /// How many quotas are copied.
+    /// The number of quotas that are copied.
     pub quotas: u64,
-    /// How many versions of schemas are copied.
+    /// The number of schema versions that are copied.
     pub schemas: u64,
-    /// What does not carry over, and why.
+    /// Warnings about data that is not copied, each with the reason.
     pub warnings: Vec<String>,
 }
 
@@ -29,11 +29,11 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = MirrorPlannedTopic)]
 pub struct PlannedTopic {
-    /// Its name, on both sides.
+    /// The topic's name, which is the same in both clusters.
     pub name: String,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: u32,
-    /// How many offsets it has at the source. Null if the source did not say.
+    /// The number of offsets that the topic has at the source. Null if the source did not report it.
     pub offsets: Option<u64>,
 }
 
@@ -42,110 +42,111 @@ pub struct PlannedTopic {
 #[serde(rename_all = "snake_case")]
 #[schema(as = MirrorState)]
 pub enum MirrorState {
-    /// It does.
+    /// The mirror is copying from its source.
     Running,
-    /// It was stopped, and has forgotten its secrets. Its topics stay read-only until it is started again, or they are promoted.
+    /// The mirror was stopped, and its secrets were deleted. Its topics stay read-only until it is restarted, or they are promoted.
     Stopped,
-    /// All its topics were promoted. It copies nothing any more.
+    /// All topics of the mirror were promoted. It no longer copies anything.
     Promoted,
 }
 
-/// A mirror.
+/// The settings and progress of a mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Mirror)]
 pub struct MirrorStatus {
-    /// Its name.
+    /// The mirror's name.
     pub name: String,
-    /// Its state.
+    /// The mirror's state.
     pub state: MirrorState,
     /// The source's bootstrap addresses.
     pub source: Vec<String>,
     /// The source's cluster id.
     pub source_cluster_id: String,
-    /// Kafka's `security.protocol` towards the source, such as `SASL_SSL`.
+    /// Kafka's `security.protocol` for connections to the source, such as `SASL_SSL`.
     pub security_protocol: String,
     /// The patterns of the topics to copy.
     pub include_topics: Vec<String>,
-    /// The patterns of the topics to leave out.
+    /// The patterns of the topics to exclude.
     pub exclude_topics: Vec<String>,
-    /// What is not copied.
+    /// The kinds of metadata that are not copied.
     pub skip: Vec<Part>,
-    /// The most bytes per second.
+    /// The limit on the bytes copied per second.
     pub throttle: Option<u64>,
-    /// The offsets that are still to be copied. Null until the end of each partition is known.
+    /// The number of offsets that are still to be copied. Null until the end offset of every partition is known.
     pub lag: Option<u64>,
-    /// Bytes copied per second, lately.
+    /// The recent copy rate, in bytes per second.
     pub bytes_per_second: u64,
-    /// The time until the lag is zero. Null if the lag does not shrink.
+    /// The estimated time until the lag is zero. Null if the lag is not shrinking.
     pub seconds_left: Option<u64>,
-    /// When the last complete comparison of topics, offsets, ACLs and quotas began, in milliseconds since 1970.
+    /// The start time of the last complete synchronization of topics, offsets, ACLs and quotas, in milliseconds since 1970.
     pub synced_at_ms: Option<i64>,
-    /// Why the last comparison failed.
+    /// The error of the last synchronization, if it failed.
     pub error: Option<String>,
-    /// What does not carry over, and why.
+    /// Warnings about data that is not copied, each with the reason.
     pub warnings: Vec<String>,
-    /// Its topics, by name.
+    /// The mirror's topics, sorted by name.
     pub topics: Vec<TopicStatus>,
 }
 
-/// What becomes of a topic.
+/// The state of a mirrored topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = MirrorTopicState)]
 pub enum TopicState {
-    /// It is read-only, and follows the source while the mirror runs.
+    /// The topic is read-only, and follows the source while the mirror runs.
     Mirroring,
-    /// It is read-only, and no longer follows the source, which differs from it.
+    /// The topic is read-only, and no longer follows the source, because the two have diverged.
     Failed,
-    /// It is about to be writable.
+    /// The topic is being promoted, and is about to become writable.
     Promoting,
-    /// It is a topic like any other.
+    /// The topic is an ordinary, writable topic.
     Promoted,
 }
 
-/// A topic of a mirror.
+/// The state and progress of a mirrored topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = MirrorTopic)]
 pub struct TopicStatus {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Its state.
+    /// The topic's state.
     pub state: TopicState,
-    /// How many partitions it has here.
+    /// The number of partitions that the topic has in this cluster.
     pub partitions: u32,
-    /// The offsets that are still to be copied, as last heard of. Null unless it is being copied and all ends are known.
+    /// The number of offsets that are still to be copied, as last reported. Null unless the topic is being copied and all end offsets are
+    /// known.
     pub lag: Option<u64>,
-    /// The brokers that copy it.
+    /// The brokers that copy the topic.
     pub brokers: Vec<i32>,
-    /// Why it failed, or what holds it up.
+    /// The reason why the topic failed or is blocked.
     pub error: Option<String>,
 }
 
-/// A comparison of both sides, batch by batch.
+/// A batch-by-batch comparison of the mirrored topics with their source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = MirrorVerification)]
 pub struct Verification {
-    /// Whether it goes on.
+    /// Whether the verification is still running.
     pub is_running: bool,
-    /// When it began, in milliseconds since 1970.
+    /// The start time, in milliseconds since 1970.
     pub started_at_ms: i64,
-    /// How many partitions it is about.
+    /// The total number of partitions to compare.
     pub partitions: u64,
-    /// How many of them were compared.
+    /// The number of partitions that were compared so far.
     pub compared_partitions: u64,
-    /// How many records were compared.
+    /// The number of records that were compared.
     pub records: u64,
-    /// Their bytes.
+    /// The size of the compared records, in bytes.
     pub bytes: u64,
-    /// The offsets that were not copied yet, and so were not compared.
+    /// The number of offsets that were not copied yet, and so were not compared.
     pub lag: u64,
     /// The first difference of each partition. A partition that could not be read counts as one.
     pub differences: Vec<Difference>,
-    /// What else differs, or was not compared.
+    /// Warnings about other differences, and about data that was not compared.
     pub warnings: Vec<String>,
 }
 
-/// Where the two sides differ.
+/// A partition that differs between the source and this cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = MirrorDifference)]
 pub struct Difference {
@@ -153,21 +154,21 @@ pub struct Difference {
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// What differs, and at which offset.
+    /// A description of the difference, with its offset.
     pub reason: String,
 }
 
-/// What came of a promotion. Either all its topics were promoted, or none.
+/// The result of a promotion. Either all requested topics were promoted, or none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = MirrorPromotion)]
 pub struct Promotion {
-    /// The topics that are writable.
+    /// The topics that are now writable.
     pub promoted: Vec<String>,
-    /// Why none was promoted, and what to do.
+    /// The reasons why no topic was promoted, each with a remedy.
     pub obstacles: Vec<String>,
-    /// The partitions that lack records of the source's, or may.
+    /// The partitions that lack, or may lack, records of the source.
     pub missing: Vec<Gap>,
-    /// What else is missing or differs.
+    /// Warnings about other data that is missing or differs.
     pub warnings: Vec<String>,
 }
 
@@ -181,6 +182,6 @@ pub struct Gap {
     pub partition: i32,
     /// The first offset that was not copied.
     pub from: i64,
-    /// The source's end, as last heard of. Null if it is not known.
+    /// The source's end offset, as last reported. Null if it is not known.
     pub source_end: Option<i64>,
 }

@@ -1,13 +1,13 @@
-//! The calls, and why they fail.
+//! The requests of the mirror API, and their failures.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Settings;
 
-/// The API's key, far from Kafka's (the bytes `KI`), and its only version.
+/// The API key and its only version. The key (the bytes `KI`) is far outside the range of Kafka's keys.
 pub const API: (i16, i16) = (0x4b49, 0);
 
-/// A call. The methods of [`Mirrors`](crate::Mirrors) describe them.
+/// A request of the mirror API. The methods of [`Mirrors`](crate::Mirrors) document the variants.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the client's methods have them")]
@@ -36,24 +36,24 @@ pub enum Request {
     Stop {
         name: String,
     },
-    /// From the controller to a broker. Its form is the brokers' own.
+    /// An internal request from the controller to another broker. The brokers define its format.
     Peer(serde_json::Value),
 }
 
 impl Request {
-    /// Whether DescribeConfigs on the cluster is enough for it.
+    /// Whether the request only reads, so that DescribeConfigs on the cluster is enough to authorize it.
     pub fn is_read_only(&self) -> bool {
         matches!(self, Self::List | Self::Status { .. } | Self::Verification { .. })
     }
 }
 
-/// Why a call was refused.
+/// The error with which a broker rejects a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// Its kind.
+    /// The category of the failure.
     pub kind: FailureKind,
-    /// What is wrong, and what to do.
+    /// A human-readable description of the problem and its remedy.
     pub message: String,
 }
 
@@ -63,20 +63,20 @@ pub struct Failure {
 pub enum FailureKind {
     /// The request is malformed.
     Invalid,
-    /// The caller lacks a right.
+    /// The caller lacks a required permission.
     Denied,
     /// There is no such mirror, topic or verification.
     NotFound,
-    /// The state of the mirror or of the cluster does not allow it.
+    /// The state of the mirror or of the cluster does not allow the request.
     Conflict,
-    /// The source can't be reached, or refuses the mirror.
+    /// The source cluster is unreachable, or rejects the mirror's requests.
     Source,
-    /// This cluster can't do it now. The client tries again.
+    /// This cluster is temporarily unable to serve the request. The client retries.
     Unavailable,
 }
 
 impl FailureKind {
-    /// A failure of this kind.
+    /// Creates a failure of this kind with `message`.
     pub fn because(self, message: impl ToString) -> Failure {
         Failure { kind: self, message: message.to_string() }
     }

@@ -1,11 +1,12 @@
-//! What a mirror copies, and from where. The cluster stores [`Settings`] as JSON, so fields are only ever added, with a default.
+//! A mirror's settings: its source, and the data to copy. The cluster stores [`Settings`] as JSON, so fields are only ever added, with a
+//! default.
 
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use utoipa::ToSchema;
 
-/// The name of a mirror that nobody named.
+/// The name that a mirror gets if the user gives none.
 pub const DEFAULT_NAME: &str = "default";
 
 /// A mirror's name is empty, is too long, or has other characters than letters, digits, `-` and `_`.
@@ -25,7 +26,7 @@ pub fn check_name(name: &str) -> Result<(), InvalidName> {
     }
 }
 
-/// A text that no log and no error shows.
+/// A secret string, which never appears in logs or error messages.
 #[derive(Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[schema(as = MirrorSecret, value_type = String, format = Password)]
 pub struct Secret(pub String);
@@ -38,35 +39,36 @@ impl fmt::Debug for Secret {
 
 impl<'de> Deserialize<'de> for Secret {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // The usual error quotes a value of another type.
+        // Replace serde's default error, because it would quote a secret of the wrong type.
         String::deserialize(deserializer).map(Self).map_err(|_| D::Error::custom("a secret must be a string"))
     }
 }
 
-/// What a mirror copies, and from where.
+/// A mirror's settings: its source, and the data to copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorSettings)]
 pub struct Settings {
     /// The cluster to copy from.
     pub source: Source,
-    /// The topics to copy; `*` stands for any characters. All if it is empty. Kafka's internal topics are never copied.
+    /// The patterns of the topics to copy; `*` matches any characters. An empty list means all topics. Kafka's internal topics are never
+    /// copied.
     #[serde(default)]
     pub topics: Vec<String>,
-    /// The topics to leave out, in the same form.
+    /// The patterns of the topics to exclude, with the same syntax as `topics`.
     #[serde(default)]
     pub exclude_topics: Vec<String>,
-    /// What not to copy.
+    /// The kinds of metadata that are not copied.
     #[serde(default)]
     pub skip: Vec<Part>,
-    /// The source's schema registry. A source that is a Klamm needs none.
+    /// The source's schema registry. It is not needed if the source is a Klamm cluster.
     #[serde(default)]
     pub registry: Option<Registry>,
-    /// The most bytes per second that all brokers together copy.
+    /// The limit on the bytes per second that all brokers together copy.
     #[serde(default)]
     #[schema(minimum = 1024)]
     pub throttle: Option<u64>,
-    /// How often topics, configurations, offsets, ACLs and quotas are compared, in milliseconds; 5000 by default.
+    /// The interval at which topics, configurations, offsets, ACLs and quotas are synchronized, in milliseconds; 5000 by default.
     #[serde(default)]
     #[schema(minimum = 100, maximum = 3_600_000)]
     pub sync_interval_ms: Option<u64>,
@@ -77,18 +79,18 @@ pub struct Settings {
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorSource)]
 pub struct Source {
-    /// Some of its brokers, as `host:port`.
+    /// The source's bootstrap addresses, as `host:port`.
     #[schema(min_items = 1)]
     pub bootstrap: Vec<String>,
-    /// Connect with TLS.
+    /// If set, connections to the source use TLS.
     #[serde(default)]
     pub tls: Option<Tls>,
-    /// Log in by SASL.
+    /// If set, connections to the source authenticate with SASL.
     #[serde(default)]
     pub sasl: Option<Sasl>,
 }
 
-/// TLS towards the source. All values are PEM text.
+/// The TLS settings for connections to the source. All values are PEM text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorTls)]
@@ -99,19 +101,19 @@ pub struct Tls {
     /// The client certificate.
     #[serde(default)]
     pub certificate: Option<String>,
-    /// Its private key.
+    /// The private key of the client certificate.
     #[serde(default)]
     pub key: Option<Secret>,
 }
 
-/// A login at the source.
+/// The SASL credentials for the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorSasl)]
 pub struct Sasl {
     /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
     pub mechanism: String,
-    /// The user; none for `OAUTHBEARER`.
+    /// The user name; empty for `OAUTHBEARER`.
     #[serde(default)]
     pub user: String,
     /// The password, or the token.
@@ -123,14 +125,14 @@ pub struct Sasl {
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorRegistry)]
 pub struct Registry {
-    /// Its URL, which may have a user and a password.
+    /// The registry's URL, which may contain a user name and a password.
     pub url: Secret,
     /// The CA certificates to trust, as PEM text.
     #[serde(default)]
     pub ca: Option<String>,
 }
 
-/// What a mirror copies beside topics.
+/// A kind of metadata that a mirror copies in addition to topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = MirrorPart)]

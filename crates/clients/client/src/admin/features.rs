@@ -7,7 +7,7 @@ use klamm_protocol::{
     UpdateFeaturesRequest, UpdateFeaturesResponse, update_features::FeatureUpdateKey,
 };
 
-use crate::{Client, Error, Result, versions::API_VERSIONS};
+use crate::{Client, Error, Result, versions::API_VERSIONS_VERSION_MAX};
 
 /// The `endpoint_type` of DescribeCluster that selects brokers.
 const ENDPOINT_TYPE_BROKERS: i8 = 1;
@@ -96,7 +96,7 @@ impl Client {
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
-        let raw_response = connection.request(&request, API_VERSIONS, self.timeout()).await?;
+        let raw_response = connection.request(&request, API_VERSIONS_VERSION_MAX, self.timeout()).await?;
         let response = raw_response.get()?;
         Error::check(response.error_code, None, || "describing features".to_owned())?;
         let finalized = response.finalized_features.iter().find(|one| one.name == feature);

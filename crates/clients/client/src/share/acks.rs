@@ -1,6 +1,6 @@
-//! Acknowledgements of one partition that wait to be sent. Pure.
+//! The pending acknowledgements of one partition. It has no I/O.
 //!
-//! Invariant: the batches are in the order of their offsets, and neighbours of one type are one batch.
+//! Invariant: the batches are sorted by offset, and adjacent offsets with the same acknowledge type form one batch.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -15,21 +15,21 @@ const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-/// What becomes of an acquired record.
+/// The type of acknowledgement for an acquired record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Acknowledgement {
-    /// It was processed, and is not delivered again.
+    /// The record was processed, and is not delivered again.
     Accept,
-    /// It is delivered again, to any member, unless it has reached the group's delivery limit.
+    /// The record is delivered again, to any member, unless it has reached the group's delivery limit.
     Release,
-    /// It can't be processed, and is not delivered again.
+    /// The record can't be processed, and is not delivered again.
     Reject,
-    /// It is still being processed: its lock begins anew (KIP-1222). Another acknowledgement has to follow.
+    /// The record is still being processed, and its lock timeout restarts (KIP-1222). Another acknowledgement must follow.
     Renew,
 }
 
-/// Ranges of offsets by their starts, each with its end and its type.
+/// Acknowledged offset ranges. Maps the start of each range to its exclusive end and its acknowledge type.
 #[derive(Debug, Default)]
 pub(super) struct PendingAcks(BTreeMap<i64, (i64, i8)>);
 
@@ -43,8 +43,8 @@ impl PendingAcks {
     }
 
     /// Acknowledges a record. That replaces its earlier acknowledgement, but a renewal replaces nothing.
-    pub(super) fn add(&mut self, offset: i64, how: Acknowledgement) {
-        let kind = match how {
+    pub(super) fn add(&mut self, offset: i64, acknowledgement: Acknowledgement) {
+        let kind = match acknowledgement {
             Acknowledgement::Accept => ACCEPT,
             Acknowledgement::Release => RELEASE,
             Acknowledgement::Reject => REJECT,
@@ -60,9 +60,9 @@ impl PendingAcks {
         }
     }
 
-    /// Returns the acquired ones of a response's records, with their delivery counts. Acquired offsets without a record, such as those of
-    /// markers and compacted records, are acknowledged as gaps. From `end` on, where the response's batches end, they are released:
-    /// there may be records.
+    /// Returns the records of a response that were acquired, with their delivery counts. Acquired offsets without a record, such as those
+    /// of markers and compacted records, are acknowledged as gaps. Acquired offsets at or after `end`, where the response's batches end,
+    /// are released instead, because they may have records.
     pub(super) fn pick_acquired(
         &mut self,
         records: Vec<Record>,
@@ -119,10 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_of_one_type_are_one_batch() {
+    fn adjacent_offsets_of_one_type_form_one_batch() {
         use Acknowledgement::{Accept, Reject, Release, Renew};
         let mut acks = PendingAcks::default();
-        for (offset, how) in [
+        for (offset, acknowledgement) in [
             (3, Accept),
             (1, Renew),
             (2, Accept),
@@ -132,7 +132,7 @@ mod tests {
             (6, Reject),
             (7, Release),
         ] {
-            acks.add(offset, how);
+            acks.add(offset, acknowledgement);
         }
         assert!(!acks.has_renewal());
         acks.add(8, Renew);

@@ -1,4 +1,4 @@
-//! What responses have brought and the program has not taken yet: records, the results of acknowledgements, and an error.
+//! Buffers the results of responses until the application takes them: records, acknowledgement results, and an error.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,36 +12,36 @@ use crate::{Error, Record, Result, TopicPartition, heartbeats::PartitionId};
 /// A record that a member of a share group has acquired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareRecord {
-    /// Its partition.
+    /// The record's partition.
     pub of: TopicPartition,
     /// The record.
     pub record: Record,
-    /// How often the group has acquired it, this time included.
+    /// The number of times that the group has acquired the record, including this time.
     pub delivery_count: i16,
     pub(super) topic_id: Uuid,
-    /// Only this session can acknowledge it.
+    /// The share session that acquired the record. Only that session can acknowledge it.
     pub(super) session: SessionId,
 }
 
-/// A broker, and how many sessions with it had ended before.
+/// Identifies a share session by its broker and by the number of earlier sessions with that broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SessionId {
     pub(super) broker: i32,
     pub(super) serial: u64,
 }
 
-/// What became of the acknowledgements since the last commit.
+/// The results of the acknowledgements since the last commit.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 #[must_use = "acknowledgements may have failed"]
 pub struct Acknowledged {
-    /// For each partition, `Ok` if the broker has confirmed all of them, or else the first error. After an error, records may be
+    /// For each partition, `Ok` if the broker has confirmed all acknowledgements, or else the first error. After an error, records may be
     /// delivered again.
     pub partitions: BTreeMap<TopicPartition, Result<()>>,
 }
 
 impl Acknowledged {
-    /// The first partition's error, if there is one.
+    /// Returns the error of the first partition that has one.
     pub fn check(self) -> Result<()> {
         self.partitions.into_values().collect()
     }
@@ -49,32 +49,32 @@ impl Acknowledged {
 
 #[derive(Default)]
 pub(super) struct Inbox {
-    /// The names of the topics that were ever assigned.
-    pub(super) names: BTreeMap<Uuid, String>,
+    /// The names of all topics that were ever assigned, by topic id.
+    pub(super) topic_names: BTreeMap<Uuid, String>,
     pub(super) records: VecDeque<ShareRecord>,
     pub(super) acknowledged: Acknowledged,
-    /// What a poll returns once the records are taken.
-    pub(super) failed: Option<Error>,
-    /// Whether the leaders have to be looked up again.
-    pub(super) has_moved: bool,
+    /// The error that a poll returns once all buffered records have been returned.
+    pub(super) deferred_error: Option<Error>,
+    /// Whether the metadata must be refreshed, because a leader may have changed.
+    pub(super) needs_refresh: bool,
     pub(super) lock_timeout: Option<Duration>,
 }
 
 impl Inbox {
-    pub(super) fn name(&self, (topic, index): PartitionId) -> TopicPartition {
-        TopicPartition::new(self.names.get(&topic).cloned().unwrap_or_else(|| topic.to_string()), index)
+    pub(super) fn topic_partition(&self, (topic, index): PartitionId) -> TopicPartition {
+        TopicPartition::new(self.topic_names.get(&topic).cloned().unwrap_or_else(|| topic.to_string()), index)
     }
 
-    /// Notes what became of acknowledgements. A partition's first error stays.
-    pub(super) fn note(&mut self, of: TopicPartition, result: Result<()>) {
-        let known = self.acknowledged.partitions.entry(of).or_insert(Ok(()));
-        if known.is_ok() {
-            *known = result;
+    /// Records the result of a partition's acknowledgements. The partition's first error is retained.
+    pub(super) fn record_ack_result(&mut self, tp: TopicPartition, result: Result<()>) {
+        let stored = self.acknowledged.partitions.entry(tp).or_insert(Ok(()));
+        if stored.is_ok() {
+            *stored = result;
         }
     }
 
-    /// Notes the lock timeout of a response. Some responses have none.
-    pub(super) fn note_lock_timeout(&mut self, ms: i32) {
+    /// Stores the lock timeout of a response, unless the response has none.
+    pub(super) fn update_lock_timeout(&mut self, ms: i32) {
         if let Ok(ms @ 1..) = u64::try_from(ms) {
             self.lock_timeout = Some(Duration::from_millis(ms));
         }

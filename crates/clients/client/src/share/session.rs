@@ -1,7 +1,8 @@
-//! The share session with one broker: it builds the requests and reads the responses. It has no I/O.
+//! The share session with one broker: it builds the requests and processes the responses. It has no I/O.
 //!
-//! Invariants: one request is under way at a time, because each has the next epoch. Acknowledgements wait only in an open session,
-//! and each gets a result. A failed request ends the session: the broker releases its records, and the next fetch opens a new one.
+//! Invariants: only one request is in flight at a time, because each request carries the next session epoch. Acknowledgements are pending
+//! only in an open session, and each gets a result. A failed request ends the session: the broker releases its records, and the next fetch
+//! opens a new one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,21 +32,21 @@ use crate::{
 
 /// The epoch that opens a session.
 const OPEN_EPOCH: i32 = 0;
-/// The epoch that closes it.
+/// The epoch that closes a session.
 const CLOSE_EPOCH: i32 = -1;
-/// The first version with renewals.
+/// The first API version that supports lock renewals.
 const RENEW_SINCE: i16 = 2;
-/// After so many failures in a row, a temporary error is reported.
+/// The number of consecutive failures after which a temporary error is reported to the application.
 const FAILURES_MAX: u32 = 30;
 
-/// A request of a session.
-pub(super) enum Call {
+/// A request in a share session.
+pub(super) enum SessionRequest {
     Fetch(ShareFetchRequest<'static>),
     Acknowledge(ShareAcknowledgeRequest<'static>),
 }
 
-/// Its response.
-pub(super) enum Reply {
+/// The response to a `SessionRequest`.
+pub(super) enum SessionResponse {
     Fetch(Answer<ShareFetchRequest<'static>>),
     Acknowledge(Answer<ShareAcknowledgeRequest<'static>>),
 }
@@ -54,20 +55,20 @@ pub(super) struct Session {
     id: SessionId,
     group: String,
     member: String,
-    /// Of the next request.
+    /// The session epoch of the next request.
     epoch: i32,
-    /// Of the last fetch.
+    /// The API version of the last fetch.
     version: i16,
-    /// What the broker has in the session.
+    /// The partitions that are part of the session on the broker.
     partitions: BTreeSet<PartitionId>,
-    /// The same, if the last fetch found no record there.
+    /// The session's partitions if the last fetch returned no records; otherwise empty.
     drained: BTreeSet<PartitionId>,
     pending: BTreeMap<PartitionId, PendingAcks>,
-    /// The partitions whose acknowledgements are under way.
+    /// The partitions whose acknowledgements are in flight.
     sent: BTreeSet<PartitionId>,
     is_busy: bool,
     failures: u32,
-    /// No fetch begins before this time.
+    /// After a failure, no fetch starts before this monotonic time.
     retry_at: Duration,
 }
 
@@ -89,7 +90,7 @@ impl Session {
         }
     }
 
-    /// Whether acknowledgements still lack their result.
+    /// Whether any acknowledgement is pending or in flight.
     pub(super) fn is_acknowledging(&self) -> bool {
         !self.pending.is_empty() || !self.sent.is_empty()
     }
@@ -103,29 +104,30 @@ impl Session {
     }
 
     /// Adds an acknowledgement for the next request.
-    pub(super) fn add(&mut self, record: &ShareRecord, how: Acknowledgement) -> Result<()> {
-        let (code, why) = if record.session != self.id {
+    pub(super) fn add(&mut self, record: &ShareRecord, acknowledgement: Acknowledgement) -> Result<()> {
+        let (code, reason) = if record.session != self.id {
             (ErrorCode::SHARE_SESSION_NOT_FOUND, "the session that acquired the record has ended")
-        } else if how == Acknowledgement::Renew && self.version < RENEW_SINCE {
+        } else if acknowledgement == Acknowledgement::Renew && self.version < RENEW_SINCE {
             (ErrorCode::UNSUPPORTED_VERSION, "this broker can't renew locks")
         } else {
             let acks = self.pending.entry((record.topic_id, record.of.partition)).or_default();
-            acks.add(record.record.offset, how);
+            acks.add(record.record.offset, acknowledgement);
             return Ok(());
         };
-        Err(Error::Refused { what: acknowledging(&record.of), code, message: Some(why.to_owned()) })
+        Err(Error::Refused { what: ack_error_context(&record.of), code, message: Some(reason.to_owned()) })
     }
 
-    /// The next request for these partitions, unless one is under way: a fetch with the pending acknowledgements. A renewal can't go with a
-    /// fetch that waits, nor an acknowledgement of a partition that leaves the session, so those are sent first.
+    /// Builds the next request, unless one is in flight: a fetch of the `wanted` partitions that carries the pending acknowledgements.
+    /// Renewals can't be part of a fetch that waits, nor can the acknowledgements of a partition that leaves the session, so those are sent
+    /// first in a request of their own.
     pub(super) fn fetch(
         &mut self,
         wanted: BTreeSet<PartitionId>,
         options: &ShareOptions,
         now: Duration,
-    ) -> Option<Call> {
-        let goes_alone = self.pending.iter().any(|(id, acks)| acks.has_renewal() || !wanted.contains(id));
-        if self.is_busy || goes_alone || wanted.is_empty() || self.is_backing_off(now) {
+    ) -> Option<SessionRequest> {
+        let needs_own_request = self.pending.iter().any(|(id, acks)| acks.has_renewal() || !wanted.contains(id));
+        if self.is_busy || needs_own_request || wanted.is_empty() || self.is_backing_off(now) {
             return self.acknowledge();
         }
         self.is_busy = true;
@@ -147,7 +149,7 @@ impl Session {
             .collect();
         self.partitions = wanted;
         let records_max = i32::try_from(options.records_max.max(1)).unwrap_or(i32::MAX);
-        Some(Call::Fetch(ShareFetchRequest {
+        Some(SessionRequest::Fetch(ShareFetchRequest {
             group_id: Some(self.group.clone().into()),
             member_id: Some(self.member.clone().into()),
             share_session_epoch: self.epoch,
@@ -163,22 +165,22 @@ impl Session {
         }))
     }
 
-    /// A request with only the pending acknowledgements, if there are any and no request is under way.
-    pub(super) fn acknowledge(&mut self) -> Option<Call> {
+    /// Builds a request with only the pending acknowledgements, if there are any and no request is in flight.
+    pub(super) fn acknowledge(&mut self) -> Option<SessionRequest> {
         if self.is_busy || self.pending.is_empty() {
             return None;
         }
-        Some(self.acknowledge_in(self.epoch))
+        Some(self.build_acknowledge_request(self.epoch))
     }
 
-    /// The request that closes the session, if that is open. The session counts as ended from here on.
-    pub(super) fn close(&mut self, inbox: &mut Inbox) -> Option<Call> {
-        let call = (self.epoch != OPEN_EPOCH).then(|| self.acknowledge_in(CLOSE_EPOCH));
-        self.end(&Error::Other("the share consumer was closed".to_owned()), inbox);
+    /// Builds the request that closes the session, if it is open. The session counts as ended from here on.
+    pub(super) fn close(&mut self, inbox: &mut Inbox) -> Option<SessionRequest> {
+        let call = (self.epoch != OPEN_EPOCH).then(|| self.build_acknowledge_request(CLOSE_EPOCH));
+        self.reset(&Error::Other("the share consumer was closed".to_owned()), inbox);
         call
     }
 
-    fn acknowledge_in(&mut self, epoch: i32) -> Call {
+    fn build_acknowledge_request(&mut self, epoch: i32) -> SessionRequest {
         self.is_busy = true;
         self.sent = self.pending.keys().copied().collect();
         let is_renew_ack = self.pending.values().any(PendingAcks::has_renewal);
@@ -194,7 +196,7 @@ impl Session {
                 AcknowledgePartition { partition_index, acknowledgement_batches: batches.collect() };
             topics.entry(topic_id).or_default().push(partition);
         }
-        Call::Acknowledge(ShareAcknowledgeRequest {
+        SessionRequest::Acknowledge(ShareAcknowledgeRequest {
             group_id: Some(self.group.clone().into()),
             member_id: Some(self.member.clone().into()),
             share_session_epoch: epoch,
@@ -207,11 +209,11 @@ impl Session {
         })
     }
 
-    /// Takes the response to the request under way.
-    pub(super) fn receive(&mut self, reply: Result<Reply>, inbox: &mut Inbox, now: Duration) {
+    /// Processes the response to the request in flight.
+    pub(super) fn receive(&mut self, reply: Result<SessionResponse>, inbox: &mut Inbox, now: Duration) {
         let read = match reply {
-            Ok(Reply::Fetch(answer)) => self.read_fetched(&answer, inbox),
-            Ok(Reply::Acknowledge(answer)) => self.read_acknowledged(&answer, inbox).map(|()| None),
+            Ok(SessionResponse::Fetch(raw_response)) => self.process_fetch_response(&raw_response, inbox),
+            Ok(SessionResponse::Acknowledge(raw_response)) => self.process_acknowledge_response(&raw_response, inbox).map(|()| None),
             Err(error) => Err(error),
         };
         let failure = match read {
@@ -219,15 +221,15 @@ impl Session {
                 self.is_busy = false;
                 self.epoch = self.epoch.checked_add(1).unwrap_or(1);
                 for partition in take(&mut self.sent) {
-                    let of = inbox.name(partition);
+                    let tp = inbox.topic_partition(partition);
                     let error =
-                        Error::Other(format!("{}: the broker's response omits it", acknowledging(&of)));
-                    inbox.note(of, Err(error));
+                        Error::Other(format!("{}: the broker's response omits it", ack_error_context(&tp)));
+                    inbox.record_ack_result(tp, Err(error));
                 }
                 failure
             }
             Err(error) => {
-                self.end(&error, inbox);
+                self.reset(&error, inbox);
                 Some(error)
             }
         };
@@ -237,17 +239,17 @@ impl Session {
         };
         self.failures += 1;
         self.retry_at = now + FETCH_BACKOFF.delay(self.failures);
-        inbox.has_moved = true;
+        inbox.needs_refresh = true;
         if !is_temporary(&error) || self.failures > FAILURES_MAX {
-            inbox.failed.get_or_insert(error);
+            inbox.deferred_error.get_or_insert(error);
         }
     }
 
-    /// Gives up the session. Its acknowledgements fail, and its records that were not handed out are dropped.
-    pub(super) fn end(&mut self, error: &Error, inbox: &mut Inbox) {
+    /// Abandons the session, so that the next fetch opens a new one. Its acknowledgements fail, and its buffered records are dropped.
+    pub(super) fn reset(&mut self, error: &Error, inbox: &mut Inbox) {
         for partition in take(&mut self.sent).into_iter().chain(take(&mut self.pending).into_keys()) {
-            let of = inbox.name(partition);
-            inbox.note(of, Err(error.clone()));
+            let tp = inbox.topic_partition(partition);
+            inbox.record_ack_result(tp, Err(error.clone()));
         }
         inbox.records.retain(|record| record.session != self.id);
         self.id.serial += 1;
@@ -256,29 +258,29 @@ impl Session {
         self.drained.clear();
     }
 
-    /// An error is the whole request's. Otherwise it returns a partition's error, if there is one.
-    fn read_fetched(
+    /// Processes a ShareFetch response. `Err` means that the entire request failed, and `Ok(Some(_))` is the error of one partition.
+    fn process_fetch_response(
         &mut self,
-        answer: &Answer<ShareFetchRequest<'static>>,
+        raw_response: &Answer<ShareFetchRequest<'static>>,
         inbox: &mut Inbox,
     ) -> Result<Option<Error>> {
-        let response = answer.get()?;
+        let response = raw_response.get()?;
         let what = || format!("fetching for share group {}", self.group);
         Error::check(response.error_code, response.error_message.as_deref(), what)?;
-        self.version = answer.version();
-        inbox.note_lock_timeout(response.acquisition_lock_timeout_ms);
+        self.version = raw_response.version();
+        inbox.update_lock_timeout(response.acquisition_lock_timeout_ms);
         let (mut failure, mut is_drained) = (None, true);
         for topic in &response.responses {
             for data in &topic.partitions {
                 let partition = (topic.topic_id, data.partition_index);
-                self.confirm(
+                self.complete_acks(
                     partition,
                     data.acknowledge_error_code,
                     data.acknowledge_error_message.as_deref(),
                     inbox,
                 );
                 is_drained &= data.error_code.is_ok() && data.acquired_records.is_empty();
-                if let Err(error) = self.read_partition(partition, data, answer.frame(), inbox)
+                if let Err(error) = self.read_partition(partition, data, raw_response.frame(), inbox)
                     && failure.as_ref().is_none_or(is_temporary)
                 {
                     failure = Some(error);
@@ -296,23 +298,23 @@ impl Session {
         frame: &Bytes,
         inbox: &mut Inbox,
     ) -> Result<()> {
-        let of = inbox.name(partition);
-        Error::check(data.error_code, data.error_message.as_deref(), || format!("fetching {of}"))?;
+        let tp = inbox.topic_partition(partition);
+        Error::check(data.error_code, data.error_message.as_deref(), || format!("fetching {tp}"))?;
         let Some(first) = data.acquired_records.iter().map(|range| range.first_offset).min() else {
             return Ok(());
         };
-        // The broker acquires no records of aborted transactions for a group that reads only committed ones.
+        // No filtering is needed: in a `read_committed` group, the broker acquires no records of aborted transactions.
         let decoded =
             decode::records(&data.records.in_frame(frame), first, None, None, decode::BATCH_BYTES_MAX)
                 .map_err(|error| {
-                    Error::Other(format!("a batch of {of} after offset {first} is damaged: {error}"))
+                    Error::Other(format!("a batch of {tp} after offset {first} is damaged: {error}"))
                 })?;
         let mut acks = self.pending.remove(&partition).unwrap_or_default();
         for (record, delivery_count) in
             acks.pick_acquired(decoded.records, decoded.next, &data.acquired_records)
         {
-            let (of, topic_id, session) = (of.clone(), partition.0, self.id);
-            inbox.records.push_back(ShareRecord { of, record, delivery_count, topic_id, session });
+            let (tp, topic_id, session) = (tp.clone(), partition.0, self.id);
+            inbox.records.push_back(ShareRecord { of: tp, record, delivery_count, topic_id, session });
         }
         if !acks.is_empty() {
             self.pending.insert(partition, acks);
@@ -320,18 +322,18 @@ impl Session {
         Ok(())
     }
 
-    fn read_acknowledged(
+    fn process_acknowledge_response(
         &mut self,
-        answer: &Answer<ShareAcknowledgeRequest<'static>>,
+        raw_response: &Answer<ShareAcknowledgeRequest<'static>>,
         inbox: &mut Inbox,
     ) -> Result<()> {
-        let response = answer.get()?;
+        let response = raw_response.get()?;
         let what = || format!("acknowledging for share group {}", self.group);
         Error::check(response.error_code, response.error_message.as_deref(), what)?;
-        inbox.note_lock_timeout(response.acquisition_lock_timeout_ms);
+        inbox.update_lock_timeout(response.acquisition_lock_timeout_ms);
         for topic in &response.responses {
             for data in &topic.partitions {
-                self.confirm(
+                self.complete_acks(
                     (topic.topic_id, data.partition_index),
                     data.error_code,
                     data.error_message.as_deref(),
@@ -342,19 +344,19 @@ impl Session {
         Ok(())
     }
 
-    /// Notes the result of a partition's acknowledgements, if the request had any.
-    fn confirm(&mut self, partition: PartitionId, code: ErrorCode, message: Option<&str>, inbox: &mut Inbox) {
+    /// Records the result of a partition's acknowledgements, if the request carried any.
+    fn complete_acks(&mut self, partition: PartitionId, code: ErrorCode, message: Option<&str>, inbox: &mut Inbox) {
         if self.sent.remove(&partition) {
-            let of = inbox.name(partition);
-            let result = Error::check(code, message, || acknowledging(&of));
-            inbox.has_moved |= code.is_retriable();
-            inbox.note(of, result);
+            let tp = inbox.topic_partition(partition);
+            let result = Error::check(code, message, || ack_error_context(&tp));
+            inbox.needs_refresh |= code.is_retriable();
+            inbox.record_ack_result(tp, result);
         }
     }
 }
 
-fn acknowledging(of: &TopicPartition) -> String {
-    format!("acknowledging records of {of}")
+fn ack_error_context(tp: &TopicPartition) -> String {
+    format!("acknowledging records of {tp}")
 }
 
 /// Whether a later fetch may succeed, perhaps in a new session or at another leader.

@@ -1,4 +1,4 @@
-//! Which requests a session builds, and what its end does.
+//! Tests of the requests that a share session builds, and of its recovery after a failure.
 
 use super::*;
 use crate::Record;
@@ -13,11 +13,11 @@ fn wanted(indexes: &[i32]) -> BTreeSet<PartitionId> {
     indexes.iter().map(|index| (TOPIC, *index)).collect()
 }
 
-/// A session after its first fetch of partitions 0 and 1.
+/// Returns a session after its first fetch of partitions 0 and 1, and its inbox.
 fn open() -> (Session, Inbox) {
     let session =
         Session { epoch: 1, version: 2, partitions: wanted(&[0, 1]), ..Session::new(1, "workers", "me") };
-    (session, Inbox { names: [(TOPIC, "jobs".to_owned())].into(), ..Inbox::default() })
+    (session, Inbox { topic_names: [(TOPIC, "jobs".to_owned())].into(), ..Inbox::default() })
 }
 
 fn record(session: &Session, partition: i32, offset: i64) -> ShareRecord {
@@ -34,7 +34,7 @@ fn record(session: &Session, partition: i32, offset: i64) -> ShareRecord {
 fn acknowledgements_go_with_the_next_fetch() {
     let (mut session, _) = open();
     session.add(&record(&session, 0, 5), Acknowledgement::Accept).unwrap();
-    let Some(Call::Fetch(request)) = session.fetch(wanted(&[0]), &options(), Duration::ZERO) else {
+    let Some(SessionRequest::Fetch(request)) = session.fetch(wanted(&[0]), &options(), Duration::ZERO) else {
         panic!("it fetches");
     };
     assert_eq!(request.topics[0].partitions[0].acknowledgement_batches[0].first_offset, 5);
@@ -45,13 +45,13 @@ fn acknowledgements_go_with_the_next_fetch() {
 
 #[test]
 fn renewals_and_leaving_partitions_are_acknowledged_first() {
-    for (partition, how) in [(0, Acknowledgement::Renew), (1, Acknowledgement::Accept)] {
+    for (partition, acknowledgement) in [(0, Acknowledgement::Renew), (1, Acknowledgement::Accept)] {
         let (mut session, _) = open();
-        session.add(&record(&session, partition, 5), how).unwrap();
-        let Some(Call::Acknowledge(request)) = session.fetch(wanted(&[0]), &options(), Duration::ZERO) else {
+        session.add(&record(&session, partition, 5), acknowledgement).unwrap();
+        let Some(SessionRequest::Acknowledge(request)) = session.fetch(wanted(&[0]), &options(), Duration::ZERO) else {
             panic!("it acknowledges");
         };
-        assert_eq!(request.is_renew_ack, how == Acknowledgement::Renew);
+        assert_eq!(request.is_renew_ack, acknowledgement == Acknowledgement::Renew);
     }
 }
 
@@ -69,12 +69,12 @@ fn a_lost_session_fails_its_acknowledgements_and_opens_again() {
         Duration::ZERO,
     );
 
-    assert!(inbox.records.is_empty() && inbox.failed.is_none() && inbox.has_moved);
+    assert!(inbox.records.is_empty() && inbox.deferred_error.is_none() && inbox.needs_refresh);
     assert_eq!(inbox.acknowledged.check().unwrap_err().code(), Some(code));
     let error = session.add(&late, Acknowledgement::Accept).unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::SHARE_SESSION_NOT_FOUND));
     assert!(session.fetch(wanted(&[0]), &options(), Duration::ZERO).is_none(), "it backs off");
-    let Some(Call::Fetch(request)) = session.fetch(wanted(&[0]), &options(), FETCH_BACKOFF.initial()) else {
+    let Some(SessionRequest::Fetch(request)) = session.fetch(wanted(&[0]), &options(), FETCH_BACKOFF.initial()) else {
         panic!("it fetches");
     };
     assert_eq!((request.share_session_epoch, request.forgotten_topics_data.len()), (OPEN_EPOCH, 0));
