@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_broker::{
-    AllowClients, Answer, Broker, BrokerConfig, GroupShard, Listeners, LogConfig, Logins, PartitionShard,
+    AllowClients, ResponseAction, Broker, BrokerConfig, GroupShard, Listeners, LogConfig, LoginConfig, PartitionShard,
     LocalShards, Session, Tunables,
 };
 use klamm_cluster::{Cluster, Command, ShardRole};
@@ -37,7 +37,7 @@ fn broker_config() -> BrokerConfig {
         id: 1,
         rack: None,
         listeners: Listeners::default(),
-        logins: Logins::default(),
+        logins: LoginConfig::default(),
         storage_class: StorageClass::Memory,
         request_bytes_max: 100 << 20,
         fetch_sessions_max: 16,
@@ -141,7 +141,7 @@ pub fn observer(cluster: Arc<Cluster>) -> Node {
 /// If the broker answers nothing, or closes.
 pub async fn call(session: &mut Session, frame: Bytes) -> Vec<Bytes> {
     match session.call(frame).1.await {
-        Answer::Frame(segments) => segments,
+        ResponseAction::Frame(segments) => segments,
         other => panic!("no answer: {other:?}"),
     }
 }

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
-    Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, LocalShards, TableStore,
+    Authorizer, GroupShard, Listener, Listeners, Loggers, LoginConfig, PartitionShard, LocalShards, TableStore,
     Tunables,
     auth::sessions::LocalSessions,
     cluster::{
@@ -39,7 +39,7 @@ use crate::{
     offsets_topic::{self, partitions::DerivedLogs},
     produce::{inflate_budget::SerialLane, producer_ids::ProducerIds},
     registry::metrics::ResponseCounters,
-    request::quotas::Accounts,
+    request::quotas::QuotaAccounts,
     share::sessions::ShareSessions,
     snapshot::HostInfo,
     transactions::CommitGate,
@@ -55,7 +55,7 @@ pub struct BrokerConfig {
     /// The listeners that clients connect to.
     pub listeners: Listeners,
     /// The settings for authenticating clients.
-    pub logins: Logins,
+    pub logins: LoginConfig,
     /// The default storage class of new topics.
     pub storage_class: StorageClass,
     /// The maximum size of a request, in bytes (`socket.request.max.bytes`). It also bounds the decompressed size of a request's batches.
@@ -103,7 +103,7 @@ pub struct Broker {
     pub(crate) request_log: RequestLog,
     pub(crate) requests: RequestCounters,
     pub(crate) traffic: Traffic,
-    pub(crate) accounts: Accounts,
+    pub(crate) accounts: QuotaAccounts,
     pub(crate) telemetry: Telemetry,
     pub(crate) patterns: PatternResolver,
     pub(crate) share_sessions: ShareSessions,
@@ -161,7 +161,7 @@ impl Broker {
             request_log: RequestLog::new(config.slow_request),
             requests: RequestCounters::new(),
             traffic: Traffic::default(),
-            accounts: Accounts::default(),
+            accounts: QuotaAccounts::default(),
             telemetry: Telemetry::default(),
             patterns: PatternResolver::default(),
             share_sessions: ShareSessions::new(),

@@ -1,5 +1,5 @@
-//! A partition leader's part in share groups (KIP-932). The groups' machine decides who holds which records, so nothing here has to
-//! survive: sessions, and hints at what to read next (`docs/adr/0038`).
+//! The partition leader's side of share groups (KIP-932). The group state machine decides which member holds which records, so the state
+//! here need not be durable: it consists of sessions, and of hints about which records to read next (`docs/adr/0038`).
 
 pub(crate) mod acknowledgements;
 pub(crate) mod coordinator;

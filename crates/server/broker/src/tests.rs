@@ -32,7 +32,7 @@ use klamm_shard::{Image, Partitions, Shard, ShardConfig};
 use klamm_store::{ShardStore, memory::MemoryStore};
 
 use crate::{
-    Answer, Authorizer, Broker, BrokerConfig, GroupShard, Listeners, Logins, PartitionShard, LocalShards, Session,
+    ResponseAction, Authorizer, Broker, BrokerConfig, GroupShard, Listeners, LoginConfig, PartitionShard, LocalShards, Session,
     Tunables,
 };
 
@@ -103,7 +103,7 @@ async fn broker(parts: LocalShards, authorizer: Arc<dyn Authorizer>) -> Arc<Brok
         id: 1,
         rack: None,
         listeners: Listeners::default(),
-        logins: Logins::default(),
+        logins: LoginConfig::default(),
         storage_class: StorageClass::Disk,
         request_bytes_max: 100 << 20,
         fetch_sessions_max: 16,
@@ -136,13 +136,13 @@ fn read<R: Request>(version: i16, frame: &[u8]) -> R::Response<'_> {
 /// Sends a request on a new session. Returns the response, or `None` if the broker closes the connection.
 async fn send_request<R: Request>(broker: &Arc<Broker>, version: i16, request: &R) -> Option<R::Response<'static>> {
     match call(broker, frame(version, request)).await {
-        Answer::Frame(segments) => Some(read::<R>(version, segments.concat().leak())),
-        Answer::Close(_) => None,
-        Answer::Nothing => panic!("no response"),
+        ResponseAction::Frame(segments) => Some(read::<R>(version, segments.concat().leak())),
+        ResponseAction::Close(_) => None,
+        ResponseAction::Nothing => panic!("no response"),
     }
 }
 
-async fn call(broker: &Arc<Broker>, frame: Bytes) -> Answer {
+async fn call(broker: &Arc<Broker>, frame: Bytes) -> ResponseAction {
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     Session::open(Arc::clone(broker), Arc::default(), address(9092), address(50_000)).call(frame).1.await
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{INSIDE, Identity, LoginError};
+use klamm_broker::{IN_PROCESS_ADDRESS, Identity, LoginError};
 use klamm_client::{Client, Options};
 use tokio::sync::Mutex;
 use tonic::Status;
@@ -68,12 +68,12 @@ impl Service {
         let identity = self.broker.authenticate_header(shown, peer.address).await.map_err(unauthenticated)?;
         peer.mark_called();
         let options = Options {
-            bootstrap: vec![INSIDE.to_owned()],
+            bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: "grpc".to_owned(),
             timeout: TIMEOUT,
             ..Options::default()
         };
-        let client = Client::new(self.broker.inside(identity.principal.clone(), peer.address.ip()), options);
+        let client = Client::new(self.broker.in_process_env(identity.principal.clone(), peer.address.ip()), options);
         *login = Some(CachedLogin {
             authorization: shown.map(str::to_owned),
             identity: identity.clone(),

@@ -11,7 +11,7 @@ use axum::{
     middleware::Next,
     response::Response,
 };
-use klamm_broker::{INSIDE, Identity, LoginError, Operation, Resource};
+use klamm_broker::{IN_PROCESS_ADDRESS, Identity, LoginError, Operation, Resource};
 use klamm_client::{Client, Options};
 
 use crate::{Watched, cross_site::is_cross_origin, peer::Peer, problem::Problem};
@@ -136,13 +136,13 @@ impl Caller {
     /// Acts for the caller at this broker, and through it at all others.
     pub(crate) fn client(&self) -> Client {
         let options = Options {
-            bootstrap: vec![INSIDE.to_owned()],
+            bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: CLIENT_ID.to_owned(),
             timeout: TIMEOUT,
             ..Options::default()
         };
         let Identity { principal, address, .. } = &self.identity;
-        Client::new(self.watched.broker.inside(principal.clone(), address.ip()), options)
+        Client::new(self.watched.broker.in_process_env(principal.clone(), address.ip()), options)
     }
 }
 

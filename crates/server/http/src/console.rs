@@ -16,7 +16,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse as _, Redirect, Response},
 };
-use klamm_broker::{Logins, registry::ROOTS};
+use klamm_broker::{LoginConfig, registry::ROOTS};
 
 use self::{cookies::SessionCookie, oidc::IdentityProvider, read_only::Guard};
 
@@ -69,7 +69,7 @@ impl PathPrefix {
 /// The console of one broker.
 pub struct Console {
     pub(crate) mode: ConsoleMode,
-    pub(crate) logins: Logins,
+    pub(crate) logins: LoginConfig,
     pub(crate) cookie: SessionCookie,
     pub(crate) provider: Option<Arc<dyn IdentityProvider>>,
     prefix: PathPrefix,
@@ -80,7 +80,7 @@ impl Console {
     pub fn new(
         mode: ConsoleMode,
         prefix: PathPrefix,
-        logins: Logins,
+        logins: LoginConfig,
         cluster: u128,
         provider: Option<Arc<dyn IdentityProvider>>,
     ) -> Self {

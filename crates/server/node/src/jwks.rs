@@ -5,7 +5,7 @@ use std::{fmt, io, sync::Arc, time::Duration};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, KeySet, TokenRules};
-use klamm_broker::Tokens;
+use klamm_broker::TokenValidator;
 use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
 use tokio::{
@@ -78,7 +78,7 @@ impl Issuer {
     }
 
     /// Who believes the tokens.
-    pub(crate) fn tokens(&self) -> Arc<dyn Tokens> {
+    pub(crate) fn tokens(&self) -> Arc<dyn TokenValidator> {
         Arc::clone(&self.known) as _
     }
 }
@@ -95,7 +95,7 @@ impl fmt::Debug for Known {
     }
 }
 
-impl Tokens for Known {
+impl TokenValidator for Known {
     fn check(&self, token: &str) -> Result<Bearer, BadToken> {
         let keys = self.keys.load();
         let keys = keys.as_ref().ok_or(BadToken::KeysNotLoaded)?;

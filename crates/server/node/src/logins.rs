@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use klamm_broker::{PlainUsers, Tokens};
+use klamm_broker::{PlainUsers, TokenValidator};
 use klamm_cluster::Cluster;
 use klamm_env::Env;
 
@@ -30,7 +30,7 @@ impl<T: Clone> ByListener<T> {
     }
 }
 
-type TokensByListener = ByListener<Arc<dyn Tokens>>;
+type TokensByListener = ByListener<Arc<dyn TokenValidator>>;
 
 /// What the configuration adds to the cluster's users.
 pub(crate) struct Verifiers {

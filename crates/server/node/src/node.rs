@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{Broker, Compaction, INSIDE, Principal, Retention, Scrub, Tiering};
+use klamm_broker::{Broker, Compaction, IN_PROCESS_ADDRESS, Principal, Retention, Scrub, Tiering};
 use klamm_client::{Client, Options};
 use klamm_env::Env;
 use klamm_http::Http;
@@ -86,11 +86,11 @@ impl Klamm {
     /// A Kafka client of this broker, and through it of its cluster, that needs no network. It may do everything.
     pub fn client(&self) -> Client {
         let options = Options {
-            bootstrap: vec![INSIDE.to_owned()],
+            bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: "program".to_owned(),
             ..Options::default()
         };
-        Client::new(self.broker.inside(Principal::program(), IpAddr::V4(Ipv4Addr::LOCALHOST)), options)
+        Client::new(self.broker.in_process_env(Principal::program(), IpAddr::V4(Ipv4Addr::LOCALHOST)), options)
     }
 
     /// Where gRPC is served, if it is.

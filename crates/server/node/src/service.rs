@@ -36,7 +36,7 @@ impl Service for KafkaService {
 
 impl Session for KafkaSession {
     fn has_certificate(&mut self, subject: &str) {
-        self.0.has_certificate(subject);
+        self.0.authenticate_by_certificate(subject);
     }
 
     fn call(&mut self, frame: Bytes) -> Call {
@@ -63,9 +63,9 @@ fn handle(session: &mut klamm_broker::Session, frame: Bytes) -> Call {
     let (overlaps, answer) = session.call(frame);
     let answer = async move {
         match answer.await {
-            klamm_broker::Answer::Frame(frame) => Response::Frame(frame),
-            klamm_broker::Answer::Nothing => Response::Nothing,
-            klamm_broker::Answer::Close(reason) => Response::close(reason),
+            klamm_broker::ResponseAction::Frame(frame) => Response::Frame(frame),
+            klamm_broker::ResponseAction::Nothing => Response::Nothing,
+            klamm_broker::ResponseAction::Close(reason) => Response::close(reason),
         }
     };
     Call { overlaps, response: Box::pin(answer) }

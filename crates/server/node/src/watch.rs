@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{Broker, INSIDE, Principal, TopicMetrics};
+use klamm_broker::{Broker, IN_PROCESS_ADDRESS, Principal, TopicMetrics};
 use klamm_client::{Client, Options};
 use klamm_env::{CLOCK_SKEW_MAX_MS, Clock, Env, LogLimit, Space};
 use klamm_net::Server;
@@ -115,11 +115,11 @@ fn log_clock(clock: &dyn Clock, lines: &LogLimit, could_expire: &mut bool) {
 #[klamm_env::boxed]
 async fn largest_topics(broker: &Arc<Broker>) -> String {
     let options = Options {
-        bootstrap: vec![INSIDE.to_owned()],
+        bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
         client_id: "disk-watch".to_owned(),
         ..Options::default()
     };
-    let client = Client::new(broker.inside(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
+    let client = Client::new(broker.in_process_env(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
     let led_here = |topic: TopicMetrics| {
         (topic.name.to_string(), topic.partitions.iter().map(|partition| partition.bytes).sum())
     };

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_broker::{
-    Broker, INSIDE, Principal,
+    Broker, IN_PROCESS_ADDRESS, Principal,
     mirror::{self, Caller, Host, TopicMetrics},
 };
 use klamm_client::{Client, Options};
@@ -43,12 +43,12 @@ impl Mirroring {
     /// Starts to run the mirrors that the broker's cluster has, now or later.
     pub fn start(broker: Arc<Broker>, env: Env) -> Self {
         let options = Options {
-            bootstrap: vec![INSIDE.to_owned()],
+            bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: klamm_mirror_api::CLIENT_ID.to_owned(),
             timeout: TIMEOUT,
             ..Options::default()
         };
-        let target = Client::new(broker.inside(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
+        let target = Client::new(broker.in_process_env(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
         let service = Arc::new(Service {
             host: Host::new(broker),
             env,

@@ -202,7 +202,7 @@ impl Broker {
         let logins = &self.config.logins;
         let is_enabled = |sasl: Sasl| logins.mechanisms.contains(&sasl);
         match proof {
-            Proof::None if logins.are_asked_by_http => Err(LoginError::Required),
+            Proof::None if logins.http_requires_login => Err(LoginError::Required),
             Proof::None => Ok((Principal::anonymous(), VerifiedCredential::Anonymous)),
             Proof::Password { user, password }
                 if is_enabled(Sasl::Plain) && logins.plain_users.accepts(user, password) =>

@@ -8,7 +8,7 @@ use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
-use crate::{Broker, Listener, Principal, Tokens, request::listener::Sasl};
+use crate::{Broker, Listener, Principal, TokenValidator, request::listener::Sasl};
 
 /// The delay after each failed authentication, which slows down password guessing.
 pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(100);
@@ -294,7 +294,7 @@ impl Broker {
     /// Verifies a bearer token. Returns its principal and its expiry time.
     pub(crate) fn check_token(
         &self,
-        tokens: Option<&dyn Tokens>,
+        tokens: Option<&dyn TokenValidator>,
         token: &str,
     ) -> Result<(Principal, i64), TokenError> {
         let bearer = tokens.ok_or(TokenError::NotConfigured)?.check(token).map_err(TokenError::Invalid)?;

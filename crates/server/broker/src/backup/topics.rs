@@ -29,7 +29,7 @@ pub(super) async fn create(
         caller.require(Operation::Create, Resource::Topic(name))?;
     }
     require_controller(broker).await?;
-    if let Some(reason) = restoring::unfinished(broker) {
+    if let Some(reason) = restoring::unfinished_message(broker) {
         return Err(Failure::fatal(reason));
     }
     if !(1..=RESTORE_NAME_BYTES_MAX).contains(&request.restore.len()) || request.restore.contains(char::is_control)

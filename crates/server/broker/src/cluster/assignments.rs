@@ -64,7 +64,7 @@ impl Broker {
         lists: Vec<Vec<BrokerId>>,
     ) -> Result<(), TopicError> {
         let (name, id) = (new.name.clone(), new.id);
-        let failed = |_| errors::unfinished("the topic may have been created");
+        let failed = |_| errors::timed_out("the topic may have been created");
         let assignment = self.assign(new.pool(), lists).await.map_err(failed)?;
         let command = Command::CreateAssigned { new, shards: assignment.shards.clone() };
         check_created(&name, self.change_topic(id, command).await.map_err(failed)?)?;

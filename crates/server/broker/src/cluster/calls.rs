@@ -17,7 +17,7 @@ use klamm_protocol::ErrorCode;
 use klamm_registry::Outcome;
 use klamm_transaction::{Participants, Producer};
 
-use crate::{Answer, Principal};
+use crate::{ResponseAction, Principal};
 
 /// The lowest call number that [`Broker::handle_peer_call`](crate::Broker::handle_peer_call) serves. Lower numbers belong to the member crate.
 pub const CALL_KIND_MIN: u16 = 16;
@@ -28,7 +28,7 @@ klamm_peer::calls! {
     /// The calls of the broker crate.
     pub(crate) enum Kind {
         /// To the controller: handle a forwarded client request that only the controller can serve.
-        ForwardToController = 16: ForwardedRequest => Answer,
+        ForwardToController = 16: ForwardedRequest => ResponseAction,
         /// To a shard's owner: apply an effect. The request also has the effect's sequence number, and the producer id below which
         /// producers may have written to an earlier topic of the same name.
         ApplyEffect = 17: (u64, ProducerId, Effect) => (),
@@ -53,7 +53,7 @@ klamm_peer::calls! {
         /// To any broker: relay a call, given by its number and body, to a broker that the caller can't reach.
         Relay = 26: (BrokerId, u32, Bytes) => Raw,
         /// To any broker: handle a client's request.
-        ForwardToBroker = 27: ForwardedRequest => Answer,
+        ForwardToBroker = 27: ForwardedRequest => ResponseAction,
         /// To the target shard's owner: copy the next batches from the source shard, which is the second one. The response has the next
         /// offset and the bytes copied, or None if the source is unreachable. Since format level 2.
         PullBatches = 32: (ShardId, ShardId, CopyCursor) => Option<(Offset, usize)>,

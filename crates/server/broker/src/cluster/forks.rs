@@ -58,7 +58,7 @@ impl Fork {
     pub(crate) fn extract(incoming: &Incoming, configs: &mut Configs) -> Result<Option<Self>, TopicError> {
         let Some(value) = configs.remove(FORK) else { return Ok(None) };
         let (name, until) = parse(&value).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
-        let source = incoming.find(Operation::Read, name, klamm_protocol::Uuid::ZERO);
+        let source = incoming.find_topic(Operation::Read, name, klamm_protocol::Uuid::ZERO);
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
         offsets_topic::require_stored(source.id, "forked")?;
         for (name, value) in &source.configs {
@@ -95,7 +95,7 @@ impl Broker {
         }
         let (name, id, source) = (new.name.clone(), new.id, fork.source.id);
         let end_offsets = cuts.iter().map(|cut| cut.end).collect();
-        let failed = || errors::unfinished("the topic may have been created");
+        let failed = || errors::timed_out("the topic may have been created");
         let reply =
             self.change_topic(id, Command::ForkTopic { source, new, end_offsets }).await.map_err(|_| failed())?;
         check_created(&name, reply)?;

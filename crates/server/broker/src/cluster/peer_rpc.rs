@@ -10,7 +10,7 @@ use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, repeats_calls};
 use klamm_peer::{Call, PeerAddress, PeerError, Peers, Raw, Refusal, UnknownKind, Unreachable, serve};
 
 use super::calls::{self, ForwardedRequest, Kind};
-use crate::{Answer, Broker, Session};
+use crate::{ResponseAction, Broker, Session};
 
 /// The timeout of a forwarded request. It allows for topic changes, which wait up to 10 s for their effects.
 const FORWARD_MAX: Duration = Duration::from_secs(30);
@@ -122,7 +122,7 @@ impl PeerClient {
     }
 
     /// Forwards a client's request to the controller.
-    pub(crate) async fn forward_to_controller(&self, image: &Cluster, request: &ForwardedRequest) -> Result<Answer, PeerError> {
+    pub(crate) async fn forward_to_controller(&self, image: &Cluster, request: &ForwardedRequest) -> Result<ResponseAction, PeerError> {
         self.call(calls::ForwardToController, image, controller(image)?, request, FORWARD_MAX).await
     }
 
@@ -132,7 +132,7 @@ impl PeerClient {
         image: &Cluster,
         to: BrokerId,
         request: &ForwardedRequest,
-    ) -> Result<Answer, PeerError> {
+    ) -> Result<ResponseAction, PeerError> {
         self.call(calls::ForwardToBroker, image, to, request, FORWARD_MAX).await
     }
 }
@@ -214,19 +214,19 @@ impl Broker {
             }
             Kind::PollDurable => serve(calls::PollDurable, input, |poll| self.handle_poll(poll)).await,
             Kind::DeliverShares => {
-                serve(calls::DeliverShares, input, |delivery| self.answer_deliver(delivery)).await
+                serve(calls::DeliverShares, input, |delivery| self.handle_deliver_shares(delivery)).await
             }
             Kind::GetLogRanges => {
-                serve(calls::GetLogRanges, input, |ids| ready(Ok(self.answer_log_ranges(ids)))).await
+                serve(calls::GetLogRanges, input, |ids| ready(Ok(self.handle_log_ranges(ids)))).await
             }
             Kind::SubmitToRegistry => {
                 serve(calls::SubmitToRegistry, input, |command| {
-                    Box::pin(self.serve_registry_submit(command))
+                    Box::pin(self.handle_registry_submit(command))
                 })
                 .await
             }
             Kind::GetRegistryRevision => {
-                serve(calls::GetRegistryRevision, input, |()| Box::pin(self.serve_registry_revision())).await
+                serve(calls::GetRegistryRevision, input, |()| Box::pin(self.handle_registry_revision())).await
             }
             Kind::EndSession => {
                 serve(calls::EndSession, input, |change| Box::pin(self.handle_end_session(change))).await
@@ -234,10 +234,10 @@ impl Broker {
         }
     }
 
-    async fn handle_forwarded(self: &Arc<Self>, request: ForwardedRequest) -> Result<Answer, Refusal> {
+    async fn handle_forwarded(self: &Arc<Self>, request: ForwardedRequest) -> Result<ResponseAction, Refusal> {
         let ForwardedRequest { principal, listener, local, peer, frame } = request;
         let listener = self.config.listeners.named(&listener);
-        let mut session = Session::open(Arc::clone(self), listener, local, peer).of(principal);
+        let mut session = Session::open(Arc::clone(self), listener, local, peer).with_principal(principal);
         Ok(session.call(frame).1.await)
     }
 

@@ -137,7 +137,7 @@ impl Broker {
     /// Creates a topic. When this returns, its partitions accept batches.
     pub(crate) async fn create_topic(self: &Arc<Self>, new: NewTopic) -> Result<(), TopicError> {
         let (name, id) = (new.name.clone(), new.id);
-        let failed = |_| errors::unfinished("the topic may have been created");
+        let failed = |_| errors::timed_out("the topic may have been created");
         self.fill_pool(new.pool()).await.map_err(failed)?;
         check_created(&name, self.change_topic(id, Command::CreateTopic(new)).await.map_err(failed)?)
     }
@@ -145,12 +145,12 @@ impl Broker {
     /// Deletes a topic and its data.
     pub(crate) async fn delete_topic(self: &Arc<Self>, id: TopicId) -> Result<(), TopicError> {
         offsets_topic::require_stored(id, "deleted")?;
-        let failed = |_| errors::unfinished("the topic may have been deleted");
+        let failed = |_| errors::timed_out("the topic may have been deleted");
         match self.change_topic(id, Command::DeleteTopic(id)).await.map_err(failed)? {
             Reply::Deleted(true) => Ok(()),
             Reply::Full => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
             // Another client deleted the topic first. Kafka returns this error even if the request identified the topic by name.
-            _ => Err((ErrorCode::UNKNOWN_TOPIC_ID, errors::NO_TOPIC_ID.to_owned())),
+            _ => Err((ErrorCode::UNKNOWN_TOPIC_ID, errors::UNKNOWN_TOPIC_ID_MESSAGE.to_owned())),
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::{
         sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
     },
     request::{
-        context::{Incoming, Stop},
-        response_budget::Unknown,
+        context::{Incoming, NoResponse},
+        response_budget::UnknownPartitions,
     },
 };
 
@@ -20,15 +20,15 @@ use crate::{
 pub(crate) fn requested_partitions(
     incoming: &Incoming,
     request: &FetchRequest<'_>,
-) -> Result<RequestedPartitions, Stop> {
+) -> Result<RequestedPartitions, NoResponse> {
     let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let (mut requested, mut unknown) = (RequestedPartitions::with_capacity(count), Unknown::default());
+    let (mut requested, mut unknown) = (RequestedPartitions::with_capacity(count), UnknownPartitions::default());
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&*topic.topic);
         let known = incoming.topic(Operation::Read, &topic.topic, topic.topic_id);
         for partition in &topic.partitions {
             if !known.as_ref().is_ok_and(|topic| topic.has_partition(partition.partition)) {
-                unknown.one()?;
+                unknown.count_one()?;
             }
             let key =
                 PartitionKey { name: Arc::clone(&name), id: topic.topic_id, index: partition.partition };

@@ -16,13 +16,13 @@ use crate::{
     produce::{
         admission::Admission, append::append, loading::wait_for_loading_shards, response::with_leader_hints,
     },
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ProduceRequest<'a>,
-) -> Result<ProduceResponse<'a>, Stop> {
+) -> Result<ProduceResponse<'a>, NoResponse> {
     // Wait for the connection's earlier requests. No await may precede this one, or a later request could overtake this one.
     let arrived = incoming.broker.env.clock.monotonic();
     let enqueue_guard = incoming.produce_order.lock_enqueue().await;
@@ -79,10 +79,10 @@ fn has_transactional_batch(incoming: &Incoming, request: &ProduceRequest<'_>) ->
 
 /// Finishes a request with `acks=0`, which has no response. Closing the connection is the only way to report a lost batch; the client then
 /// refreshes its metadata.
-fn finish_without_response(responses: &[TopicProduceResponse<'_>]) -> Stop {
+fn finish_without_response(responses: &[TopicProduceResponse<'_>]) -> NoResponse {
     let mut codes = responses.iter().flat_map(|topic| &topic.partition_responses).map(|p| p.error_code);
     match codes.find(|code| code.is_err()) {
-        Some(code) => Stop::Close(format!("a batch with acks=0 was refused: {}", code.name())),
-        None => Stop::Nothing,
+        Some(code) => NoResponse::Close(format!("a batch with acks=0 was refused: {}", code.name())),
+        None => NoResponse::NotRequested,
     }
 }

@@ -17,7 +17,7 @@ use crate::{
         response::{build_response, error_response},
         sessions::{FetchSession, FetchSessions, RequestedPartitions},
     },
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The isolation level of consumers that must not see records of open or aborted transactions.
@@ -30,7 +30,7 @@ const FINAL_EPOCH: i32 = -1;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     mut request: FetchRequest<'a>,
-) -> Result<FetchResponse<'a>, Stop> {
+) -> Result<FetchResponse<'a>, NoResponse> {
     // Parse and authorize the request, and find its session.
     let requested = requested_partitions(incoming, &request)?;
     if let Err(code) = authorize_replica(incoming, &request) {

@@ -25,7 +25,7 @@ use crate::{
     handlers::fetch::READ_COMMITTED,
     offsets_topic,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
         occurrences::{Occurrence, Occurrences},
     },
@@ -46,7 +46,7 @@ const SPECIAL_TIMESTAMPS_SINCE: [(i64, i16); 4] =
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ListOffsetsRequest<'a>,
-) -> Result<ListOffsetsResponse<'a>, Stop> {
+) -> Result<ListOffsetsResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut settled_shards = BTreeSet::new();
     for requested in merge_duplicate_topics(request.topics) {
@@ -60,7 +60,7 @@ pub(crate) async fn handle<'a>(
         let mut partitions = Vec::with_capacity(requested.partitions.len());
         for partition in &requested.partitions {
             let found = match (occurrences.next(&partition.partition_index), &topic) {
-                (Occurrence::Again, _) => continue,
+                (Occurrence::Duplicate, _) => continue,
                 (Occurrence::First, _) => Err(ErrorCode::INVALID_REQUEST),
                 (Occurrence::Only, Ok(topic)) => {
                     let read_committed = request.isolation_level == READ_COMMITTED;

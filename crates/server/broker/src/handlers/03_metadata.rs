@@ -18,7 +18,7 @@ use crate::{
     cluster::nodes::Node,
     observability::audit,
     offsets_topic,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The first version that may request topics by id. Versions 10 and 11 have an id field, but their responses must contain a name.
@@ -29,10 +29,10 @@ pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: MetadataRequest<'a>,
-) -> Result<MetadataResponse<'a>, Stop> {
+) -> Result<MetadataResponse<'a>, NoResponse> {
     let broker = &incoming.broker;
     let operations = |name: &str| match request.include_topic_authorized_operations {
-        true => incoming.operations(Resource::Topic(name)),
+        true => incoming.authorized_operations(Resource::Topic(name)),
         false => OPERATIONS_OMITTED,
     };
     let describe = |topic: &Arc<Topic>| describe(incoming, topic, operations(topic.name.as_str()));
@@ -86,7 +86,7 @@ pub(crate) async fn handle<'a>(
         controller_id: broker.controller_id(),
         topics,
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => incoming.operations(Resource::Cluster),
+            true => incoming.authorized_operations(Resource::Cluster),
             false => OPERATIONS_OMITTED,
         },
         ..Default::default()

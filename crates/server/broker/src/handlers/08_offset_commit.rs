@@ -12,7 +12,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The first version whose clients understand GROUP_ID_NOT_FOUND and member epochs.
@@ -21,7 +21,7 @@ const MISSING_GROUP_SINCE: i16 = 9;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: OffsetCommitRequest<'a>,
-) -> Result<OffsetCommitResponse<'a>, Stop> {
+) -> Result<OffsetCommitResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Read, Resource::Group(&request.group_id));
     let (mut topics, mut offsets, mut response_positions) = (Vec::new(), IndexMap::new(), Vec::new());
     for requested in request.topics {

@@ -20,8 +20,8 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
     request::{
-        context::{Incoming, Stop, TOPIC_IDS_SINCE_OFFSETS},
-        response_budget::{Repeats, Unknown},
+        context::{Incoming, NoResponse, TOPIC_IDS_SINCE_OFFSETS},
+        response_budget::{RepeatBudget, UnknownPartitions},
     },
 };
 
@@ -31,16 +31,16 @@ const GROUPS_SINCE: i16 = 8;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: OffsetFetchRequest<'a>,
-) -> Result<OffsetFetchResponse<'a>, Stop> {
+) -> Result<OffsetFetchResponse<'a>, NoResponse> {
     let mut state = ResponseState {
-        repeats: Repeats::of(incoming),
-        unknown: Unknown::default(),
+        repeats: RepeatBudget::of(incoming),
+        unknown: UnknownPartitions::default(),
         images: Vec::new(),
         requires_stable: request.require_stable,
     };
     if incoming.version >= GROUPS_SINCE {
         let groups = request.groups.into_iter().map(|group| fetch_group(incoming, &mut state, group));
-        let groups = groups.collect::<Result<_, Stop>>()?;
+        let groups = groups.collect::<Result<_, NoResponse>>()?;
         return Ok(OffsetFetchResponse { groups, ..Default::default() });
     }
     let to_batched_topic =
@@ -73,8 +73,8 @@ pub(crate) async fn handle<'a>(
 /// The state of one response while it is built. It bounds the response's size across all groups of the request.
 struct ResponseState {
     /// Limits repeated offsets in the response. Each offset is identified by its memory address in the image.
-    repeats: Repeats<usize>,
-    unknown: Unknown,
+    repeats: RepeatBudget<usize>,
+    unknown: UnknownPartitions,
     /// Keeps the images alive that the offsets were read from, so that the addresses in `repeats` are not reused for other values.
     images: Vec<Arc<Coordinators>>,
     requires_stable: bool,
@@ -89,10 +89,10 @@ impl ResponseState {
         &mut self,
         index: i32,
         offset: Option<&CommittedOffset>,
-    ) -> Result<OffsetFetchResponsePartitions<'a>, Stop> {
+    ) -> Result<OffsetFetchResponsePartitions<'a>, NoResponse> {
         if let Some(offset) = offset {
             let bytes = size_of::<OffsetFetchResponsePartitions<'_>>() + offset.metadata.len();
-            self.repeats.tell(std::ptr::from_ref(offset).addr(), bytes)?;
+            self.repeats.charge(std::ptr::from_ref(offset).addr(), bytes)?;
         }
         Ok(partition_response(index, offset))
     }
@@ -102,7 +102,7 @@ fn fetch_group<'a>(
     incoming: &Incoming,
     state: &mut ResponseState,
     requested: OffsetFetchRequestGroup<'a>,
-) -> Result<OffsetFetchResponseGroup<'a>, Stop> {
+) -> Result<OffsetFetchResponseGroup<'a>, NoResponse> {
     if !incoming.authorize(Operation::Describe, Resource::Group(&requested.group_id)) {
         let error_code = ErrorCode::GROUP_AUTHORIZATION_FAILED;
         return Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics: Vec::new(), error_code });
@@ -126,7 +126,7 @@ fn fetch_group<'a>(
         Some(topics) => {
             let topics =
                 topics.into_iter().map(|topic| requested_offsets(incoming, image, state, &requested.group_id, topic));
-            topics.collect::<Result<_, Stop>>()?
+            topics.collect::<Result<_, NoResponse>>()?
         }
         None => all_offsets(incoming, image, state, &requested.group_id)?,
     };
@@ -155,7 +155,7 @@ fn requested_offsets<'a>(
     state: &mut ResponseState,
     group: &str,
     requested: OffsetFetchRequestTopics<'a>,
-) -> Result<OffsetFetchResponseTopics<'a>, Stop> {
+) -> Result<OffsetFetchResponseTopics<'a>, NoResponse> {
     let by_id = incoming.version >= TOPIC_IDS_SINCE_OFFSETS;
     let topic = match by_id {
         true => incoming.offset_topic(Operation::Describe, "", requested.topic_id).map(Some),
@@ -168,7 +168,7 @@ fn requested_offsets<'a>(
     let partition = |index: &i32| {
         let known = topic.as_ref().ok().and_then(Option::as_ref);
         if !known.is_some_and(|topic| topic.has_partition(*index)) {
-            state.unknown.one()?;
+            state.unknown.count_one()?;
         }
         let (name, id) = known.map_or((&*requested.name, TopicId::ZERO), |topic| (topic.name.as_str(), topic.id));
         match &topic {
@@ -181,7 +181,7 @@ fn requested_offsets<'a>(
             }
         }
     };
-    let partitions = requested.partition_indexes.iter().map(partition).collect::<Result<_, Stop>>()?;
+    let partitions = requested.partition_indexes.iter().map(partition).collect::<Result<_, NoResponse>>()?;
     Ok(OffsetFetchResponseTopics { name: requested.name, topic_id: requested.topic_id, partitions })
 }
 
@@ -191,7 +191,7 @@ fn all_offsets<'a>(
     image: &Coordinators,
     state: &mut ResponseState,
     group: &str,
-) -> Result<Vec<OffsetFetchResponseTopics<'a>>, Stop> {
+) -> Result<Vec<OffsetFetchResponseTopics<'a>>, NoResponse> {
     let by_id = incoming.version >= TOPIC_IDS_SINCE_OFFSETS;
     let mut topics: Vec<OffsetFetchResponseTopics<'a>> = Vec::new();
     for (name, index, offset) in image.groups.offsets(group) {

@@ -9,7 +9,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::nodes::Node,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
     },
 };
@@ -23,7 +23,7 @@ const BATCHED_SINCE: i16 = 4;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: FindCoordinatorRequest<'a>,
-) -> Result<FindCoordinatorResponse<'a>, Stop> {
+) -> Result<FindCoordinatorResponse<'a>, NoResponse> {
     if incoming.version >= BATCHED_SINCE {
         let find = |key: Str<'a>| find_coordinator(incoming, key, request.key_type);
         let coordinators = request.coordinator_keys.into_iter().map(find).collect();

@@ -10,13 +10,13 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: JoinGroupRequest<'a>,
-) -> Result<JoinGroupResponse<'a>, Stop> {
+) -> Result<JoinGroupResponse<'a>, NoResponse> {
     let version = incoming.version;
     let refuse = |error_code, member: String| {
         Ok(JoinGroupResponse {

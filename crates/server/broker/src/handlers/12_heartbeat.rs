@@ -6,13 +6,13 @@ use klamm_protocol::{ErrorCode, HeartbeatRequest, HeartbeatResponse};
 use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle(
     incoming: &Incoming,
     request: HeartbeatRequest<'_>,
-) -> Result<HeartbeatResponse, Stop> {
+) -> Result<HeartbeatResponse, NoResponse> {
     let respond = |error_code| Ok(HeartbeatResponse { error_code, ..Default::default() });
     if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return respond(ErrorCode::GROUP_AUTHORIZATION_FAILED);

@@ -9,7 +9,7 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The first version in which several members can leave in one request.
@@ -18,7 +18,7 @@ const BATCHED_SINCE: i16 = 3;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: LeaveGroupRequest<'a>,
-) -> Result<LeaveGroupResponse<'a>, Stop> {
+) -> Result<LeaveGroupResponse<'a>, NoResponse> {
     let respond = |error_code| Ok(LeaveGroupResponse { error_code, ..Default::default() });
     if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return respond(ErrorCode::GROUP_AUTHORIZATION_FAILED);

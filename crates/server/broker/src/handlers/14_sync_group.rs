@@ -7,7 +7,7 @@ use klamm_protocol::{Blob, ErrorCode, SyncGroupRequest, SyncGroupResponse};
 use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The first version that must include the protocol's type and name (KIP-559).
@@ -16,7 +16,7 @@ const PROTOCOL_SINCE: i16 = 5;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: SyncGroupRequest<'a>,
-) -> Result<SyncGroupResponse<'a>, Stop> {
+) -> Result<SyncGroupResponse<'a>, NoResponse> {
     let refuse = |error_code| Ok(SyncGroupResponse { error_code, ..Default::default() });
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if incoming.version >= PROTOCOL_SINCE && !has_protocol {

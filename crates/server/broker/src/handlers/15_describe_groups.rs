@@ -12,8 +12,8 @@ use super::metadata::OPERATIONS_OMITTED;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, Stop},
-        response_budget::Repeats,
+        context::{Incoming, NoResponse},
+        response_budget::RepeatBudget,
     },
 };
 
@@ -23,14 +23,14 @@ const NOT_FOUND_SINCE: i16 = 6;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeGroupsRequest<'a>,
-) -> Result<DescribeGroupsResponse<'a>, Stop> {
+) -> Result<DescribeGroupsResponse<'a>, NoResponse> {
     // The coordinator describes each distinct group once, but the response has an entry for every occurrence in the request.
     let mut names = IndexSet::new();
     let indexes: Vec<_> = request.groups.iter().map(|name| names.insert_full(name.to_string()).0).collect();
     let described = incoming.broker.describe_groups(names.into_iter().collect()).await;
-    let mut repeats = Repeats::of(incoming);
+    let mut repeats = RepeatBudget::of(incoming);
     let operations = |group: &str| match request.include_authorized_operations {
-        true => incoming.operations(Resource::Group(group)),
+        true => incoming.authorized_operations(Resource::Group(group)),
         false => OPERATIONS_OMITTED,
     };
     let mut groups = Vec::with_capacity(request.groups.len());
@@ -48,7 +48,7 @@ pub(crate) async fn handle<'a>(
             match &described[index] {
                 Err(error_code) => refused(group_id, *error_code),
                 Ok(Some(group)) => {
-                    repeats.tell(index, response_bytes(group))?;
+                    repeats.charge(index, response_bytes(group))?;
                     describe(incoming.version, group_id, group, operations)
                 }
                 Ok(None) => missing_group(incoming, group_id, operations),

@@ -5,13 +5,13 @@ use klamm_protocol::{ListGroupsRequest, ListGroupsResponse, Str, list_groups::Li
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ListGroupsRequest<'a>,
-) -> Result<ListGroupsResponse<'a>, Stop> {
+) -> Result<ListGroupsResponse<'a>, NoResponse> {
     /// Parses a list of state or type names. An empty list is no filter (None); a list of only unknown names matches nothing.
     fn parse_filter<T: PartialEq>(names: &[Str<'_>], parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
         // The coordinator's task searches this list for each group, so remove the request's duplicates.

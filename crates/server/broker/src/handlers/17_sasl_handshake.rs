@@ -3,12 +3,12 @@
 
 use klamm_protocol::{ErrorCode, SaslHandshakeRequest, SaslHandshakeResponse};
 
-use crate::request::context::{Incoming, Stop};
+use crate::request::context::{Incoming, NoResponse};
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: SaslHandshakeRequest<'a>,
-) -> Result<SaslHandshakeResponse<'a>, Stop> {
+) -> Result<SaslHandshakeResponse<'a>, NoResponse> {
     let enabled = &incoming.endpoint.listener.mechanisms;
     let (error_code, advertised) = match incoming.login.select_mechanism(&request.mechanism, enabled, incoming.version == 0) {
         Ok(true) => (ErrorCode::NONE, &enabled[..]),

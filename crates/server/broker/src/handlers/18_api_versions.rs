@@ -14,7 +14,7 @@ use crate::{
     registry::wire,
     request::{
         apis::served,
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
     },
     snapshot,
 };
@@ -25,7 +25,7 @@ const ANY_NODE: i32 = -1;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ApiVersionsRequest<'a>,
-) -> Result<ApiVersionsResponse<'a>, Stop> {
+) -> Result<ApiVersionsResponse<'a>, NoResponse> {
     let is_valid_name = |text: &str| {
         let is_valid_edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
         let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');

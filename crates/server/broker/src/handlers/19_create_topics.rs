@@ -18,7 +18,7 @@ use crate::{
     config::{entries::Row, topic_configs},
     observability::audit,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
         occurrences::{Occurrence, Occurrences},
     },
@@ -27,16 +27,16 @@ use crate::{
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: CreateTopicsRequest<'a>,
-) -> Result<CreateTopicsResponse<'a>, Stop> {
+) -> Result<CreateTopicsResponse<'a>, NoResponse> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.to_string()));
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         topics.push(match occurrences.next(&*topic.name) {
-            Occurrence::Again => continue,
-            Occurrence::First => error_result(topic, errors::named_twice()),
+            Occurrence::Duplicate => continue,
+            Occurrence::First => error_result(topic, errors::duplicate_topic()),
             Occurrence::Only if request.timeout_ms < 0 => CreatableTopicResult {
                 error_message: None,
-                ..error_result(topic, (errors::NO_TIME, String::new()))
+                ..error_result(topic, (errors::TIMEOUT_ALREADY_EXPIRED, String::new()))
             },
             Occurrence::Only => match create(incoming, &topic, request.validate_only).await {
                 Ok(new) => success_result(incoming, topic, &new),

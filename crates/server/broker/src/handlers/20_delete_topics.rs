@@ -10,7 +10,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     observability::audit,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
         occurrences::{Occurrence, Occurrences},
     },
@@ -22,7 +22,7 @@ const DISABLED_SINCE: i16 = 3;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DeleteTopicsRequest<'a>,
-) -> Result<DeleteTopicsResponse<'a>, Stop> {
+) -> Result<DeleteTopicsResponse<'a>, NoResponse> {
     let named = request
         .topic_names
         .into_iter()
@@ -46,10 +46,10 @@ pub(crate) async fn handle<'a>(
             None => (ids.next(&requested.topic_id), "id"),
         };
         responses.push(match occurrence {
-            Occurrence::Again => continue,
+            Occurrence::Duplicate => continue,
             Occurrence::First => invalid_request_result(requested, format!("Duplicate topic {field}.")),
             Occurrence::Only if request.timeout_ms < 0 => DeletableTopicResult {
-                error_code: errors::NO_TIME,
+                error_code: errors::TIMEOUT_ALREADY_EXPIRED,
                 error_message: None,
                 ..invalid_request_result(requested, String::new())
             },
@@ -119,7 +119,7 @@ async fn delete<'a>(
     result.topic_id = Uuid(topic.id.0);
     result.name = Some(topic.name.as_str().to_owned().into());
     // The request also lists this topic by its id: report one error, and do not delete the topic.
-    if by_name && ids.pass_over(&result.topic_id) {
+    if by_name && ids.mark_handled(&result.topic_id) {
         let message = "The provided topic name maps to an ID that was already supplied.";
         return DeletableTopicResult {
             error_code: ErrorCode::INVALID_REQUEST,
@@ -144,7 +144,7 @@ async fn delete<'a>(
 /// Returns Kafka's message for a topic that does not exist.
 fn unknown_topic_message(error_code: ErrorCode) -> &'static str {
     match error_code {
-        ErrorCode::UNKNOWN_TOPIC_ID => errors::NO_TOPIC_ID,
-        _ => errors::NO_PARTITION,
+        ErrorCode::UNKNOWN_TOPIC_ID => errors::UNKNOWN_TOPIC_ID_MESSAGE,
+        _ => errors::UNKNOWN_PARTITION_MESSAGE,
     }
 }

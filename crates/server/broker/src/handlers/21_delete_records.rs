@@ -14,7 +14,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     observability::audit,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
     },
 };
@@ -25,7 +25,7 @@ const ALL_RECORDS: i64 = -1;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DeleteRecordsRequest<'a>,
-) -> Result<DeleteRecordsResponse<'a>, Stop> {
+) -> Result<DeleteRecordsResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         // As in Kafka, the last entry wins if a partition is listed twice, and a topic without partitions is omitted from the response.

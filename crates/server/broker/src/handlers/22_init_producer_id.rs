@@ -6,7 +6,7 @@ use klamm_transaction::{Producer, Reply, Request};
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
     transactions::downgrade_error_code,
 };
 
@@ -16,7 +16,7 @@ const FENCED_SINCE: i16 = 4;
 pub(crate) async fn handle(
     incoming: &Incoming,
     request: InitProducerIdRequest<'_>,
-) -> Result<InitProducerIdResponse, Stop> {
+) -> Result<InitProducerIdResponse, NoResponse> {
     let refuse = |error_code| {
         Ok(InitProducerIdResponse { error_code, producer_id: -1, producer_epoch: -1, ..Default::default() })
     };

@@ -10,7 +10,7 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::{Operation, Resource},
     offsets_topic::{self, partitions::first_offset},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The leader epoch and end offset that are reported for an unknown epoch or an error.
@@ -19,7 +19,7 @@ const UNDEFINED_EPOCH_END: (i32, i64) = (-1, -1);
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: OffsetForLeaderEpochRequest<'a>,
-) -> Result<OffsetForLeaderEpochResponse<'a>, Stop> {
+) -> Result<OffsetForLeaderEpochResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());

@@ -17,8 +17,8 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     offsets_topic,
     request::{
-        context::{Incoming, Stop},
-        response_budget::Unknown,
+        context::{Incoming, NoResponse},
+        response_budget::UnknownPartitions,
     },
     transactions::{JoinTransactionRequest, downgrade_error_code},
 };
@@ -33,7 +33,7 @@ const ABORTABLE_SINCE: i16 = 5;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AddPartitionsToTxnRequest<'a>,
-) -> Result<AddPartitionsToTxnResponse<'a>, Stop> {
+) -> Result<AddPartitionsToTxnResponse<'a>, NoResponse> {
     if incoming.version < BATCHED_SINCE {
         let (id, epoch) = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
         let topics = request.v3_and_below_topics;
@@ -64,11 +64,11 @@ async fn add_partitions<'a>(
     producer: Producer,
     topics: Vec<AddPartitionsToTxnTopic<'a>>,
     should_add: bool,
-) -> Result<Vec<AddPartitionsToTxnTopicResult<'a>>, Stop> {
+) -> Result<Vec<AddPartitionsToTxnTopicResult<'a>>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Write, Resource::TransactionalId(id));
-    let (mut partitions, mut unknown, mut results) = (BTreeSet::new(), Unknown::default(), Vec::new());
+    let (mut partitions, mut unknown, mut results) = (BTreeSet::new(), UnknownPartitions::default(), Vec::new());
     for requested in topics {
-        let topic = incoming.find(Operation::Write, &requested.name, Uuid::ZERO);
+        let topic = incoming.find_topic(Operation::Write, &requested.name, Uuid::ZERO);
         let mut results_by_partition = Vec::with_capacity(requested.partitions.len());
         for partition_index in requested.partitions {
             let partition_error_code = match &topic {
@@ -83,7 +83,7 @@ async fn add_partitions<'a>(
                 }
             };
             if partition_error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
-                unknown.one()?;
+                unknown.count_one()?;
             }
             results_by_partition
                 .push(AddPartitionsToTxnPartitionResult { partition_index, partition_error_code });

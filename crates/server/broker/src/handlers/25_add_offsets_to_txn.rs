@@ -5,7 +5,7 @@ use klamm_transaction::Producer;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
     transactions::{JoinTransactionRequest, downgrade_error_code},
 };
 
@@ -17,7 +17,7 @@ const ABORTABLE_SINCE: i16 = 4;
 pub(crate) async fn handle(
     incoming: &Incoming,
     request: AddOffsetsToTxnRequest<'_>,
-) -> Result<AddOffsetsToTxnResponse, Stop> {
+) -> Result<AddOffsetsToTxnResponse, NoResponse> {
     let (id, group) = (&*request.transactional_id, &*request.group_id);
     let error_code = if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED

@@ -6,7 +6,7 @@ use klamm_transaction::{Producer, Reply, Request};
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
     transactions::{downgrade_error_code, log_refused_end},
 };
 
@@ -17,7 +17,7 @@ const ABORTABLE_SINCE: i16 = 4;
 /// The first version whose clients continue with a bumped producer epoch after each transaction.
 const EPOCH_BUMP_SINCE: i16 = 5;
 
-pub(crate) async fn handle(incoming: &Incoming, request: EndTxnRequest<'_>) -> Result<EndTxnResponse, Stop> {
+pub(crate) async fn handle(incoming: &Incoming, request: EndTxnRequest<'_>) -> Result<EndTxnResponse, NoResponse> {
     let (supports_fenced, supports_abortable) =
         (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
     match end_transaction(incoming, &request).await {

@@ -13,19 +13,19 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     observability::audit,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
-        response_budget::Unknown,
+        response_budget::UnknownPartitions,
     },
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: WriteTxnMarkersRequest<'a>,
-) -> Result<WriteTxnMarkersResponse<'a>, Stop> {
+) -> Result<WriteTxnMarkersResponse<'a>, NoResponse> {
     let is_authorized = incoming.may(Operation::ClusterAction, Resource::Cluster)
         || incoming.authorize(Operation::Alter, Resource::Cluster);
-    let (mut markers, mut unknown) = (Vec::with_capacity(request.markers.len()), Unknown::default());
+    let (mut markers, mut unknown) = (Vec::with_capacity(request.markers.len()), UnknownPartitions::default());
     for marker in request.markers {
         let ending = TransactionEnd {
             producer_id: marker.producer_id,
@@ -46,7 +46,7 @@ pub(crate) async fn handle<'a>(
                     audit::marker_written(incoming, &topic.name, partition_index, ending);
                 }
                 if error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
-                    unknown.one()?;
+                    unknown.count_one()?;
                 }
                 partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });
             }

@@ -13,7 +13,7 @@ use klamm_transaction::Producer;
 use crate::{
     auth::authorizer::{Operation, Resource},
     handlers::offset_commit::commit_offsets,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
     transactions::{JoinTransactionRequest, downgrade_error_code},
 };
 
@@ -27,7 +27,7 @@ const TOPIC_IDS_SINCE: i16 = 6;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: TxnOffsetCommitRequest<'a>,
-) -> Result<TxnOffsetCommitResponse<'a>, Stop> {
+) -> Result<TxnOffsetCommitResponse<'a>, NoResponse> {
     let id = &*request.transactional_id;
     let authorization_error = if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
@@ -46,7 +46,7 @@ pub(crate) async fn handle<'a>(
         let topic = if by_id && requested.topic_id == Uuid::ZERO {
             Err(ErrorCode::UNKNOWN_TOPIC_ID)
         } else {
-            incoming.find(Operation::Read, &requested.name, requested.topic_id)
+            incoming.find_topic(Operation::Read, &requested.name, requested.topic_id)
         };
         let mut partitions = Vec::with_capacity(requested.partitions.len());
         for partition in requested.partitions {

@@ -10,13 +10,13 @@ use crate::{
         acls::{Refusal, AclFields, with_default_message, security_disabled},
         authorizer::{Operation, Resource},
     },
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeAclsRequest<'a>,
-) -> Result<DescribeAclsResponse<'a>, Stop> {
+) -> Result<DescribeAclsResponse<'a>, NoResponse> {
     Ok(describe(incoming, &request).unwrap_or_else(|(error_code, message)| DescribeAclsResponse {
         error_code,
         error_message: Some(message.into()),

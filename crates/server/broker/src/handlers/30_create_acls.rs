@@ -10,13 +10,13 @@ use crate::{
         authorizer::{Operation, Resource},
     },
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: CreateAclsRequest<'a>,
-) -> Result<CreateAclsResponse<'a>, Stop> {
+) -> Result<CreateAclsResponse<'a>, NoResponse> {
     let request_error = match incoming.authorize(Operation::Alter, Resource::Cluster) {
         false => Some(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
         true => (!incoming.broker.authorizer.has_acls()).then(security_disabled),

@@ -13,13 +13,13 @@ use crate::{
         authorizer::{Operation, Resource},
     },
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DeleteAclsRequest<'a>,
-) -> Result<DeleteAclsResponse<'a>, Stop> {
+) -> Result<DeleteAclsResponse<'a>, NoResponse> {
     let mut filter_results = Vec::with_capacity(request.filters.len());
     for filter in &request.filters {
         filter_results.push(match delete(incoming, filter).await {

@@ -19,9 +19,9 @@ use crate::{
     },
     observability::telemetry,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
-        response_budget::Repeats,
+        response_budget::RepeatBudget,
     },
 };
 
@@ -31,7 +31,7 @@ const TYPES_SINCE: i16 = 3;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeConfigsRequest<'a>,
-) -> Result<DescribeConfigsResponse<'a>, Stop> {
+) -> Result<DescribeConfigsResponse<'a>, NoResponse> {
     let documented = request.include_documentation && incoming.version >= TYPES_SINCE;
     let to_result = |row: Row| DescribeConfigsResourceResult {
         name: row.name.into(),
@@ -47,7 +47,7 @@ pub(crate) async fn handle<'a>(
         config_type: if incoming.version >= TYPES_SINCE { row.kind as i8 } else { 0 },
         documentation: (documented || row.kind == ConfigType::Unknown).then(|| row.doc.into()),
     };
-    let mut repeats = Repeats::of(incoming);
+    let mut repeats = RepeatBudget::of(incoming);
     let mut describe = |resource: DescribeConfigsResource<'a>| {
         let rows = resource_configs(incoming, &resource);
         if let Ok(rows) = &rows
@@ -59,7 +59,7 @@ pub(crate) async fn handle<'a>(
                 _ => resource.resource_name.clone(),
             };
             let name = (resource.resource_type, name);
-            repeats.tell(name, rows.iter().map(Row::bytes).sum())?;
+            repeats.charge(name, rows.iter().map(Row::bytes).sum())?;
         }
         let (error_code, message) = match &rows {
             Ok(_) => (ErrorCode::NONE, String::new()),
@@ -75,7 +75,7 @@ pub(crate) async fn handle<'a>(
             configs: rows.unwrap_or_default().into_iter().filter(is_requested).map(to_result).collect(),
         })
     };
-    let results = request.resources.into_iter().map(&mut describe).collect::<Result<_, Stop>>()?;
+    let results = request.resources.into_iter().map(&mut describe).collect::<Result<_, NoResponse>>()?;
     Ok(DescribeConfigsResponse { results, ..Default::default() })
 }
 

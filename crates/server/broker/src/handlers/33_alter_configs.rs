@@ -11,13 +11,13 @@ use crate::{
         alter::{self, Change, Target},
         entries::{BROKER_LOGGER, Refusal},
     },
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterConfigsRequest<'a>,
-) -> Result<AlterConfigsResponse<'a>, Stop> {
+) -> Result<AlterConfigsResponse<'a>, NoResponse> {
     let name = |resource: &AlterConfigsResource<'a>| (resource.resource_type, resource.resource_name.to_string());
     let changes = alter::changes(&request.resources, name, |resource| parse_change(incoming, resource));
     let results = alter::apply_all(incoming, changes, request.validate_only).await;

@@ -13,13 +13,13 @@ use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
     handlers::describe_log_dirs::has_shard,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterReplicaLogDirsRequest<'a>,
-) -> Result<AlterReplicaLogDirsResponse<'a>, Stop> {
+) -> Result<AlterReplicaLogDirsResponse<'a>, NoResponse> {
     let broker = &incoming.broker;
     let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
     let mut topics = IndexMap::<Str<'a>, IndexMap<i32, ErrorCode>>::new();

@@ -16,7 +16,7 @@ use klamm_protocol::{
 use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The size that is reported if a log directory's capacity is unknown.
@@ -25,7 +25,7 @@ const UNKNOWN_BYTES: i64 = -1;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeLogDirsRequest<'a>,
-) -> Result<DescribeLogDirsResponse<'a>, Stop> {
+) -> Result<DescribeLogDirsResponse<'a>, NoResponse> {
     let broker = &incoming.broker;
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;

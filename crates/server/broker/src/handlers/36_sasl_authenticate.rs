@@ -4,13 +4,13 @@ use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslAuthenticateRespons
 
 use crate::{
     auth::sasl::{FAILURE_DELAY, SaslError},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: SaslAuthenticateRequest<'a>,
-) -> Result<SaslAuthenticateResponse<'a>, Stop> {
+) -> Result<SaslAuthenticateResponse<'a>, NoResponse> {
     let (error_code, message) = match incoming.login.step(
         &incoming.broker,
         &incoming.endpoint.listener,

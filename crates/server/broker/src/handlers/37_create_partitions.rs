@@ -14,7 +14,7 @@ use crate::{
     observability::audit,
     offsets_topic,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
         occurrences::{Occurrence, Occurrences},
     },
@@ -23,14 +23,14 @@ use crate::{
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: CreatePartitionsRequest<'a>,
-) -> Result<CreatePartitionsResponse<'a>, Stop> {
+) -> Result<CreatePartitionsResponse<'a>, NoResponse> {
     let mut results = Vec::with_capacity(request.topics.len());
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.to_string()));
     for topic in request.topics {
         let result = match occurrences.next(&*topic.name) {
-            Occurrence::Again => continue,
-            Occurrence::First => Err(errors::named_twice()),
-            Occurrence::Only if request.timeout_ms < 0 => Err((errors::NO_TIME, String::new())),
+            Occurrence::Duplicate => continue,
+            Occurrence::First => Err(errors::duplicate_topic()),
+            Occurrence::Only if request.timeout_ms < 0 => Err((errors::TIMEOUT_ALREADY_EXPIRED, String::new())),
             Occurrence::Only => add_partitions(incoming, &topic, request.validate_only).await,
         };
         let (error_code, message) = match result {
@@ -77,7 +77,7 @@ async fn add_partitions(
         return Ok(());
     }
     incoming.admit_mutation()?;
-    let failed = |_| errors::unfinished("the partitions may have been created");
+    let failed = |_| errors::timed_out("the partitions may have been created");
     let assignment = match &requested.assignments {
         Some(lists) => {
             let lists: Vec<_> = lists.iter().map(|list| list.broker_ids.clone()).collect();

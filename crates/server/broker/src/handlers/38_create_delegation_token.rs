@@ -11,7 +11,7 @@ use crate::{
         delegation_tokens::{self, EXPIRY_MS, LIFETIME_MAX_MS, split_principal},
     },
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The maximum number of tokens for one requester. Tokens and their renewers are limited because every broker holds them in memory.
@@ -30,7 +30,7 @@ fn exceeds_limits(incoming: &Incoming, request: &CreateDelegationTokenRequest<'_
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: CreateDelegationTokenRequest<'a>,
-) -> Result<CreateDelegationTokenResponse<'a>, Stop> {
+) -> Result<CreateDelegationTokenResponse<'a>, NoResponse> {
     let (broker, requester) = (&incoming.broker, incoming.principal.as_str().to_owned());
     let (kind, name) = (request.owner_principal_type.as_deref(), request.owner_principal_name.as_deref());
     let owner = match (kind.filter(|kind| !kind.is_empty()), name.filter(|name| !name.is_empty())) {

@@ -6,13 +6,13 @@ use klamm_protocol::{ErrorCode, RenewDelegationTokenRequest, RenewDelegationToke
 use crate::{
     auth::delegation_tokens::{EXPIRY_MS, find},
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle(
     incoming: &Incoming,
     request: RenewDelegationTokenRequest<'_>,
-) -> Result<RenewDelegationTokenResponse, Stop> {
+) -> Result<RenewDelegationTokenResponse, NoResponse> {
     let renewed = async {
         let token = find(incoming, &request.hmac)?;
         let period_ms = if request.renew_period_ms < 0 { EXPIRY_MS } else { request.renew_period_ms };

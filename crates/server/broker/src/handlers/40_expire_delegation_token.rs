@@ -6,13 +6,13 @@ use klamm_protocol::{ErrorCode, ExpireDelegationTokenRequest, ExpireDelegationTo
 use crate::{
     auth::delegation_tokens::find,
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle(
     incoming: &Incoming,
     request: ExpireDelegationTokenRequest<'_>,
-) -> Result<ExpireDelegationTokenResponse, Stop> {
+) -> Result<ExpireDelegationTokenResponse, NoResponse> {
     let expired = async {
         let (token, now_ms) = (find(incoming, &request.hmac)?, incoming.broker.env.clock.wall_ms());
         let expires_ms =

@@ -11,13 +11,13 @@ use crate::{
         authorizer::{Operation, Resource},
         delegation_tokens::{split_principal, requester},
     },
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeDelegationTokenRequest<'a>,
-) -> Result<DescribeDelegationTokenResponse<'a>, Stop> {
+) -> Result<DescribeDelegationTokenResponse<'a>, NoResponse> {
     if !incoming.principal.may_have_tokens() {
         let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
         return Ok(DescribeDelegationTokenResponse { error_code, ..Default::default() });

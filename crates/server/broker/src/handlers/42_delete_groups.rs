@@ -11,13 +11,13 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DeleteGroupsRequest<'a>,
-) -> Result<DeleteGroupsResponse<'a>, Stop> {
+) -> Result<DeleteGroupsResponse<'a>, NoResponse> {
     let mut results = Vec::with_capacity(request.groups_names.len());
     let mut seen = HashSet::new();
     for group_id in request.groups_names {

@@ -9,7 +9,7 @@ use klamm_protocol::{
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The first version whose response has a top-level error code.
@@ -23,7 +23,7 @@ const NOT_NEEDED_MESSAGE: &str = "Leader election not needed for topic partition
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ElectLeadersRequest<'a>,
-) -> Result<ElectLeadersResponse<'a>, Stop> {
+) -> Result<ElectLeadersResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
     let denied = || (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, None);
     let mut response = ElectLeadersResponse::default();

@@ -13,7 +13,7 @@ use crate::{
         entries::{BROKER_LOGGER, ConfigType, Refusal, SetBy, Setting, synonyms},
     },
     observability::loggers,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 const SET: i8 = 0;
@@ -24,7 +24,7 @@ const SUBTRACT: i8 = 3;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: IncrementalAlterConfigsRequest<'a>,
-) -> Result<IncrementalAlterConfigsResponse<'a>, Stop> {
+) -> Result<IncrementalAlterConfigsResponse<'a>, NoResponse> {
     let name = |resource: &AlterConfigsResource<'a>| (resource.resource_type, resource.resource_name.to_string());
     let changes = alter::changes(&request.resources, name, |resource| parse_change(incoming, resource));
     let results = alter::apply_all(incoming, changes, request.validate_only).await;

@@ -25,7 +25,7 @@ use crate::{
     observability::audit,
     offsets_topic,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
     },
 };
@@ -33,7 +33,7 @@ use crate::{
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterPartitionReassignmentsRequest<'a>,
-) -> Result<AlterPartitionReassignmentsResponse<'a>, Stop> {
+) -> Result<AlterPartitionReassignmentsResponse<'a>, NoResponse> {
     let mut response = AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change,
         error_message: None,

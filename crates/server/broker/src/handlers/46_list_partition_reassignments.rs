@@ -9,13 +9,13 @@ use klamm_protocol::{
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ListPartitionReassignmentsRequest<'a>,
-) -> Result<ListPartitionReassignmentsResponse<'a>, Stop> {
+) -> Result<ListPartitionReassignmentsResponse<'a>, NoResponse> {
     let mut response = ListPartitionReassignmentsResponse { error_message: None, ..Default::default() };
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;

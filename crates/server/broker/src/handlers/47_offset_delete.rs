@@ -10,13 +10,13 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: OffsetDeleteRequest<'a>,
-) -> Result<OffsetDeleteResponse<'a>, Stop> {
+) -> Result<OffsetDeleteResponse<'a>, NoResponse> {
     let refuse = |error_code| Ok(OffsetDeleteResponse { error_code, ..Default::default() });
     if !incoming.authorize(Operation::Delete, Resource::Group(&request.group_id)) {
         return refuse(ErrorCode::GROUP_AUTHORIZATION_FAILED);

@@ -11,7 +11,7 @@ use klamm_security::{Named, QuotaOwner};
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         quotas::canonical,
     },
 };
@@ -24,7 +24,7 @@ const MATCH_ANY: i8 = 2;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeClientQuotasRequest<'a>,
-) -> Result<DescribeClientQuotasResponse<'a>, Stop> {
+) -> Result<DescribeClientQuotasResponse<'a>, NoResponse> {
     if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeClientQuotasResponse { error_code, entries: None, ..Default::default() });

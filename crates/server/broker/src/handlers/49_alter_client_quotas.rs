@@ -18,7 +18,7 @@ use crate::{
     },
     observability::audit,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         quotas::canonical,
     },
 };
@@ -26,7 +26,7 @@ use crate::{
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterClientQuotasRequest<'a>,
-) -> Result<AlterClientQuotasResponse<'a>, Stop> {
+) -> Result<AlterClientQuotasResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::AlterConfigs, Resource::Cluster);
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in request.entries {

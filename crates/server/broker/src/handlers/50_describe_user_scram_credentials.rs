@@ -9,13 +9,13 @@ use klamm_protocol::{
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeUserScramCredentialsRequest<'a>,
-) -> Result<DescribeUserScramCredentialsResponse<'a>, Stop> {
+) -> Result<DescribeUserScramCredentialsResponse<'a>, NoResponse> {
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         let refused = |user: UserName<'a>| DescribeUserScramCredentialsResult {

@@ -17,13 +17,13 @@ use crate::{
         authorizer::{Operation, Resource},
     },
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterUserScramCredentialsRequest<'a>,
-) -> Result<AlterUserScramCredentialsResponse<'a>, Stop> {
+) -> Result<AlterUserScramCredentialsResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
     let image = incoming.broker.local_shards.image.load();
     let requested = request.deletions.iter().map(|to_delete| (&to_delete.name, parse_deletion(&image, to_delete)));

@@ -15,7 +15,7 @@ use klamm_shard::ShardState;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
     },
 };
@@ -28,7 +28,7 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeQuorumRequest<'a>,
-) -> Result<DescribeQuorumResponse<'a>, Stop> {
+) -> Result<DescribeQuorumResponse<'a>, NoResponse> {
     let broker = &incoming.broker;
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
@@ -87,7 +87,7 @@ pub(crate) async fn handle<'a>(
 /// Returns a response with the same error for every requested partition.
 fn error_response(requested: Vec<RequestTopicData<'_>>, error_code: ErrorCode) -> DescribeQuorumResponse<'_> {
     let message = match error_code {
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => errors::NO_PARTITION,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => errors::UNKNOWN_PARTITION_MESSAGE,
         other => other.text(),
     };
     let topic = |topic: RequestTopicData<'_>| {

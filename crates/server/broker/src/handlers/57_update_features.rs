@@ -16,7 +16,7 @@ use crate::{
     },
     observability::audit,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
     },
 };
@@ -29,7 +29,7 @@ const SINGLE_RESULT_SINCE: i16 = 2;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: UpdateFeaturesRequest<'a>,
-) -> Result<UpdateFeaturesResponse<'a>, Stop> {
+) -> Result<UpdateFeaturesResponse<'a>, NoResponse> {
     let error_response = |(error_code, reason): Refusal| UpdateFeaturesResponse {
         error_code,
         error_message: Some(reason.into()),

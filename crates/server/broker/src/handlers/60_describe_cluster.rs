@@ -8,7 +8,7 @@ use super::metadata::OPERATIONS_OMITTED;
 use crate::{
     auth::authorizer::Resource,
     cluster::nodes::Node,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The endpoint type that requests the brokers.
@@ -19,7 +19,7 @@ const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeClusterRequest,
-) -> Result<DescribeClusterResponse<'a>, Stop> {
+) -> Result<DescribeClusterResponse<'a>, NoResponse> {
     let broker = &incoming.broker;
     let refuse = |error_code, message: String| {
         let error_message = Some(message.into());
@@ -52,7 +52,7 @@ pub(crate) async fn handle<'a>(
         controller_id: broker.controller_id(),
         brokers: live.chain(fenced).collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => incoming.operations(Resource::Cluster),
+            true => incoming.authorized_operations(Resource::Cluster),
             false => OPERATIONS_OMITTED,
         },
         ..Default::default()

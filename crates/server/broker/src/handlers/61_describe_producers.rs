@@ -14,24 +14,24 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     offsets_topic,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
-        response_budget::{Repeats, Unknown},
+        response_budget::{RepeatBudget, UnknownPartitions},
     },
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeProducersRequest<'a>,
-) -> Result<DescribeProducersResponse<'a>, Stop> {
+) -> Result<DescribeProducersResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
-    let (mut repeats, mut unknown) = (Repeats::of(incoming), Unknown::default());
+    let (mut repeats, mut unknown) = (RepeatBudget::of(incoming), UnknownPartitions::default());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         let found = find_topic(incoming, &topic.name);
         for partition_index in topic.partition_indexes {
             if !found.as_ref().is_ok_and(|topic| topic.has_partition(partition_index)) {
-                unknown.one()?;
+                unknown.count_one()?;
             }
             let found = match &found {
                 Ok(found) => describe_producers(incoming, found, partition_index).await.map_err(|code| (code, None)),
@@ -40,13 +40,13 @@ pub(crate) async fn handle<'a>(
             let mut response = PartitionResponse { partition_index, ..Default::default() };
             match found {
                 Ok((partition, producers)) => {
-                    repeats.tell(Some(partition), producers.len() * size_of::<ProducerState>())?;
+                    repeats.charge(Some(partition), producers.len() * size_of::<ProducerState>())?;
                     response.active_producers = producers;
                 }
                 Err((error_code, error_message)) => {
                     // The error message is repeated for each partition of the topic, so it counts against the response's budget.
                     let message_bytes = error_message.as_ref().map_or(0, |message| message.len());
-                    repeats.tell(None, size_of::<PartitionResponse<'_>>() + message_bytes)?;
+                    repeats.charge(None, size_of::<PartitionResponse<'_>>() + message_bytes)?;
                     (response.error_code, response.error_message) = (error_code, error_message);
                 }
             }
@@ -65,7 +65,7 @@ fn find_topic<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorC
     if let Err(error) = TopicName::parse(name) {
         return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, Some(errors::of_name(name, &error).into())));
     }
-    incoming.broker.topic(name, Uuid::ZERO).map_err(|code| (code, Some(errors::NO_PARTITION.into())))
+    incoming.broker.topic(name, Uuid::ZERO).map_err(|code| (code, Some(errors::UNKNOWN_PARTITION_MESSAGE.into())))
 }
 
 /// Returns the partition's id and the state of its producers.

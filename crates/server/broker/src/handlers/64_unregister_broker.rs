@@ -7,7 +7,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     observability::audit,
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         errors,
     },
 };
@@ -15,7 +15,7 @@ use crate::{
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: UnregisterBrokerRequest,
-) -> Result<UnregisterBrokerResponse<'a>, Stop> {
+) -> Result<UnregisterBrokerResponse<'a>, NoResponse> {
     let (error_code, message) = match unregister(incoming, request.broker_id).await {
         Ok(()) => return Ok(UnregisterBrokerResponse::default()),
         Err(refusal) => refusal,

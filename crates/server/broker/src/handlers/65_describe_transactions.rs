@@ -9,22 +9,22 @@ use klamm_transaction::Stage;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, Stop},
-        response_budget::Repeats,
+        context::{Incoming, NoResponse},
+        response_budget::RepeatBudget,
     },
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeTransactionsRequest<'a>,
-) -> Result<DescribeTransactionsResponse<'a>, Stop> {
-    let mut repeats = Repeats::of(incoming);
+) -> Result<DescribeTransactionsResponse<'a>, NoResponse> {
+    let mut repeats = RepeatBudget::of(incoming);
     let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
     for id in request.transactional_ids {
         let state = describe(incoming, &id)
             .unwrap_or_else(|error_code| TransactionState { error_code, ..Default::default() });
         let partitions: usize = state.topics.iter().map(|topic| 64 + 4 * topic.partitions.len()).sum();
-        repeats.tell(id.to_string(), size_of::<TransactionState<'_>>() + id.len() + partitions)?;
+        repeats.charge(id.to_string(), size_of::<TransactionState<'_>>() + id.len() + partitions)?;
         transaction_states.push(TransactionState { transactional_id: id, ..state });
     }
     Ok(DescribeTransactionsResponse { transaction_states, ..Default::default() })

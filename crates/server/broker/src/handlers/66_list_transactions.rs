@@ -12,7 +12,7 @@ use regex::RegexBuilder;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, Stop},
+        context::{Incoming, NoResponse},
         matching,
     },
 };
@@ -25,7 +25,7 @@ const PATTERN_BYTES_MAX: usize = 4096;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ListTransactionsRequest<'a>,
-) -> Result<ListTransactionsResponse<'a>, Stop> {
+) -> Result<ListTransactionsResponse<'a>, NoResponse> {
     let refuse = |error_code| Ok(ListTransactionsResponse { error_code, ..Default::default() });
     if incoming.broker.local_shards.is_cut_off() {
         return refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE);

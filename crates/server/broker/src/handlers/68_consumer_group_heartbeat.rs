@@ -19,7 +19,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     config::group_keys::CONSUMER_ASSIGNMENT,
     groups::{self, errors::InvalidHeartbeat},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The maximum number of partitions that a member may report as owned.
@@ -31,7 +31,7 @@ type Refusal = (ErrorCode, Option<String>);
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ConsumerGroupHeartbeatRequest<'a>,
-) -> Result<ConsumerGroupHeartbeatResponse<'a>, Stop> {
+) -> Result<ConsumerGroupHeartbeatResponse<'a>, NoResponse> {
     Ok(heartbeat(incoming, &request).await.unwrap_or_else(|(error_code, message)| {
         ConsumerGroupHeartbeatResponse {
             error_code,

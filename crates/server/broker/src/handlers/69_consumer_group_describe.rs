@@ -12,8 +12,8 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     offsets_topic,
     request::{
-        context::{Incoming, Stop},
-        response_budget::Repeats,
+        context::{Incoming, NoResponse},
+        response_budget::RepeatBudget,
     },
 };
 
@@ -23,8 +23,8 @@ const CONSUMER_MEMBER: i8 = 1;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ConsumerGroupDescribeRequest<'a>,
-) -> Result<ConsumerGroupDescribeResponse<'a>, Stop> {
-    let mut repeats = Repeats::of(incoming);
+) -> Result<ConsumerGroupDescribeResponse<'a>, NoResponse> {
+    let mut repeats = RepeatBudget::of(incoming);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
         let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| DescribedGroup {
@@ -32,10 +32,10 @@ pub(crate) async fn handle<'a>(
             error_message: message.map(Into::into),
             ..Default::default()
         });
-        repeats.tell(group_id.clone(), response_bytes(&group))?;
+        repeats.charge(group_id.clone(), response_bytes(&group))?;
         group.authorized_operations = match request.include_authorized_operations && group.error_code.is_ok()
         {
-            true => incoming.operations(Resource::Group(&group_id)),
+            true => incoming.authorized_operations(Resource::Group(&group_id)),
             false => OPERATIONS_OMITTED,
         };
         groups.push(DescribedGroup { group_id, ..group });

@@ -7,7 +7,7 @@ use klamm_protocol::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptions
 
 use crate::{
     observability::telemetry::{PUSH_BYTES_MAX, Client, Subscription},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// Kafka's ids of the accepted compression codecs, in order of preference.
@@ -16,7 +16,7 @@ const CODECS: [i8; 4] = [4, 3, 1, 2];
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: GetTelemetrySubscriptionsRequest,
-) -> Result<GetTelemetrySubscriptionsResponse<'a>, Stop> {
+) -> Result<GetTelemetrySubscriptionsResponse<'a>, NoResponse> {
     let broker = &incoming.broker;
     let instance = match request.client_instance_id {
         Uuid::ZERO => Uuid(broker.env.entropy.bytes16()),

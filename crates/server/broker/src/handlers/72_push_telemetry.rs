@@ -6,13 +6,13 @@ use klamm_records::Codec;
 use super::get_telemetry_subscriptions::telemetry_client;
 use crate::{
     observability::telemetry::{PUSH_BYTES_MAX, Subscription},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle(
     incoming: &Incoming,
     request: PushTelemetryRequest<'_>,
-) -> Result<PushTelemetryResponse, Stop> {
+) -> Result<PushTelemetryResponse, NoResponse> {
     let error_code = push(incoming, &request).err().unwrap_or(ErrorCode::NONE);
     Ok(PushTelemetryResponse { error_code, ..Default::default() })
 }

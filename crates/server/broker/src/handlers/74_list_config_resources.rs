@@ -9,13 +9,13 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::{Operation, Resource},
     config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ListConfigResourcesRequest,
-) -> Result<ListConfigResourcesResponse<'a>, Stop> {
+) -> Result<ListConfigResourcesResponse<'a>, NoResponse> {
     let broker = &incoming.broker;
     if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;

@@ -16,7 +16,7 @@ use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
     offsets_topic,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
 };
 
 /// The maximum number of partitions in a response (Kafka's `max.request.partition.size.limit`).
@@ -25,7 +25,7 @@ const PARTITIONS_MAX: i32 = 2000;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeTopicPartitionsRequest<'a>,
-) -> Result<DescribeTopicPartitionsResponse<'a>, Stop> {
+) -> Result<DescribeTopicPartitionsResponse<'a>, NoResponse> {
     let broker = &incoming.broker;
     let image = broker.local_shards.image.load();
     let mut names: BTreeSet<String> = request.topics.iter().map(|topic| topic.name.to_string()).collect();
@@ -71,7 +71,7 @@ pub(crate) async fn handle<'a>(
             topic_id: Uuid(topic.id.0),
             is_internal: topic.id == offsets_topic::ID,
             partitions,
-            topic_authorized_operations: incoming.operations(Resource::Topic(name)),
+            topic_authorized_operations: incoming.authorized_operations(Resource::Topic(name)),
             ..Default::default()
         });
         if end < topic.partitions.len() {
@@ -90,7 +90,7 @@ fn missing_topic<'a>(incoming: &Incoming, name: String, may_describe: bool) -> D
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
         Ok(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     };
-    let operations = if may_describe { incoming.operations(Resource::Topic(&name)) } else { OPERATIONS_OMITTED };
+    let operations = if may_describe { incoming.authorized_operations(Resource::Topic(&name)) } else { OPERATIONS_OMITTED };
     DescribeTopicPartitionsResponseTopic { topic_authorized_operations: operations, ..topic_error(name, code) }
 }
 

@@ -11,14 +11,14 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::{Operation, Resource},
     groups::errors::InvalidHeartbeat,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
     share::requests::{Refusal, check_share_access},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ShareGroupHeartbeatRequest<'a>,
-) -> Result<ShareGroupHeartbeatResponse<'a>, Stop> {
+) -> Result<ShareGroupHeartbeatResponse<'a>, NoResponse> {
     Ok(heartbeat(incoming, request).await.unwrap_or_else(|(error_code, message)| ShareGroupHeartbeatResponse {
         error_code,
         error_message: message.map(Into::into),

@@ -10,8 +10,8 @@ use super::metadata::OPERATIONS_OMITTED;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, Stop},
-        response_budget::Repeats,
+        context::{Incoming, NoResponse},
+        response_budget::RepeatBudget,
     },
     share::requests::{Refusal, check_share_access},
 };
@@ -19,8 +19,8 @@ use crate::{
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ShareGroupDescribeRequest<'a>,
-) -> Result<ShareGroupDescribeResponse<'a>, Stop> {
-    let mut repeats = Repeats::of(incoming);
+) -> Result<ShareGroupDescribeResponse<'a>, NoResponse> {
+    let mut repeats = RepeatBudget::of(incoming);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
         let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| DescribedGroup {
@@ -29,10 +29,10 @@ pub(crate) async fn handle<'a>(
             ..Default::default()
         });
         repeats
-            .tell(group_id.clone(), size_of_val(&group) + group.members.iter().map(response_bytes).sum::<usize>())?;
+            .charge(group_id.clone(), size_of_val(&group) + group.members.iter().map(response_bytes).sum::<usize>())?;
         group.authorized_operations = match request.include_authorized_operations && group.error_code.is_ok()
         {
-            true => incoming.operations(Resource::Group(&group_id)),
+            true => incoming.authorized_operations(Resource::Group(&group_id)),
             false => OPERATIONS_OMITTED,
         };
         groups.push(DescribedGroup { group_id, ..group });

@@ -20,8 +20,8 @@ use crate::{
     cluster::nodes::{LeaderHints, Node},
     observability::traffic::Direction,
     request::{
-        context::{Incoming, Stop},
-        response_budget::Unknown,
+        context::{Incoming, NoResponse},
+        response_budget::UnknownPartitions,
     },
     share::{
         exchange::{FetchLimits, Exchange, PartitionOutcome, PartitionOutcomes},
@@ -36,7 +36,7 @@ const RECORD_LIMIT: i8 = 1;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ShareFetchRequest<'a>,
-) -> Result<ShareFetchResponse<'a>, Stop> {
+) -> Result<ShareFetchResponse<'a>, NoResponse> {
     let bounds = fetch_limits(incoming, &request);
     let session = match open_or_resume_session(incoming, &request) {
         Ok(session) => session,
@@ -55,9 +55,9 @@ pub(crate) async fn handle<'a>(
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
     });
-    let (image, mut unknown) = (incoming.broker.local_shards.image.load(), Unknown::default());
+    let (image, mut unknown) = (incoming.broker.local_shards.image.load(), UnknownPartitions::default());
     let all = requested_partitions(&request).map(|(id, _)| id).chain(session.fetched());
-    all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.one())?;
+    all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.count_one())?;
     session.update_partitions(requested_partitions(&request).map(|(id, _)| id), forgotten);
 
     let settings = incoming.broker.share_settings(session.group().as_str());
@@ -115,7 +115,7 @@ fn open_or_resume_session(incoming: &Incoming, request: &ShareFetchRequest<'_>) 
     }
     let session = match epoch {
         OPENING_EPOCH => {
-            broker.open_share_session(key, (!incoming.is_passed_on).then_some(&*incoming.share_sessions))
+            broker.open_share_session(key, (!incoming.is_proxied).then_some(&*incoming.share_sessions))
         }
         _ => broker.share_sessions.resume(&key, epoch, broker.env.clock.monotonic()),
     };

@@ -9,8 +9,8 @@ use klamm_protocol::{
 use crate::{
     cluster::nodes::{LeaderHints, Node},
     request::{
-        context::{Incoming, Stop},
-        response_budget::Unknown,
+        context::{Incoming, NoResponse},
+        response_budget::UnknownPartitions,
     },
     share::{
         exchange::{Exchange, PartitionOutcomes},
@@ -22,7 +22,7 @@ use crate::{
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ShareAcknowledgeRequest<'a>,
-) -> Result<ShareAcknowledgeResponse<'a>, Stop> {
+) -> Result<ShareAcknowledgeResponse<'a>, NoResponse> {
     let (broker, epoch) = (&incoming.broker, request.share_session_epoch);
     let session =
         session_key(incoming, request.group_id.as_ref(), request.member_id.as_ref()).and_then(|key| {
@@ -44,12 +44,12 @@ pub(crate) async fn handle<'a>(
             });
         }
     };
-    let (image, mut unknown, mut acknowledgements) = (broker.local_shards.image.load(), Unknown::default(), Vec::new());
+    let (image, mut unknown, mut acknowledgements) = (broker.local_shards.image.load(), UnknownPartitions::default(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: TopicId(topic.topic_id.0), index: partition.partition_index };
             if image.partition(id).is_none() {
-                unknown.one()?;
+                unknown.count_one()?;
             }
             let batches = partition.acknowledgement_batches.iter();
             acknowledgements.push((

@@ -17,8 +17,8 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, Stop},
-        response_budget::{Repeats, Unknown},
+        context::{Incoming, NoResponse},
+        response_budget::{RepeatBudget, UnknownPartitions},
     },
     share::requests::{Refusal, check_share_access},
 };
@@ -28,8 +28,8 @@ const LAG_SINCE: i16 = 1;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeShareGroupOffsetsRequest<'a>,
-) -> Result<DescribeShareGroupOffsetsResponse<'a>, Stop> {
-    let (mut repeats, mut unknown) = (Repeats::of(incoming), Unknown::default());
+) -> Result<DescribeShareGroupOffsetsResponse<'a>, NoResponse> {
+    let (mut repeats, mut unknown) = (RepeatBudget::of(incoming), UnknownPartitions::default());
     let mut groups = Vec::with_capacity(request.groups.len());
     for requested in request.groups {
         let group_id = requested.group_id.clone();
@@ -45,7 +45,7 @@ pub(crate) async fn handle<'a>(
             size_of_val(topic) + topic.topic_name.len() + size_of_val(&topic.partitions[..])
         };
         repeats
-            .tell(group_id.clone(), size_of_val(&group) + group.topics.iter().map(bytes).sum::<usize>())?;
+            .charge(group_id.clone(), size_of_val(&group) + group.topics.iter().map(bytes).sum::<usize>())?;
         groups.push(Group { group_id, ..group });
     }
     Ok(DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
@@ -62,13 +62,13 @@ async fn describe<'a>(
     incoming: &Incoming,
     group: &ShareGroup,
     requested: RequestGroup<'a>,
-    unknown: &mut Unknown,
-) -> Result<Vec<Topic<'a>>, Stop> {
+    unknown: &mut UnknownPartitions,
+) -> Result<Vec<Topic<'a>>, NoResponse> {
     let requested_topics: Vec<(Str<'a>, Vec<i32>)> = match requested.topics {
         Some(topics) => topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)).collect(),
         None => all_topics(incoming, group),
     };
-    let (mut topics, mut repeats) = (Vec::new(), Repeats::of(incoming));
+    let (mut topics, mut repeats) = (Vec::new(), RepeatBudget::of(incoming));
     for (name, indexes) in requested_topics {
         topics.push(describe_topic(incoming, group, name, &indexes, &mut repeats, unknown)?);
     }
@@ -94,15 +94,15 @@ fn describe_topic<'a>(
     group: &ShareGroup,
     topic_name: Str<'a>,
     indexes: &[i32],
-    repeats: &mut Repeats<PartitionId>,
-    unknown: &mut Unknown,
-) -> Result<Topic<'a>, Stop> {
-    let found = incoming.find(Operation::Describe, &topic_name, Uuid::ZERO);
+    repeats: &mut RepeatBudget<PartitionId>,
+    unknown: &mut UnknownPartitions,
+) -> Result<Topic<'a>, NoResponse> {
+    let found = incoming.find_topic(Operation::Describe, &topic_name, Uuid::ZERO);
     let topic = found.as_ref().map_or(TopicId::ZERO, |topic| topic.id);
     for &index in indexes {
         match found.as_ref().is_ok_and(|known| known.has_partition(index)) {
-            true => repeats.tell(PartitionId { topic, index }, size_of::<Partition<'_>>())?,
-            false => unknown.one()?,
+            true => repeats.charge(PartitionId { topic, index }, size_of::<Partition<'_>>())?,
+            false => unknown.count_one()?,
         }
     }
     let error_code =

@@ -15,14 +15,14 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::Operation,
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
     share::requests::{Refusal, check_share_access, message},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterShareGroupOffsetsRequest<'a>,
-) -> Result<AlterShareGroupOffsetsResponse<'a>, Stop> {
+) -> Result<AlterShareGroupOffsetsResponse<'a>, NoResponse> {
     Ok(match alter(incoming, request).await {
         Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
         Err((error_code, reason)) => AlterShareGroupOffsetsResponse {
@@ -40,7 +40,7 @@ async fn alter<'a>(
     check_share_access(incoming, Operation::Read, &request.group_id)?;
     let (mut offsets, mut responses) = (BTreeMap::new(), Vec::with_capacity(request.topics.len()));
     for requested in request.topics {
-        let found = incoming.find(Operation::Read, &requested.topic_name, Uuid::ZERO);
+        let found = incoming.find_topic(Operation::Read, &requested.topic_name, Uuid::ZERO);
         let topic = found.as_ref().map_or(TopicId::ZERO, |topic| topic.id);
         let partitions = requested.partitions.iter().map(|partition| {
             let index = partition.partition_index;

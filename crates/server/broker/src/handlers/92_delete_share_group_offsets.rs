@@ -11,14 +11,14 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::Operation,
     observability::audit,
-    request::context::{Incoming, Stop},
+    request::context::{Incoming, NoResponse},
     share::requests::{Refusal, check_share_access, message},
 };
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DeleteShareGroupOffsetsRequest<'a>,
-) -> Result<DeleteShareGroupOffsetsResponse<'a>, Stop> {
+) -> Result<DeleteShareGroupOffsetsResponse<'a>, NoResponse> {
     Ok(match delete(incoming, request).await {
         Ok(responses) => DeleteShareGroupOffsetsResponse { responses, ..Default::default() },
         Err((error_code, reason)) => DeleteShareGroupOffsetsResponse {
@@ -40,7 +40,7 @@ async fn delete<'a>(
     let (mut deleted, mut responses) = (BTreeSet::new(), Vec::with_capacity(request.topics.len()));
     for requested in request.topics {
         let topic_name = requested.topic_name;
-        responses.push(match incoming.find(Operation::Read, &topic_name, Uuid::ZERO) {
+        responses.push(match incoming.find_topic(Operation::Read, &topic_name, Uuid::ZERO) {
             Ok(topic) if group_topics.contains(&topic.id) => {
                 deleted.insert(topic.id);
                 Topic { topic_name, topic_id: Uuid(topic.id.0), ..Default::default() }

@@ -138,7 +138,7 @@ pub(crate) fn outside_commit(incoming: &Incoming, group: &str, results: &[ErrorC
     let partitions = results.iter().filter(|code| code.is_ok()).count();
     // Skip forwarded and in-process requests: REST and gRPC audit their own resets, and a mirror commits offsets as part of its normal
     // work.
-    if incoming.is_passed_on
+    if incoming.is_proxied
         || partitions == 0
         || !incoming.outside_commits.starts_series(group, broker.env.clock.monotonic())
     {

@@ -108,7 +108,7 @@ fn type_and_state(group: &Group) -> (GroupType, GroupState) {
 impl Broker {
     /// Returns the request metrics of each served API.
     pub fn request_metrics(&self) -> Vec<RequestMetrics> {
-        let metrics = |(counters, served): (&ApiCounters, &crate::Served)| RequestMetrics {
+        let metrics = |(counters, served): (&ApiCounters, &crate::ServedApi)| RequestMetrics {
             api: served.key,
             errors: counters.errors.load(Relaxed),
             latency: counters.latency.read(),
@@ -214,7 +214,7 @@ impl Broker {
         reasons.extend(
             owned.filter(|(id, _)| !is_served(*id)).map(|(id, _)| format!("shard {} is not served yet", id.0)),
         );
-        reasons.extend(crate::request::restoring::unfinished(self));
+        reasons.extend(crate::request::restoring::unfinished_message(self));
         let behind = self.local_shards.catching_up().into_iter();
         reasons.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
         reasons

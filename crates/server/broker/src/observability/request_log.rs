@@ -8,7 +8,7 @@ use klamm_filter::FilterError;
 use klamm_protocol::{ApiKey, ErrorCode, produce::TopicProduceResponse};
 use tracing::{debug, info, warn};
 
-use crate::request::context::{Answer, Answered, Incoming};
+use crate::request::context::{ResponseAction, CompletedRequest, Incoming};
 
 /// The `tracing` target of the request log. Users refer to it in `klamm.log` filters.
 const TARGET: &str = "klamm_broker::request_log";
@@ -47,7 +47,7 @@ impl RequestLog {
     }
 
     /// Logs a completed request, and adds it to the request metrics.
-    pub(crate) fn log_completed(&self, incoming: &Incoming, started: Duration, completed: &Answered) {
+    pub(crate) fn log_completed(&self, incoming: &Incoming, started: Duration, completed: &CompletedRequest) {
         let Incoming { api, version, peer: address, .. } = incoming;
         let now = incoming.broker.env.clock.monotonic();
         let took = now.saturating_sub(started);
@@ -69,7 +69,7 @@ impl RequestLog {
             let (client, took_ms) = (&*incoming.client.name, millis(processing_time));
             info!(target: TARGET, %api, client, %address, took_ms, "slow request");
         }
-        if let Answer::Close(why) = &completed.answer {
+        if let ResponseAction::Close(why) = &completed.action {
             if self.closed_lines.allows(now) {
                 let client = &*incoming.client.name;
                 info!(target: TARGET, %api, version, why, client, %address, "request refused, connection closed");
@@ -161,17 +161,17 @@ fn is_worth_logging(api: ApiKey, error: ErrorCode) -> bool {
 }
 
 /// Returns the name of the response's first error, `NONE` if it has none, or the reason why the connection is closed.
-fn outcome(completed: &Answered) -> &str {
-    match &completed.answer {
-        Answer::Close(why) => why,
-        Answer::Frame(_) | Answer::Nothing => completed.error.name(),
+fn outcome(completed: &CompletedRequest) -> &str {
+    match &completed.action {
+        ResponseAction::Close(why) => why,
+        ResponseAction::Frame(_) | ResponseAction::Nothing => completed.error.name(),
     }
 }
 
-fn bytes_out(completed: &Answered) -> usize {
-    match &completed.answer {
-        Answer::Frame(segments) => segments.iter().map(bytes::Bytes::len).sum(),
-        Answer::Nothing | Answer::Close(_) => 0,
+fn bytes_out(completed: &CompletedRequest) -> usize {
+    match &completed.action {
+        ResponseAction::Frame(segments) => segments.iter().map(bytes::Bytes::len).sum(),
+        ResponseAction::Nothing | ResponseAction::Close(_) => 0,
     }
 }
 

@@ -34,7 +34,7 @@ pub struct ClientMetric {
 struct CachedPush {
     client_id: Arc<str>,
     /// The monotonic time at which this push is evicted.
-    until: Duration,
+    expires_at: Duration,
     metrics: Vec<ClientMetric>,
 }
 
@@ -55,11 +55,11 @@ impl Telemetry {
         let plain = decompress(codec, payload, DecompressCap::of_bytes(INFLATED_BYTES_MAX))
             .map_err(|_| ErrorCode::INVALID_RECORD)?;
         let metrics = otlp::read(&plain, CLIENT_METRICS_MAX).ok_or(ErrorCode::INVALID_RECORD)?;
-        let until = now + 3 * Duration::from_millis(u64::from(interval_ms.unsigned_abs()));
+        let expires_at = now + 3 * Duration::from_millis(u64::from(interval_ms.unsigned_abs()));
         let mut pushes = self.0.lock();
-        pushes.retain(|_, pushed| pushed.until > now);
+        pushes.retain(|_, pushed| pushed.expires_at > now);
         if pushes.len() < CLIENTS_MAX || pushes.contains_key(&client.instance.0) {
-            pushes.insert(client.instance.0, CachedPush { client_id: client.id.into(), until, metrics });
+            pushes.insert(client.instance.0, CachedPush { client_id: client.id.into(), expires_at, metrics });
         }
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Broker {
     pub fn client_metrics(&self) -> Vec<(Arc<str>, String, Vec<ClientMetric>)> {
         let now = self.env.clock.monotonic();
         let mut pushes = self.telemetry.0.lock();
-        pushes.retain(|_, pushed| pushed.until > now);
+        pushes.retain(|_, pushed| pushed.expires_at > now);
         let to_row = |(instance, pushed): (&[u8; 16], &CachedPush)| {
             (Arc::clone(&pushed.client_id), Uuid(*instance).to_string(), pushed.metrics.clone())
         };

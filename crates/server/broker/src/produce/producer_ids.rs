@@ -31,9 +31,9 @@ impl Broker {
         let mut block = self.producer_ids.0.lock().await;
         if block.is_empty() {
             let first = match (self.local_shards.cluster(), self.local_shards.peers()) {
-                (Err(_), Some(others)) => {
+                (Err(_), Some(peers)) => {
                     let image = self.local_shards.image.load();
-                    others.reserve_producer_ids(&image).await.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?
+                    peers.reserve_producer_ids(&image).await.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?
                 }
                 _ => self.reserve_producer_ids().await?,
             };

@@ -59,7 +59,7 @@ enum SchemaViolation {
 }
 
 /// A schema that is confirmed to be registered under the expected subject.
-struct Registered {
+struct RegisteredSchema {
     id: SchemaId,
     /// The parsed schema; None if validation needs only the id.
     schema: Option<Arc<Schema>>,
@@ -77,7 +77,7 @@ struct SideCheck<'a> {
     rule: SchemaRule,
     /// The magic byte 0 and the last valid schema id. A payload with this prefix passes at once. Set only if the id is all that is checked.
     valid_prefix: Option<[u8; 5]>,
-    registered: Vec<Registered>,
+    registered: Vec<RegisteredSchema>,
 }
 
 /// The schema validation of one batch.
@@ -195,7 +195,7 @@ impl SideCheck<'_> {
             }
         };
         match (&self.registered[at], self.rule.validation) {
-            (Registered { schema: Some(schema), is_visible, .. }, SchemaValidation::Payload) => {
+            (RegisteredSchema { schema: Some(schema), is_visible, .. }, SchemaValidation::Payload) => {
                 let RegistryView { registry, may_read, .. } = self.view;
                 let to_violation =
                     |mismatch| match *is_visible && may_read_references(registry, framed.id, may_read) {
@@ -205,7 +205,7 @@ impl SideCheck<'_> {
                 framed.check_header(schema.kind() == SchemaType::Protobuf).map_err(to_violation)?;
                 schema.validate(&framed.body()).map_err(to_violation)?;
             }
-            (Registered { id: SchemaId::Id(id), message: None, .. }, _) => {
+            (RegisteredSchema { id: SchemaId::Id(id), message: None, .. }, _) => {
                 let [a, b, c, d] = id.to_be_bytes();
                 self.valid_prefix = Some([0, a, b, c, d]);
             }
@@ -214,7 +214,7 @@ impl SideCheck<'_> {
         Ok(())
     }
 
-    fn look_up(&self, framed: &Framed<'_>) -> Result<Registered, SchemaViolation> {
+    fn look_up(&self, framed: &Framed<'_>) -> Result<RegisteredSchema, SchemaViolation> {
         let (RegistryView { registry, cache, .. }, id) = (self.view, framed.id);
         let by_topic = self.side.subject(self.topic);
         if self.rule.strategy == SubjectStrategy::Topic {
@@ -225,7 +225,7 @@ impl SideCheck<'_> {
             let schema = is_needed.then(|| cache.get(registry, &by_topic, id)).transpose();
             let schema = schema.map_err(|error| SchemaViolation::Unreadable(id, error))?;
             // Permission to write to a topic includes permission to read the topic's own subjects.
-            return Ok(Registered { id, schema, message: None, is_visible: true });
+            return Ok(RegisteredSchema { id, schema, message: None, is_visible: true });
         }
         // The topic's subject is passed only to select the default context for the id.
         let schema = cache.get(registry, &by_topic, id).map_err(|_| SchemaViolation::Unregistered(id))?;
@@ -239,7 +239,7 @@ impl SideCheck<'_> {
             return Err(SchemaViolation::Unregistered(id));
         }
         let message = (schema.kind() == SchemaType::Protobuf).then_some(name);
-        Ok(Registered { id, schema: Some(schema), message, is_visible: (self.view.may_read)(&subject) })
+        Ok(RegisteredSchema { id, schema: Some(schema), message, is_visible: (self.view.may_read)(&subject) })
     }
 
     /// Formats a record's error message. It omits the record type of an unregistered schema, which the producer may not be allowed to read.
@@ -266,7 +266,7 @@ impl SideCheck<'_> {
     }
 }
 
-impl Registered {
+impl RegisteredSchema {
     /// Returns true if the payload has this schema id and, for Protobuf, the message type that this subject was derived from.
     fn covers(&self, framed: &Framed<'_>) -> bool {
         let name = || self.schema.as_ref().and_then(|schema| schema.record_name(&framed.body()));

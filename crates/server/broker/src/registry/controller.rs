@@ -119,7 +119,7 @@ impl Broker {
     ) -> Result<C::Response, AttemptError> {
         let image = self.local_shards.image.load();
         let controller = image.controller().filter(|id| *id != self.id());
-        let (Some(others), Some(controller)) = (self.local_shards.peers(), controller) else {
+        let (Some(peers), Some(controller)) = (self.local_shards.peers(), controller) else {
             return Err(AttemptError::NoController);
         };
         // A stalled controller may leave a call pending long after it was replaced, so also watch for a controller change.
@@ -130,7 +130,7 @@ impl Broker {
             }
         };
         tokio::select! { biased;
-            response = others.call(call, &image, controller, request, RETRY_TIMEOUT) => response.map_err(AttemptError::Peer),
+            response = peers.call(call, &image, controller, request, RETRY_TIMEOUT) => response.map_err(AttemptError::Peer),
             () = replaced => Err(AttemptError::ControllerChanged),
         }
     }
@@ -166,12 +166,12 @@ impl Broker {
     }
 
     /// Serves [`SubmitToRegistry`].
-    pub(crate) async fn serve_registry_submit(&self, command: Command) -> Result<RegistryDecision, Refusal> {
+    pub(crate) async fn handle_registry_submit(&self, command: Command) -> Result<RegistryDecision, Refusal> {
         Ok(self.decide_for_registry(command).await?)
     }
 
     /// Serves [`GetRegistryRevision`].
-    pub(crate) async fn serve_registry_revision(&self) -> Result<u64, Refusal> {
+    pub(crate) async fn handle_registry_revision(&self) -> Result<u64, Refusal> {
         Ok(self.confirmed_revision().await?)
     }
 }

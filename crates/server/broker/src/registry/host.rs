@@ -76,7 +76,7 @@ impl Caller {
         if request.body.len() > BODY_BYTES_MAX {
             return Some(Response::error(413, &format!("a request may have {BODY_BYTES_MAX} bytes at most")));
         }
-        let reason = restoring::unfinished(&self.broker)?;
+        let reason = restoring::unfinished_message(&self.broker)?;
         Some(Response::error(503, &reason))
     }
 }

@@ -1,9 +1,10 @@
-//! The table of supported APIs. Dispatch and ApiVersions both use it. Each handler decides what to ask the
-//! authorizer; `tests/authorization.rs` has a row for each API.
+//! The table of supported APIs. Dispatch and ApiVersions both use it. Each handler does its own authorization; `tests/authorization.rs` has
+//! a row for each API.
 
 use klamm_protocol::ApiKey;
 
-/// Calls a macro with all rows: the API, its handler's module, its request, and [`Served::overlaps`].
+/// Invokes the macro `$callback` with all rows of the API table. A row has the API, its handler's module, its request type, and
+/// [`ServedApi::overlaps`].
 macro_rules! with_apis {
     ($callback:ident) => {
         $callback! {
@@ -80,24 +81,24 @@ macro_rules! with_apis {
 }
 pub(crate) use with_apis;
 
-/// What a client may ask before it has logged in.
+/// The APIs that a client may call before it has authenticated.
 pub(crate) const BEFORE_LOGIN: [ApiKey; 3] =
     [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
-/// A served API, in all versions that the codec knows.
+/// A Kafka API that this broker serves, in all versions that the codec supports.
 #[derive(Debug, Clone)]
-pub struct Served {
-    /// The API.
+pub struct ServedApi {
+    /// The API's key in Kafka's protocol.
     pub key: ApiKey,
-    /// Whether requests of this API on one connection may be under way together.
+    /// True if several requests of this API on one connection may be handled concurrently.
     pub overlaps: bool,
 }
 
 macro_rules! served {
     ($($name:ident = $handler:ident, $request:ident, overlaps: $overlaps:literal;)*) => {
-        /// All served APIs, by key.
-        pub fn served() -> &'static [Served] {
-            const SERVED: &[Served] = &[$(Served {
+        /// Returns all served APIs, sorted by key.
+        pub fn served() -> &'static [ServedApi] {
+            const SERVED: &[ServedApi] = &[$(ServedApi {
                 key: ApiKey::$name,
                 overlaps: $overlaps,
             },)*];
@@ -107,8 +108,8 @@ macro_rules! served {
 }
 with_apis!(served);
 
-/// The row of an API.
-pub(crate) fn find(key: ApiKey) -> Option<&'static Served> {
+/// Returns the table's row for an API, or None if the API is not served.
+pub(crate) fn find(key: ApiKey) -> Option<&'static ServedApi> {
     served().iter().find(|served| served.key == key)
 }
 
@@ -117,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_in_order() {
+    fn api_table_is_sorted_by_key() {
         assert!(served().is_sorted_by_key(|served| served.key.key()));
     }
 }

@@ -1,4 +1,4 @@
-//! What a client calls itself. It says there, too, which records it wants: `billing?where=header.region = 'eu'`
+//! Parses client ids. A client id can include a filter for the records that the client fetches: `billing?where=header.region = 'eu'`
 //! (docs/adr/0020-filters-in-client-ids.md).
 
 use std::sync::{Arc, OnceLock};
@@ -7,50 +7,51 @@ use klamm_filter::FilterError;
 
 use crate::fetch::filtered::Selection;
 
-/// How a condition begins, and whether whole batches are wanted.
-const MARKS: [(&str, bool); 2] = [("?where=", false), ("?batches-where=", true)];
+/// The markers that start a filter condition in a client id, each with whether it selects whole batches instead of single records.
+const FILTER_MARKERS: [(&str, bool); 2] = [("?where=", false), ("?batches-where=", true)];
 
-/// A client id, taken apart.
+/// A client id, split into the client's name and an optional filter condition.
 pub(crate) struct ClientId {
-    /// All of it.
-    said: Box<str>,
-    /// The name: what is not the condition.
+    /// The complete client id, as the client sent it.
+    raw: Box<str>,
+    /// The client id without its filter condition.
     pub(crate) name: Arc<str>,
-    /// The condition, and whether whole batches are wanted.
+    /// The text of the filter condition, and whether it selects whole batches.
     condition: Option<(Box<str>, bool)>,
-    /// The same, once somebody has asked.
+    /// The filter condition, parsed on first use.
     selection: OnceLock<Result<Selection, FilterError>>,
 }
 
 impl ClientId {
-    pub(crate) fn new(said: &str) -> Self {
-        let marked = MARKS.into_iter().filter_map(|(mark, whole)| Some((said.split_once(mark)?, whole)));
+    pub(crate) fn new(raw: &str) -> Self {
+        let marked = FILTER_MARKERS.into_iter().filter_map(|(marker, whole_batches)| Some((raw.split_once(marker)?, whole_batches)));
         let first = marked.min_by_key(|((name, _), _)| name.len());
         let (name, condition) = match first {
-            None => (said.into(), None),
-            Some(((name, rest), whole)) => {
-                let (condition, more) = split_end(rest);
-                (format!("{name}{more}").into(), Some((condition.trim().into(), whole)))
+            None => (raw.into(), None),
+            Some(((name, rest), whole_batches)) => {
+                let (condition, suffix) = split_suffix(rest);
+                (format!("{name}{suffix}").into(), Some((condition.trim().into(), whole_batches)))
             }
         };
-        Self { said: said.into(), name, condition, selection: OnceLock::new() }
+        Self { raw: raw.into(), name, condition, selection: OnceLock::new() }
     }
 
-    /// Whether a client says the same again.
-    pub(crate) fn is(&self, said: &str) -> bool {
-        *self.said == *said
+    /// Returns true if this was parsed from the client id `raw`, so that it can be reused.
+    pub(crate) fn matches(&self, raw: &str) -> bool {
+        *self.raw == *raw
     }
 
-    /// Which records it reads; None for all.
+    /// Returns the parsed record filter, or None if the client fetches all records.
     pub(crate) fn selection(&self) -> Result<Option<&Selection>, &FilterError> {
-        let Some((condition, whole)) = &self.condition else { return Ok(None) };
-        let read = || Ok(Selection::new(condition.parse()?, *whole));
+        let Some((condition, whole_batches)) = &self.condition else { return Ok(None) };
+        let read = || Ok(Selection::new(condition.parse()?, *whole_batches));
         self.selection.get_or_init(read).as_ref().map(Some)
     }
 }
 
-/// Where a question mark outside of quotes ends the condition, some libraries have put the number of a thread behind it.
-fn split_end(rest: &str) -> (&str, &str) {
+/// Splits the condition from a suffix, at the first question mark outside quotes. Some libraries append a thread number to the client id,
+/// and the question mark keeps that out of the condition.
+fn split_suffix(rest: &str) -> (&str, &str) {
     let mut quoted = false;
     let end = rest.find(|character| {
         quoted ^= character == '\'';
@@ -61,12 +62,12 @@ fn split_end(rest: &str) -> (&str, &str) {
 
 #[cfg(test)]
 #[test]
-fn names_and_conditions() {
-    let check = |said: &str, name: &str, condition: Option<bool>| {
-        let id = ClientId::new(said);
-        assert!(id.is(said));
+fn splits_client_id_into_name_and_condition() {
+    let check = |raw: &str, name: &str, condition: Option<bool>| {
+        let id = ClientId::new(raw);
+        assert!(id.matches(raw));
         let selection = id.selection().map(|selection| selection.is_some());
-        assert_eq!((&*id.name, selection.as_ref().ok().copied()), (name, condition), "{said}");
+        assert_eq!((&*id.name, selection.as_ref().ok().copied()), (name, condition), "{raw}");
     };
     check("", "", Some(false));
     check("billing", "billing", Some(false));

@@ -1,4 +1,4 @@
-//! A request on its way to its handler, and what can come back.
+//! The context that a handler receives with a request, and the possible outcomes of a request.
 
 use std::{
     net::SocketAddr,
@@ -25,7 +25,7 @@ use crate::{
     observability::{access_log::Requester, outside_commits::OutsideCommits},
     produce::inflate_budget::{ExtraMemory, InflateBudget},
     produce::order::ProduceOrder,
-    request::{client_id::ClientId, listener::Endpoint, quotas::Muted},
+    request::{client_id::ClientId, listener::Endpoint, quotas::MutedUntil},
     share::sessions::ConnectionSessions,
 };
 
@@ -34,40 +34,40 @@ pub(crate) const TOPIC_IDS_SINCE: i16 = 13;
 /// The first version of OffsetCommit and OffsetFetch that names topics by id.
 pub(crate) const TOPIC_IDS_SINCE_OFFSETS: i16 = 10;
 
-/// What goes back.
+/// The action that the connection takes when a request has been handled.
 #[derive(Debug)]
-pub enum Answer {
-    /// A whole frame in segments.
+pub enum ResponseAction {
+    /// Sends this complete response frame, which consists of several buffers.
     Frame(Vec<Bytes>),
-    /// Nothing (`acks=0`).
+    /// Sends no response (a Produce request with `acks=0`).
     Nothing,
-    /// Close the connection; why.
+    /// Closes the connection, for this reason.
     Close(String),
 }
 
-/// An answer, and what the log says of it.
-pub(crate) struct Answered {
-    pub(crate) answer: Answer,
-    /// The first error that the answer tells.
+/// The outcome of a request, with its error code for the request log and metrics.
+pub(crate) struct CompletedRequest {
+    pub(crate) action: ResponseAction,
+    /// The first error code in the response, or `NONE`.
     pub(crate) error: ErrorCode,
 }
 
-/// Why a handler has no response.
-pub(crate) enum Stop {
-    /// The client wants none.
-    Nothing,
-    /// The client wants none, and is to know that something is wrong; why.
+/// The reason why a handler returns no response.
+pub(crate) enum NoResponse {
+    /// The client expects no response (`acks=0`).
+    NotRequested,
+    /// The connection must be closed, for this reason. That is also how a client that expects no response learns of an error.
     Close(String),
 }
 
-/// A request on its way to its handler.
+/// An incoming request: its frame, its parsed header, and the state of its connection. Each handler receives one.
 pub(crate) struct Incoming {
     pub(crate) broker: Arc<Broker>,
     pub(crate) principal: Principal,
     pub(crate) login: Arc<Login>,
-    /// Where the client came in.
+    /// The listener and local address that the client connected to.
     pub(crate) endpoint: Endpoint,
-    /// The other end.
+    /// The client's address.
     pub(crate) peer: SocketAddr,
     pub(crate) client: Arc<ClientId>,
     pub(crate) frame: Bytes,
@@ -80,28 +80,29 @@ pub(crate) struct Incoming {
     pub(crate) share_sessions: Arc<ConnectionSessions>,
     pub(crate) outside_commits: Arc<OutsideCommits>,
     pub(crate) waited_us: AtomicU64,
-    /// Whether the client did more than it may.
-    pub(crate) muted: Arc<Muted>,
-    /// Whether it came by HTTP or through another broker.
-    pub(crate) is_passed_on: bool,
+    /// The time until which the connection is throttled for exceeding a quota.
+    pub(crate) muted: Arc<MutedUntil>,
+    /// True if the request came from an in-process client, such as the REST API, or was forwarded by another broker.
+    pub(crate) is_proxied: bool,
 }
 
 impl Incoming {
-    /// Waits for what the client asked to wait for: new records, or other members. That does not make a request slow.
+    /// Awaits an event that the client asked to wait for, such as new records or other group members. This time is excluded from the
+    /// request's latency, so it does not make the request count as slow.
     pub(crate) async fn wait_for<T>(&self, event: impl Future<Output = T>) -> T {
-        let began = self.broker.env.clock.monotonic();
-        let done = event.await;
-        let waited = self.broker.env.clock.monotonic().saturating_sub(began);
+        let started = self.broker.env.clock.monotonic();
+        let output = event.await;
+        let waited = self.broker.env.clock.monotonic().saturating_sub(started);
         self.waited_us.fetch_add(u64::try_from(waited.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
-        done
+        output
     }
 
-    /// How long [`Self::wait_for`] took so far.
+    /// Returns the total time spent in [`Self::wait_for`] so far.
     pub(crate) fn waited(&self) -> Duration {
         Duration::from_micros(self.waited_us.load(Ordering::Relaxed))
     }
 
-    /// What the request's batches may inflate to.
+    /// Creates the budget that limits the decompression of the request's batches.
     pub(crate) fn budget(&self) -> InflateBudget {
         self.extra_memory.budget(self.broker.config.request_bytes_max)
     }
@@ -110,15 +111,16 @@ impl Incoming {
         decode_request_header(decoder).map(drop)
     }
 
-    /// The topic of a Produce or Fetch, of which the principal needs `operation`: by name, and by id from version 13 on.
+    /// Looks up a topic of a Produce or Fetch request and authorizes `operation` on it. Topics are named by id from version 13 on.
     pub(crate) fn topic(&self, operation: Operation, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
         if self.version >= TOPIC_IDS_SINCE && id == Uuid::ZERO {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
-        self.find(operation, name, id)
+        self.find_topic(operation, name, id)
     }
 
-    /// The topic of committed offsets, likewise: by name, and by id from version 10 on (OffsetCommit, OffsetFetch).
+    /// Looks up a topic of an OffsetCommit or OffsetFetch request and authorizes `operation` on it. Topics are named by id from version 10
+    /// on.
     pub(crate) fn offset_topic(
         &self,
         operation: Operation,
@@ -129,11 +131,12 @@ impl Incoming {
         if by_id && id == Uuid::ZERO {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
-        self.find(operation, name, if by_id { id } else { Uuid::ZERO })
+        self.find_topic(operation, name, if by_id { id } else { Uuid::ZERO })
     }
 
-    /// A topic by its id if it has one, else by its name. Of a name it is not told whether it is there, unless the principal may.
-    pub(crate) fn find(&self, operation: Operation, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
+    /// Looks up a topic by `id`, or by `name` if the id is zero, and authorizes `operation` on it. A name is authorized before the lookup,
+    /// so that an unauthorized principal can't learn whether the topic exists.
+    pub(crate) fn find_topic(&self, operation: Operation, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
         let may = |name: &str| match self.authorize(operation, Resource::Topic(name)) {
             true => Ok(()),
             false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
@@ -146,7 +149,7 @@ impl Incoming {
         may(topic.name.as_str()).map(|()| topic)
     }
 
-    /// Whether this Metadata request names a topic that is not there, and may create it.
+    /// Returns true if this Metadata request names a missing topic, and both the request and the broker allow auto-creation.
     pub(crate) fn auto_creates_topics(&self) -> bool {
         let mut decoder = Decoder::new(&self.frame);
         let broker = &self.broker;
@@ -162,13 +165,13 @@ impl Incoming {
         broker.tunables().auto_create_topics && topics.iter().any(is_new)
     }
 
-    /// Whether the principal may make a topic of this name.
+    /// Returns true if the principal may create a topic with this name.
     pub(crate) fn may_create(&self, name: &str) -> bool {
         self.may(Operation::Create, Resource::Cluster) && !self.broker.is_audit_topic(Resource::Topic(name))
             || self.authorize(Operation::Create, Resource::Topic(name))
     }
 
-    /// Whether the principal may do what the request attempts. A denial gets an audit line.
+    /// Checks that the principal may perform the operation that the request attempts, and audits a denial.
     pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let is_allowed = self.may(operation, resource);
         if !is_allowed {
@@ -179,13 +182,14 @@ impl Incoming {
         is_allowed
     }
 
-    /// Whether the principal has a right, without an audit line: for filtering a listing, or where another right would do too.
+    /// Checks a permission without auditing a denial. Use it to filter a listing, or where another permission would also suffice.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.broker.may(&self.principal, self.peer.ip(), operation, resource)
     }
 
-    /// What the principal may do, as clients are told: a bit for each operation. Who may not see the cluster is told nothing of it.
-    pub(crate) fn operations(&self, resource: Resource<'_>) -> i32 {
+    /// Returns the `authorized_operations` bit field of a response, with one bit for each operation that the principal may perform on the
+    /// resource. A principal that may not describe the cluster gets no bits for the cluster.
+    pub(crate) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
         if resource == Resource::Cluster && !self.may(Operation::Describe, resource) {
             return 0;
         }

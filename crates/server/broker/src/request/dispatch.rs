@@ -11,19 +11,19 @@ use crate::{
     handlers,
     request::apis::with_apis,
     request::{
-        context::{Answer, Answered, Incoming, Stop},
-        throttling::Meter,
+        context::{ResponseAction, CompletedRequest, Incoming, NoResponse},
+        throttling::RequestTimeMeter,
     },
 };
 
 macro_rules! dispatch {
     ($($name:ident = $handler:ident, $request:ident, overlaps: $overlaps:literal;)*) => {
-        /// Answers a request of a served API and version.
-        pub(crate) fn dispatch(incoming: &Incoming) -> Pin<Box<dyn Future<Output = Answered> + Send + '_>> {
+        /// Decodes a request, runs its handler, and encodes the response. The request's API and version must be served.
+        pub(crate) fn dispatch(incoming: &Incoming) -> Pin<Box<dyn Future<Output = CompletedRequest> + Send + '_>> {
             match incoming.api {
                 $(ApiKey::$name => Box::pin(async move {
-                    let (mut decoder, mut meter) = (Decoder::new(&incoming.frame), Meter::of(incoming));
-                    // Bytes after the request are passed over, as Kafka does: librdkafka 2 sends some with Metadata v12.
+                    let (mut decoder, mut meter) = (Decoder::new(&incoming.frame), RequestTimeMeter::of(incoming));
+                    // Trailing bytes after the request are ignored, as in Kafka: librdkafka 2 sends some with Metadata v12.
                     let request = match incoming.skip_header(&mut decoder)
                         .and_then(|()| meter.time(|| klamm_protocol::$request::decode(&mut decoder, incoming.version))) {
                         Ok(request) => request,
@@ -35,15 +35,15 @@ macro_rules! dispatch {
                             meter.charge();
                             response.set_throttle_time_ms(incoming.throttle_ms());
                             match meter.time(|| encode_response_frame(incoming.version, incoming.correlation_id, &response)) {
-                                Ok((frame, error)) => Answered { answer: Answer::Frame(frame), error },
+                                Ok((frame, error)) => CompletedRequest { action: ResponseAction::Frame(frame), error },
                                 Err(error) => {
-                                    tracing::error!(api = %incoming.api, version = incoming.version, %error, "the answer can't be encoded");
-                                    close(format!("no {} answer: {error}", incoming.api))
+                                    tracing::error!(api = %incoming.api, version = incoming.version, %error, "the response can't be encoded");
+                                    close(format!("the {} response can't be encoded: {error}", incoming.api))
                                 }
                             }
                         }
-                        Err(Stop::Nothing) => Answered { answer: Answer::Nothing, error: ErrorCode::NONE },
-                        Err(Stop::Close(why)) => close(why),
+                        Err(NoResponse::NotRequested) => CompletedRequest { action: ResponseAction::Nothing, error: ErrorCode::NONE },
+                        Err(NoResponse::Close(reason)) => close(reason),
                     }
                 }),)*
                 other => Box::pin(async move { close(format!("{other} is not served")) }),
@@ -54,6 +54,6 @@ macro_rules! dispatch {
 
 with_apis!(dispatch);
 
-fn close(why: String) -> Answered {
-    Answered { answer: Answer::Close(why), error: ErrorCode::NONE }
+fn close(reason: String) -> CompletedRequest {
+    CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::NONE }
 }

@@ -1,4 +1,4 @@
-//! Maps the machines' errors to Kafka's error codes. Only this module does so.
+//! Maps the state machines' errors to Kafka's error codes. No other module does this.
 
 use klamm_model::{InvalidTopicName, TOPIC_NAME_BYTES_MAX};
 use klamm_partition::{ProduceError, SequenceError};
@@ -6,14 +6,14 @@ use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, ErrorClass};
 use klamm_shard::{ReadError, ShardError};
 
-/// Kafka's text for INVALID_REQUEST where it has no better one.
+/// Kafka's default message for INVALID_REQUEST.
 pub(crate) const MALFORMED: &str = "This most likely occurs because of a request being malformed by the client \
                                     library or the message was sent to an incompatible broker. See the broker logs \
                                     for more details.";
 
-/// What Kafka says of a name that no topic can have.
+/// Returns Kafka's error message for an invalid topic name.
 pub(crate) fn of_name(name: &str, error: &InvalidTopicName) -> String {
-    let why = match error {
+    let reason = match error {
         InvalidTopicName::Empty => "the empty string is not allowed".to_owned(),
         InvalidTopicName::Dots => format!("'{name}' is not allowed"),
         InvalidTopicName::TooLong => {
@@ -23,33 +23,33 @@ pub(crate) fn of_name(name: &str, error: &InvalidTopicName) -> String {
             "'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
         ),
     };
-    format!("Topic name is invalid: {why}")
+    format!("Topic name is invalid: {reason}")
 }
 
-/// What Kafka says of a partition, or a topic, that is not there.
-pub(crate) const NO_PARTITION: &str = "This server does not host this topic-partition.";
+/// Kafka's error message for an unknown topic or partition.
+pub(crate) const UNKNOWN_PARTITION_MESSAGE: &str = "This server does not host this topic-partition.";
 
-/// What Kafka says of a topic's id that is not there.
-pub(crate) const NO_TOPIC_ID: &str = "This server does not host this topic ID.";
+/// Kafka's error message for an unknown topic id.
+pub(crate) const UNKNOWN_TOPIC_ID_MESSAGE: &str = "This server does not host this topic ID.";
 
-/// What becomes of a topic that a request names more than once.
-pub(crate) fn named_twice() -> (ErrorCode, String) {
+/// Returns the error for a topic that a request names more than once.
+pub(crate) fn duplicate_topic() -> (ErrorCode, String) {
     (ErrorCode::INVALID_REQUEST, "Duplicate topic name.".to_owned())
 }
 
-/// What becomes of a change for which a client has no time at all: Kafka does not begin it, and says no more.
-pub(crate) const NO_TIME: ErrorCode = ErrorCode::REQUEST_TIMED_OUT;
+/// The error for a change whose request timeout allows no time at all. As in Kafka, the change is not started, and there is no message.
+pub(crate) const TIMEOUT_ALREADY_EXPIRED: ErrorCode = ErrorCode::REQUEST_TIMED_OUT;
 
-/// What becomes of a change of a topic that was not made in time, or not carried out by all shards: as in Kafka, it may come
-/// about yet.
-pub(crate) fn unfinished(what: &str) -> (ErrorCode, String) {
-    (ErrorCode::REQUEST_TIMED_OUT, format!("{what}; try again"))
+/// Returns the error for a topic change that did not complete in time, or that not all shards have applied. As in Kafka, the change may
+/// still take effect.
+pub(crate) fn timed_out(message: &str) -> (ErrorCode, String) {
+    (ErrorCode::REQUEST_TIMED_OUT, format!("{message}; try again"))
 }
 
-/// A batch that is not fit to be appended.
+/// Returns the error code for a batch that failed validation.
 pub(crate) fn of_batch(error: &BatchError) -> ErrorCode {
     match error.class() {
-        // To Kafka, a batch that is cut is no batch, and an old format is no record: neither is worth a retry.
+        // Kafka treats a truncated batch, like one in an old format, as an invalid record and not as corruption, so clients don't retry it.
         _ if matches!(error, BatchError::Truncated { .. }) => ErrorCode::INVALID_RECORD,
         ErrorClass::Corrupt => ErrorCode::CORRUPT_MESSAGE,
         ErrorClass::InvalidTimestamp => ErrorCode::INVALID_TIMESTAMP,
@@ -60,10 +60,11 @@ pub(crate) fn of_batch(error: &BatchError) -> ErrorCode {
     }
 }
 
-/// A batch that was not appended.
+/// Returns the error code and message for a batch that its shard did not append.
 pub(crate) fn of_produce(error: ProduceError) -> (ErrorCode, String) {
     match error {
-        // The metadata had it, its shard does not yet or no more. As Kafka says then: look the topic up again.
+        // The metadata has the partition, but its shard doesn't have it yet, or no longer does. As in Kafka, make the client refresh its
+        // metadata.
         ProduceError::UnknownPartition => {
             (ErrorCode::NOT_LEADER_OR_FOLLOWER, "the partition does not exist".to_owned())
         }
@@ -96,12 +97,12 @@ pub(crate) fn of_produce(error: ProduceError) -> (ErrorCode, String) {
     }
 }
 
-/// What Kafka says of a batch that is part of no open transaction.
+/// Returns Kafka's error message for a transactional batch that belongs to no open transaction.
 pub(crate) fn of_unverified_batch(code: ErrorCode) -> Option<&'static str> {
     (code == ErrorCode::INVALID_TXN_STATE).then_some("Partition was not added to the transaction")
 }
 
-/// A shard that does not answer.
+/// Returns the error code for a command that a shard did not process.
 pub(crate) fn of_shard(error: &ShardError) -> ErrorCode {
     match error {
         ShardError::NotServing => ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -109,11 +110,11 @@ pub(crate) fn of_shard(error: &ShardError) -> ErrorCode {
     }
 }
 
-/// A partition that can't be read.
+/// Returns the error code for a failed read of a partition.
 pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange => ErrorCode::OFFSET_OUT_OF_RANGE,
-        // Deleted, or moved to another shard: the metadata says which.
+        // The partition was deleted or moved to another shard. The client finds out which when it refreshes its metadata.
         ReadError::Dropped => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         ReadError::Storage(_) => ErrorCode::KAFKA_STORAGE_ERROR,
     }

@@ -1,5 +1,5 @@
-//! A way in for programs of this process: a network on which the cluster's brokers are reached without sockets. Clients speak Kafka's protocol on it
-//! as on any other, and the same handlers answer. What another broker has to answer is passed on to it.
+//! An in-process network, through which clients in the broker's own process reach the cluster's brokers without sockets. The clients speak
+//! Kafka's protocol on it, and the usual handlers respond. Requests that are addressed to another broker are forwarded to it.
 
 use std::{
     io,
@@ -24,86 +24,86 @@ use tokio::{
 };
 
 use crate::{
-    Answer, Broker, Listener, Principal, Session, cluster::calls::ForwardedRequest, request::listener::Endpoint,
+    ResponseAction, Broker, Listener, Principal, Session, cluster::calls::ForwardedRequest, request::listener::Endpoint,
 };
 
-/// Where this broker is on the network inside.
-pub const INSIDE: &str = "inside:0";
-/// What is under way in each direction of a connection, in bytes.
+/// The address of the local broker on the in-process network.
+pub const IN_PROCESS_ADDRESS: &str = "inside:0";
+/// The buffer size for each direction of an in-process connection.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Requests of a connection that run together.
-const UNDER_WAY_MAX: usize = 64;
+/// The maximum number of requests that run concurrently on one connection.
+const IN_FLIGHT_MAX: usize = 64;
 
-/// The network, for one principal.
-struct Inside {
+/// The in-process network for the clients of one principal.
+struct InProcess {
     broker: Arc<Broker>,
     principal: Principal,
-    /// Where the principal is.
+    /// The address of the principal's real client, for ACLs and audit lines.
     from: SocketAddr,
 }
 
 impl Broker {
-    /// The outside for a client in this process that acts for someone: as [`Env`] has it, but for the network. The client begins at
-    /// [`INSIDE`]. `from` is where the principal is, for access control lists.
-    pub fn inside(self: &Arc<Self>, principal: Principal, from: IpAddr) -> Env {
-        let net = Inside { broker: Arc::clone(self), principal, from: SocketAddr::new(from, 0) };
+    /// Returns an [`Env`] for an in-process client that acts as `principal`. It is the broker's environment with the in-process network, on
+    /// which the client bootstraps from [`IN_PROCESS_ADDRESS`]. `from` is the principal's address, for ACLs.
+    pub fn in_process_env(self: &Arc<Self>, principal: Principal, from: IpAddr) -> Env {
+        let net = InProcess { broker: Arc::clone(self), principal, from: SocketAddr::new(from, 0) };
         Env { net: Arc::new(net), ..self.env.clone() }
     }
 }
 
-impl Inside {
-    /// The broker at an address, as Metadata names it.
+impl InProcess {
+    /// Returns the id of the live broker that has this address in Metadata responses.
     fn broker_at(&self, address: &str) -> Option<BrokerId> {
-        if address == INSIDE {
+        if address == IN_PROCESS_ADDRESS {
             return Some(self.broker.config.id);
         }
         let image = self.broker.local_shards.image.load();
-        let (wanted, wanted_port) = address.rsplit_once(':')?;
-        let is_there = |known: &&Arc<klamm_cluster::Broker>| {
-            let (host, port) = known.registration.address("");
+        let (requested_host, requested_port) = address.rsplit_once(':')?;
+        let has_address = |broker: &&Arc<klamm_cluster::Broker>| {
+            let (host, port) = broker.registration.address("");
             // Clients put brackets around IPv6 addresses.
-            let is_host = wanted.trim_matches(['[', ']']) == host.trim_matches(['[', ']']);
-            known.is_live() && is_host && wanted_port == port.to_string()
+            let is_host = requested_host.trim_matches(['[', ']']) == host.trim_matches(['[', ']']);
+            broker.is_live() && is_host && requested_port == port.to_string()
         };
-        image.brokers().find(is_there).map(|known| known.registration.id)
+        image.brokers().find(has_address).map(|broker| broker.registration.id)
     }
 
-    /// Where other brokers and their clients find this one.
+    /// Returns this broker's registered host and port, at which other brokers and their clients reach it.
     fn own_address(&self) -> Option<(String, u16)> {
         let image = self.broker.local_shards.image.load();
-        let own = image.brokers().find(|known| known.registration.id == self.broker.config.id)?;
+        let own = image.brokers().find(|broker| broker.registration.id == self.broker.config.id)?;
         let (host, port) = own.registration.address("");
         Some((host.to_owned(), port))
     }
 }
 
 #[async_trait]
-impl Net for Inside {
+impl Net for InProcess {
     async fn listen(&self, _: &str) -> io::Result<Box<dyn Listening>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
         let to = self.broker_at(address).ok_or(io::ErrorKind::AddrNotAvailable)?;
-        let (near, far) = duplex(BUFFER_BYTES);
+        let (client_end, server_end) = duplex(BUFFER_BYTES);
         let listener = Listener { advertised: self.own_address(), ..Listener::default() };
         let endpoint =
             Endpoint { listener: Arc::new(listener), local: SocketAddr::from(([127, 0, 0, 1], 0)) };
-        let caller = Caller {
+        let server = ServerConnection {
             broker: Arc::clone(&self.broker),
             principal: self.principal.clone(),
             from: self.from,
             endpoint,
             to,
         };
-        tokio::spawn(caller.serve(far));
-        Ok(Box::new(Pipe(near)))
+        tokio::spawn(server.serve(server_end));
+        Ok(Box::new(ClientConnection(client_end)))
     }
 }
 
-/// The other end of a connection.
-struct Caller {
+/// The server side of an in-process connection.
+struct ServerConnection {
     broker: Arc<Broker>,
     principal: Principal,
     from: SocketAddr,
@@ -111,11 +111,11 @@ struct Caller {
     to: BrokerId,
 }
 
-impl Caller {
-    /// Answers until the client is gone, or an answer is that the connection ends.
+impl ServerConnection {
+    /// Serves requests until the client disconnects, or a request closes the connection.
     async fn serve(self, stream: DuplexStream) {
         let (mut reader, writer) = split(stream);
-        let (frames, came) = mpsc::channel(1);
+        let (frames, requests) = mpsc::channel(1);
         let (is_reading, closed) = oneshot::channel();
         let reading = async move {
             let _is_reading = is_reading;
@@ -126,61 +126,61 @@ impl Caller {
                 }
             }
         };
-        tokio::join!(reading, self.answer(came, closed, writer));
+        tokio::join!(reading, self.handle_requests(requests, closed, writer));
     }
 
-    /// Answers in the order of the requests. Those that may run together do, as on the network.
-    /// `closed` ends when the client is gone, which cancels a fetch. Other requests may make changes, and run to their end.
-    async fn answer(
+    /// Handles requests and writes their responses in request order. Requests that may overlap run concurrently, as on a TCP connection.
+    /// `closed` resolves when the client disconnects, which cancels a fetch. Other requests may make changes, so they run to completion.
+    async fn handle_requests(
         self,
-        mut came: mpsc::Receiver<Bytes>,
+        mut requests: mpsc::Receiver<Bytes>,
         mut closed: oneshot::Receiver<()>,
         mut writer: WriteHalf<DuplexStream>,
     ) {
         let Endpoint { listener, local } = self.endpoint.clone();
         let mut session =
-            Session::open(Arc::clone(&self.broker), listener, local, self.from).of(self.principal.clone());
-        let mut under_way = FuturesOrdered::new();
+            Session::open(Arc::clone(&self.broker), listener, local, self.from).with_principal(self.principal.clone());
+        let mut in_flight = FuturesOrdered::new();
         loop {
-            let answer = tokio::select! { biased;
-                            Some(answer) = under_way.next() => answer,
-                            frame = came.recv(), if under_way.len() < UNDER_WAY_MAX => {
+            let action = tokio::select! { biased;
+                            Some(action) = in_flight.next() => action,
+                            frame = requests.recv(), if in_flight.len() < IN_FLIGHT_MAX => {
                                 let Some(frame) = frame else { break };
                                 if self.to != self.broker.config.id {
-                                    self.pass_on(frame).await
+                                    self.forward_to_peer(frame).await
                                 } else {
                                     let is_fetch = frame.starts_with(&(ApiKey::Fetch as i16).to_be_bytes());
-            let (overlaps, answer) = session.call(frame);
+            let (overlaps, action) = session.call(frame);
                                     if overlaps {
-                                        under_way.push_back(answer);
+                                        in_flight.push_back(action);
                                         continue;
                                     }
-                                    while let Some(earlier) = under_way.next().await {
+                                    while let Some(earlier) = in_flight.next().await {
                                         if write(&mut writer, earlier).await.is_err() {
                                             return;
                                         }
                                     }
                                     tokio::select! { biased;
-                                        answer = answer => answer,
+                                        action = action => action,
                                         _ = &mut closed, if is_fetch => return,
                                     }
                                 }
                             }
                         };
-            if write(&mut writer, answer).await.is_err() {
+            if write(&mut writer, action).await.is_err() {
                 return;
             }
         }
-        while let Some(answer) = under_way.next().await {
-            if write(&mut writer, answer).await.is_err() {
+        while let Some(action) = in_flight.next().await {
+            if write(&mut writer, action).await.is_err() {
                 return;
             }
         }
     }
 
-    async fn pass_on(&self, frame: Bytes) -> Answer {
-        let Some(others) = self.broker.local_shards.peers() else {
-            return Answer::Close("there is no other broker".to_owned());
+    async fn forward_to_peer(&self, frame: Bytes) -> ResponseAction {
+        let Some(peers) = self.broker.local_shards.peers() else {
+            return ResponseAction::Close("there is no other broker".to_owned());
         };
         let request = ForwardedRequest {
             principal: self.principal.clone(),
@@ -189,29 +189,29 @@ impl Caller {
             peer: self.from,
             frame,
         };
-        let answered = others.forward_to_broker(&self.broker.local_shards.image.load(), self.to, &request).await;
-        answered.unwrap_or_else(|error| Answer::Close(error.to_string()))
+        let response = peers.forward_to_broker(&self.broker.local_shards.image.load(), self.to, &request).await;
+        response.unwrap_or_else(|error| ResponseAction::Close(error.to_string()))
     }
 }
 
-/// Writes an answer. An error if the connection ends.
-async fn write(writer: &mut WriteHalf<DuplexStream>, answer: Answer) -> io::Result<()> {
-    match answer {
-        Answer::Frame(segments) => {
+/// Writes a response to the client. Returns an error if the write fails or the action is to close the connection.
+async fn write(writer: &mut WriteHalf<DuplexStream>, action: ResponseAction) -> io::Result<()> {
+    match action {
+        ResponseAction::Frame(segments) => {
             for segment in segments {
                 writer.write_all(&segment).await?;
             }
             Ok(())
         }
-        Answer::Nothing => Ok(()),
-        Answer::Close(_) => Err(io::ErrorKind::ConnectionAborted.into()),
+        ResponseAction::Nothing => Ok(()),
+        ResponseAction::Close(_) => Err(io::ErrorKind::ConnectionAborted.into()),
     }
 }
 
-/// The client's end.
-struct Pipe(DuplexStream);
+/// The client side of an in-process connection.
+struct ClientConnection(DuplexStream);
 
-impl AsyncRead for Pipe {
+impl AsyncRead for ClientConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -221,7 +221,7 @@ impl AsyncRead for Pipe {
     }
 }
 
-impl AsyncWrite for Pipe {
+impl AsyncWrite for ClientConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }
@@ -235,7 +235,7 @@ impl AsyncWrite for Pipe {
     }
 }
 
-impl Connection for Pipe {
+impl Connection for ClientConnection {
     fn local_address(&self) -> io::Result<SocketAddr> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -1,4 +1,4 @@
-//! Listeners, as clients see them.
+//! The configuration of listeners: their advertised addresses, and how their clients authenticate.
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -7,28 +7,28 @@ use klamm_security::{Mechanism, PrincipalMapper};
 
 use crate::auth::plain_users::PlainUsers;
 
-/// A way to log in.
+/// A SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sasl {
-    /// The password as it is (PLAIN).
+    /// PLAIN, in which the client sends its password.
     Plain,
-    /// Without sending the password.
+    /// SCRAM, in which the client proves that it knows the password without sending it.
     Scram(Mechanism),
-    /// With a token that somebody else issued (OAUTHBEARER).
+    /// OAUTHBEARER, in which the client presents a token from an identity provider.
     Token,
 }
 
-/// Who believes tokens.
-pub trait Tokens: fmt::Debug + Send + Sync {
-    /// Whom a token speaks of; the error says why it is not believed.
+/// A validator of OAUTHBEARER tokens.
+pub trait TokenValidator: fmt::Debug + Send + Sync {
+    /// Validates a token, and returns the identity that it asserts.
     ///
     /// # Errors
-    /// If it is not.
+    /// If the token is invalid or untrusted. The error gives the reason.
     fn check(&self, token: &str) -> Result<Bearer, klamm_bearer::BadToken>;
 }
 
 impl Sasl {
-    /// The name in SASL.
+    /// Returns the mechanism's SASL name, such as `PLAIN`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -37,7 +37,7 @@ impl Sasl {
         }
     }
 
-    /// What has this name.
+    /// Returns the mechanism with this SASL name, if it is supported.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "PLAIN" => Some(Self::Plain),
@@ -47,45 +47,45 @@ impl Sasl {
     }
 }
 
-/// How callers log in by HTTP, gRPC and PostgreSQL's protocol.
+/// The authentication settings for HTTP, gRPC and PostgreSQL's protocol.
 #[derive(Debug, Clone, Default)]
-pub struct Logins {
-    /// Who believes tokens, if somebody does.
-    pub tokens: Option<Arc<dyn Tokens>>,
-    /// The users that the configuration names. They log in besides the cluster's, if PLAIN is enabled.
+pub struct LoginConfig {
+    /// The validator of bearer tokens, if one is configured.
+    pub tokens: Option<Arc<dyn TokenValidator>>,
+    /// The users that the broker's configuration defines. If PLAIN is enabled, they can log in alongside the cluster's users.
     pub plain_users: PlainUsers,
-    /// Whether those who call by HTTP log in, too: as soon as one listener asks clients who they are.
-    pub are_asked_by_http: bool,
+    /// True if HTTP clients must log in. That is the case as soon as any Kafka listener authenticates its clients.
+    pub http_requires_login: bool,
     /// The mechanisms that are enabled for HTTP, gRPC and PostgreSQL's protocol.
     pub mechanisms: Vec<Sasl>,
-    /// The console's OpenID provider and its client id there, as one text. Empty without single sign-on.
+    /// The console's OpenID provider and its client id there, joined into one string. Empty if single sign-on is off.
     pub single_sign_on: String,
-    /// How long a login by these holds at most (`connections.max.reauth.ms`).
+    /// The maximum lifetime of a login through these protocols (`connections.max.reauth.ms`).
     pub valid_for: Option<Duration>,
 }
 
-/// A listener.
+/// The configuration of one Kafka listener.
 #[derive(Debug, Clone, Default)]
 pub struct Listener {
-    /// Its name. The clients of a listener are told the addresses of the listeners with this name.
+    /// The listener's name. Its clients get the addresses of the other brokers' listeners with the same name.
     pub name: String,
-    /// Where clients are told to connect; None for the address that they reached.
+    /// The host and port that are advertised to clients. If None, a client gets the address that it connected to.
     pub advertised: Option<(String, u16)>,
-    /// Whether clients log in by SASL.
+    /// True if clients must authenticate with SASL.
     pub has_sasl: bool,
     /// The mechanisms that may be used (`sasl.enabled.mechanisms`).
     pub mechanisms: Vec<Sasl>,
-    /// Who verifies the tokens of OAUTHBEARER, if somebody does.
-    pub tokens: Option<Arc<dyn Tokens>>,
-    /// The only users of PLAIN; None for the cluster's users.
+    /// The validator of OAUTHBEARER tokens, if one is configured.
+    pub tokens: Option<Arc<dyn TokenValidator>>,
+    /// If set, only these users can log in with PLAIN. If None, PLAIN accepts the cluster's users.
     pub plain_users: Option<PlainUsers>,
-    /// After this time a client has to log in again (`connections.max.reauth.ms`, KIP-368).
+    /// The time after which a client must reauthenticate (`connections.max.reauth.ms`, KIP-368).
     pub login_valid_for: Option<Duration>,
-    /// Makes principals of the names in clients' certificates.
-    pub names: PrincipalMapper,
+    /// Maps the subject of a client's certificate to a principal (`ssl.principal.mapping.rules`).
+    pub principal_mapper: PrincipalMapper,
 }
 
-/// Where a client came in.
+/// The listener and the local address that a client connected to.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) listener: Arc<Listener>,
@@ -94,7 +94,7 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Where clients of this listener reach the broker.
+    /// Returns the host and port to advertise to this client.
     pub(crate) fn address(&self) -> (String, i32) {
         match &self.listener.advertised {
             Some((host, port)) => (host.clone(), i32::from(*port)),
@@ -108,7 +108,7 @@ impl Endpoint {
 pub struct Listeners(BTreeMap<String, Arc<Listener>>);
 
 impl Listeners {
-    /// The listener of a name; one like it without anything special if there is none.
+    /// Returns the listener with this name. If there is none, returns a listener with that name and default settings.
     pub fn named(&self, name: &str) -> Arc<Listener> {
         let known = self.0.get(name).cloned();
         known.unwrap_or_else(|| Arc::new(Listener { name: name.to_owned(), ..Listener::default() }))

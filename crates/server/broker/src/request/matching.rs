@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use klamm_env::{Clock, offload};
 
-/// Other clients' offloaded jobs get a turn after this time.
-const SLICE: Duration = Duration::from_millis(5);
+/// The time slice of one offloaded matching job, after which other clients' offloaded jobs get a turn.
+const TIME_SLICE: Duration = Duration::from_millis(5);
 
-/// The items that match, in their order.
+/// Returns the items that match, in their original order. The matching is offloaded in short time slices.
 pub(crate) async fn select<T>(clock: &dyn Clock, items: Vec<T>, is_match: impl Fn(&T) -> bool) -> Vec<T> {
     let (mut items, mut matches) = (items.into_iter(), Vec::new());
     while !items.as_slice().is_empty() {
         let slice = || {
-            let end = clock.monotonic() + SLICE;
+            let end = clock.monotonic() + TIME_SLICE;
             for item in items.by_ref() {
                 matches.extend(Some(item).filter(&is_match));
                 if clock.monotonic() >= end {

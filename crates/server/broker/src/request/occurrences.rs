@@ -1,26 +1,26 @@
-//! Counts how often a request names each topic or resource. Where Kafka refuses a repeated name, it usually answers
-//! it only once.
+//! Counts how often a request names each topic or resource. Where Kafka refuses a repeated name, its response usually has only one entry
+//! for that name.
 
 use std::{borrow::Borrow, collections::HashMap, hash::Hash};
 
-/// The place of a name among the equal names of its request.
+/// The position of a name among its duplicates in a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occurrence {
-    /// The request has this name once.
+    /// The name occurs only once in the request.
     Only,
-    /// The first of several equal names.
+    /// The first occurrence of a name that the request repeats.
     First,
-    /// It was answered before.
-    Again,
+    /// The response already has an entry for this name.
+    Duplicate,
 }
 
-/// The names of a request.
+/// The number of occurrences of each name in a request, and whether the name has been handled.
 pub(crate) struct Occurrences<K>(HashMap<K, Count>);
 
 #[derive(Default)]
 struct Count {
     times: usize,
-    answered: bool,
+    is_handled: bool,
 }
 
 impl<K: Eq + Hash> Occurrences<K> {
@@ -38,27 +38,27 @@ impl<K: Eq + Hash> Occurrences<K> {
         self.0.get(name).is_some_and(|count| count.times > 1)
     }
 
-    /// The place of the next occurrence. Call it once for each name, in order.
+    /// Classifies the next occurrence of `name`, and marks the name as handled. Call it once per occurrence, in request order.
     pub(crate) fn next<Q: Eq + Hash + ?Sized>(&mut self, name: &Q) -> Occurrence
     where
         K: Borrow<Q>,
     {
         match self.0.get_mut(name) {
-            Some(count) if count.answered => Occurrence::Again,
+            Some(count) if count.is_handled => Occurrence::Duplicate,
             Some(count) => {
-                count.answered = true;
+                count.is_handled = true;
                 if count.times > 1 { Occurrence::First } else { Occurrence::Only }
             }
             None => Occurrence::Only,
         }
     }
 
-    /// Marks a name as answered, and tells whether the request has it.
-    pub(crate) fn pass_over<Q: Eq + Hash + ?Sized>(&mut self, name: &Q) -> bool
+    /// Marks a name as handled, so that its later occurrences are duplicates. Returns true if the request contains the name.
+    pub(crate) fn mark_handled<Q: Eq + Hash + ?Sized>(&mut self, name: &Q) -> bool
     where
         K: Borrow<Q>,
     {
-        self.0.get_mut(name).map(|count| count.answered = true).is_some()
+        self.0.get_mut(name).map(|count| count.is_handled = true).is_some()
     }
 }
 
@@ -67,14 +67,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_answered_once() {
+    fn each_name_is_handled_once() {
         let names = ["a", "b", "a", "c", "a"];
         let mut occurrences = Occurrences::of(names);
-        assert!(occurrences.pass_over("c") && !occurrences.pass_over("d"));
-        let answered: Vec<_> = names.iter().map(|name| occurrences.next(*name)).collect();
+        assert!(occurrences.mark_handled("c") && !occurrences.mark_handled("d"));
+        let classified: Vec<_> = names.iter().map(|name| occurrences.next(*name)).collect();
         assert_eq!(
-            answered,
-            [Occurrence::First, Occurrence::Only, Occurrence::Again, Occurrence::Again, Occurrence::Again]
+            classified,
+            [Occurrence::First, Occurrence::Only, Occurrence::Duplicate, Occurrence::Duplicate, Occurrence::Duplicate]
         );
         assert!(
             occurrences.is_repeated("a") && !occurrences.is_repeated("b") && !occurrences.is_repeated("d")

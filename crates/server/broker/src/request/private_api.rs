@@ -12,18 +12,18 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::{Buf as _, Bytes};
 use futures_util::{FutureExt as _, future::BoxFuture};
 
-use crate::{Answer, Broker, Principal};
+use crate::{ResponseAction, Broker, Principal};
 
-/// The future of a response's body, in pieces.
+/// The future of a response's body, as a list of buffers.
 pub(crate) type Response = BoxFuture<'static, Vec<Bytes>>;
 
-/// A private API.
+/// The declaration of one of Klamm's own APIs on the Kafka listeners.
 pub(crate) struct PrivateApi {
-    /// The API's key, far from Kafka's, and its only version.
+    /// The API's key, which is far outside the range of Kafka's keys, and its only version.
     pub(crate) key_and_version: (i16, i16),
-    /// Names a call in errors, after the article "a".
+    /// The name of a call in error messages, where it follows the article "a".
     pub(crate) call_name: &'static str,
-    /// Names a response in errors, with its article.
+    /// The name of a response in error messages, including its article.
     pub(crate) response_name: &'static str,
     /// Starts to handle a request. Returns None if it is malformed.
     pub(crate) handle: fn(Caller, Request) -> Option<Response>,
@@ -42,7 +42,7 @@ pub(crate) struct Request {
     pub(crate) body: Bytes,
 }
 
-/// Why a call closes its connection. Each variant holds the API's `call_name`.
+/// The reason why a call is rejected and its connection closed. Each variant holds the API's `call_name`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RejectedCall {
     #[error("a {0} came before the client logged in")]
@@ -62,7 +62,7 @@ impl PrivateApi {
         &self,
         caller: Option<Caller>,
         frame: Bytes,
-    ) -> Result<BoxFuture<'static, Answer>, RejectedCall> {
+    ) -> Result<BoxFuture<'static, ResponseAction>, RejectedCall> {
         let caller = caller.ok_or(RejectedCall::NotLoggedIn(self.call_name))?;
         let malformed = || RejectedCall::Malformed(self.call_name);
         let (correlation_id, request) = parse(self.key_and_version, frame).ok_or_else(malformed)?;
@@ -72,7 +72,7 @@ impl PrivateApi {
     }
 }
 
-/// The correlation id and the request. None if the frame is truncated, or has another key or version.
+/// Parses a frame into its correlation id and request. Returns None if the frame is truncated, or has another key or version.
 fn parse(api: (i16, i16), mut frame: Bytes) -> Option<(i32, Request)> {
     let requested = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
     let correlation_id = frame.try_get_i32().ok().filter(|_| requested == api)?;
@@ -81,13 +81,13 @@ fn parse(api: (i16, i16), mut frame: Bytes) -> Option<(i32, Request)> {
     Some((correlation_id, Request { client_id, body: frame }))
 }
 
-fn frame_response(correlation_id: i32, mut pieces: Vec<Bytes>, name: &str) -> Answer {
+fn frame_response(correlation_id: i32, mut pieces: Vec<Bytes>, name: &str) -> ResponseAction {
     let Ok(length) = i32::try_from(4 + pieces.iter().map(Bytes::len).sum::<usize>()) else {
-        return Answer::Close(format!("{name} is too large for a frame"));
+        return ResponseAction::Close(format!("{name} is too large for a frame"));
     };
     pieces.retain(|piece| !piece.is_empty());
     pieces.insert(0, [length.to_be_bytes(), correlation_id.to_be_bytes()].concat().into());
-    Answer::Frame(pieces)
+    ResponseAction::Frame(pieces)
 }
 
 #[cfg(test)]

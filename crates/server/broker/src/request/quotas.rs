@@ -1,4 +1,5 @@
-//! The accounts of quotas (KIP-13, KIP-124, KIP-612), and how long a connection is muted. `throttling` charges requests to them.
+//! Quota accounting (KIP-13, KIP-124, KIP-612), and the time for which a connection is muted. `throttling` charges requests to the
+//! accounts.
 
 use std::{
     collections::BTreeMap,
@@ -12,87 +13,88 @@ use parking_lot::Mutex;
 
 use crate::Broker;
 
-/// So much can be done at once by whoever did nothing before (Kafka's `quota.window.num` and `quota.window.size.seconds`).
+/// The burst allowance: an idle client may use this much time's worth of its quota at once (Kafka's `quota.window.num` and
+/// `quota.window.size.seconds`).
 pub(super) const BURST: Duration = Duration::from_secs(10);
-/// Nobody waits longer than that: a quota that was far too low does no harm for long once it is raised.
+/// The longest throttle time. It caps a client's debt, so the client recovers quickly after a far too low quota is raised.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Accounts that are at rest are looked for when there are so many, and twice as many as after the last look.
-const ACCOUNTS_MANY: usize = 10_000;
-/// Whose account it is: a user, a client id, or both.
-pub(super) type Owner = (Quota, String, String);
+/// Idle accounts are evicted when there are at least this many accounts, and twice as many as after the last eviction.
+const EVICTION_THRESHOLD: usize = 10_000;
+/// The key of a quota account: the kind of quota, the user (or the IP address), and the client id. Unused parts are empty.
+pub(super) type AccountKey = (Quota, String, String);
 
 fn cost(amount: f64, rate: f64) -> Duration {
-    // A rate of 0 stops a client, but it must still be able to ask again.
+    // A rate of 0 blocks a client, but the wait is capped so that it can still retry.
     Duration::try_from_secs_f64(amount / rate.max(1e-9)).unwrap_or(WAIT_MAX).min(WAIT_MAX)
 }
 
-/// When each owner has paid for what it did, by the monotonic clock.
+/// The quota accounts of all clients. Each holds the monotonic time by which its usage so far is paid off at the quota's rate.
 #[derive(Default)]
-pub(crate) struct Accounts(Mutex<Paid>);
+pub(crate) struct QuotaAccounts(Mutex<Ledger>);
 
 #[derive(Default)]
-struct Paid {
-    at: BTreeMap<Owner, Duration>,
-    /// How many there were after the last look for those at rest.
-    active: usize,
+struct Ledger {
+    paid_off_at: BTreeMap<AccountKey, Duration>,
+    /// The number of accounts that remained after the last eviction of idle ones.
+    len_after_eviction: usize,
 }
 
-impl Accounts {
-    /// Charges an owner; how long it has to wait.
-    pub(super) fn charge(&self, owner: Owner, amount: f64, rate: f64, now: Duration) -> Duration {
-        self.try_charge(owner, amount, rate, now, Duration::MAX).unwrap_or_else(|wait| wait)
+impl QuotaAccounts {
+    /// Charges `amount` to an account, and returns how long its client must wait.
+    pub(super) fn charge(&self, key: AccountKey, amount: f64, rate: f64, now: Duration) -> Duration {
+        self.try_charge(key, amount, rate, now, Duration::MAX).unwrap_or_else(|wait| wait)
     }
 
-    /// Charges an owner unless its debt is above `debt_max` already. Either way, returns how long it has to wait.
+    /// Charges `amount` to an account, or returns an error if its debt already exceeds `debt_max`. Both results hold the time to wait.
     pub(super) fn try_charge(
         &self,
-        owner: Owner,
+        key: AccountKey,
         amount: f64,
         rate: f64,
         now: Duration,
         debt_max: Duration,
     ) -> Result<Duration, Duration> {
-        let mut paid = self.0.lock();
-        let paid_at = paid.of(owner, now);
+        let mut ledger = self.0.lock();
+        let paid_at = ledger.account_mut(key, now);
         let debt = paid_at.saturating_sub(now + BURST);
         if debt > debt_max {
             return Err(debt);
         }
-        // All times are later by the burst, so that none is negative.
+        // The stored time is shifted forward by `BURST`, so that it is never negative.
         *paid_at = ((*paid_at).max(now) + cost(amount, rate)).min(now + BURST + WAIT_MAX);
         Ok(paid_at.saturating_sub(now + BURST))
     }
 
-    /// Charges an owner for one thing, unless it would have to wait.
-    fn take_one(&self, owner: Owner, rate: f64, now: Duration) -> bool {
-        let mut paid = self.0.lock();
-        let paid_at = paid.of(owner, now);
+    /// Charges one unit to an account and returns true, unless its client would then have to wait.
+    fn take_one(&self, key: AccountKey, rate: f64, now: Duration) -> bool {
+        let mut ledger = self.0.lock();
+        let paid_at = ledger.account_mut(key, now);
         let next = (*paid_at).max(now) + cost(1.0, rate);
-        let may = next <= now + BURST;
-        if may {
+        let is_allowed = next <= now + BURST;
+        if is_allowed {
             *paid_at = next;
         }
-        may
+        is_allowed
     }
 }
 
-impl Paid {
-    fn of(&mut self, owner: Owner, now: Duration) -> &mut Duration {
-        if self.at.len() >= ACCOUNTS_MANY.max(2 * self.active) {
-            self.at.retain(|_, paid_at| *paid_at > now);
-            self.active = self.at.len();
+impl Ledger {
+    fn account_mut(&mut self, key: AccountKey, now: Duration) -> &mut Duration {
+        if self.paid_off_at.len() >= EVICTION_THRESHOLD.max(2 * self.len_after_eviction) {
+            self.paid_off_at.retain(|_, paid_at| *paid_at > now);
+            self.len_after_eviction = self.paid_off_at.len();
         }
-        self.at.entry(owner).or_default()
+        self.paid_off_at.entry(key).or_default()
     }
 }
 
-/// An address as quotas name it: there are several ways to write one.
+/// Returns the canonical form of an IP address, which quotas are keyed by. Returns None if the text is not an IP address.
 pub(crate) fn canonical(address: &str) -> Option<String> {
     Some(address.parse::<IpAddr>().ok()?.to_canonical().to_string())
 }
 
 impl Broker {
-    /// Whether an address may open one more connection now (KIP-612).
+    /// Returns true if the connection rate quota allows `address` one more connection now, and charges it (KIP-612).
     pub fn may_connect(&self, address: IpAddr) -> bool {
         let image = self.local_shards.image.load();
         if image.quotas().is_empty() {
@@ -100,24 +102,24 @@ impl Broker {
         }
         let address = address.to_canonical().to_string();
         let Some(rate) = image.quotas().connections(&address) else { return true };
-        let owner = (Quota::Connections, address, String::new());
-        self.accounts.take_one(owner, rate.get(), self.env.clock.monotonic())
+        let key = (Quota::Connections, address, String::new());
+        self.accounts.take_one(key, rate.get(), self.env.clock.monotonic())
     }
 }
 
-/// Until when a connection's requests wait, in microseconds of the monotonic clock.
+/// The time until which a connection's requests are delayed by throttling, in microseconds of the monotonic clock.
 #[derive(Default)]
-pub(crate) struct Muted(AtomicU64);
+pub(crate) struct MutedUntil(AtomicU64);
 
-impl Muted {
-    /// How long they wait from now on.
-    pub(crate) fn left(&self, now: Duration) -> Duration {
+impl MutedUntil {
+    /// Returns the remaining throttle time.
+    pub(crate) fn remaining(&self, now: Duration) -> Duration {
         Duration::from_micros(self.0.load(Relaxed)).saturating_sub(now)
     }
 
     /// Whether the connection was throttled, and has waited for all of that time.
     pub(super) fn has_waited(&self, now: Duration) -> bool {
-        self.0.load(Relaxed) > 0 && self.left(now).is_zero()
+        self.0.load(Relaxed) > 0 && self.remaining(now).is_zero()
     }
 
     pub(super) fn extend(&self, until: Duration) {
@@ -128,10 +130,10 @@ impl Muted {
 #[cfg(test)]
 #[test]
 fn throttles_over_quota() {
-    let accounts = Accounts::default();
+    let accounts = QuotaAccounts::default();
     let charge = |user: &str, amount, now| {
-        let owner = (Quota::Produce, user.to_owned(), String::new());
-        accounts.charge(owner, amount, 100.0, Duration::from_secs(now)).as_secs_f64()
+        let key = (Quota::Produce, user.to_owned(), String::new());
+        accounts.charge(key, amount, 100.0, Duration::from_secs(now)).as_secs_f64()
     };
     assert_eq!(charge("a", 1000.0, 50), 0.0, "ten seconds' worth at once");
     assert_eq!(charge("a", 200.0, 50), 2.0);

@@ -1,56 +1,57 @@
-//! Limits the responses to repeated and unknown names. Kafka answers a name each time that a request repeats it, so a
-//! few more bytes in the request may ask for the same megabyte again.
+//! Limits the size of responses to repeated and unknown names. Kafka responds to a name each time that a request repeats it, so a few more
+//! bytes in the request can add the same megabyte to the response again.
 //!
-//! The repeated answers may take four times the size of the request's frame plus 1 MiB. A request that exceeds this
-//! closes its connection. So does a request that names very many unknown partitions: the number of existing
-//! partitions is limited by what this broker has, the number of unknown ones is not.
+//! The repeated entries may take four times the size of the request's frame plus 1 MiB. A request that exceeds this closes its connection.
+//! So does a request that names very many unknown partitions: the number of existing partitions is bounded by what this broker has, but the
+//! number of unknown ones is not.
 
 use std::{collections::HashSet, hash::Hash};
 
-use crate::request::context::{Incoming, Stop};
+use crate::request::context::{Incoming, NoResponse};
 
-/// What answers to repeated names may take, in sizes of the frame, and beside that.
-const FRAMES_MAX: usize = 4;
-const BYTES_MAX: usize = 1 << 20;
+/// The response entries for repeated names may take this multiple of the request's size, plus `REPEAT_EXTRA_BYTES`.
+const REPEAT_FRAME_MULTIPLE: usize = 4;
+const REPEAT_EXTRA_BYTES: usize = 1 << 20;
 
-/// Partitions that are not there, in a request. An answer to each takes far more memory than its name.
-const UNKNOWN_MAX: usize = 10_000;
+/// The maximum number of unknown partitions in one request. Each one's response entry takes far more memory than its name.
+const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
 
-/// How many of those that a request names are not there.
+/// Counts the unknown partitions that a request names, to enforce their limit.
 #[derive(Default)]
-pub(crate) struct Unknown(usize);
+pub(crate) struct UnknownPartitions(usize);
 
-impl Unknown {
-    /// Notes one more, unless it is one too many.
-    pub(crate) fn one(&mut self) -> Result<(), Stop> {
-        if self.0 == UNKNOWN_MAX {
-            let why = format!("a request names more than {UNKNOWN_MAX} unknown partitions");
-            return Err(Stop::Close(why));
+impl UnknownPartitions {
+    /// Counts one more unknown partition. If that exceeds the limit, returns an error that closes the connection.
+    pub(crate) fn count_one(&mut self) -> Result<(), NoResponse> {
+        if self.0 == UNKNOWN_PARTITIONS_MAX {
+            let reason = format!("a request names more than {UNKNOWN_PARTITIONS_MAX} unknown partitions");
+            return Err(NoResponse::Close(reason));
         }
         self.0 += 1;
         Ok(())
     }
 }
 
-/// The names that a request was answered.
-pub(crate) struct Repeats<N> {
-    told: HashSet<N>,
+/// The names that a response already covers, and the bytes that it may still spend on repeated names.
+pub(crate) struct RepeatBudget<N> {
+    seen: HashSet<N>,
     left_bytes: usize,
 }
 
-impl<N: Eq + Hash> Repeats<N> {
+impl<N: Eq + Hash> RepeatBudget<N> {
     pub(crate) fn of(incoming: &Incoming) -> Self {
-        Self { told: HashSet::new(), left_bytes: FRAMES_MAX * incoming.frame.len() + BYTES_MAX }
+        Self { seen: HashSet::new(), left_bytes: REPEAT_FRAME_MULTIPLE * incoming.frame.len() + REPEAT_EXTRA_BYTES }
     }
 
-    /// Notes that a name is answered with so many bytes, unless that is too much to be told again.
-    pub(crate) fn tell(&mut self, name: N, bytes: usize) -> Result<(), Stop> {
-        if self.told.insert(name) {
+    /// Records a response entry of `bytes` for `name`. Only repeats are charged; if they exceed the budget, the error closes the
+    /// connection.
+    pub(crate) fn charge(&mut self, name: N, bytes: usize) -> Result<(), NoResponse> {
+        if self.seen.insert(name) {
             return Ok(());
         }
         match self.left_bytes.checked_sub(bytes) {
             Some(left) => self.left_bytes = left,
-            None => return Err(Stop::Close("a request repeats names; name each once".to_owned())),
+            None => return Err(NoResponse::Close("a request repeats names; name each once".to_owned())),
         }
         Ok(())
     }

@@ -1,11 +1,12 @@
-//! Closes a cluster to clients while a backup is restored into it: nobody reads half of the data, or writes between them.
+//! Closes a cluster to clients while a backup is being restored into it, so that no client reads partial data or writes amid the restored
+//! data.
 
 use klamm_protocol::ApiKey;
 
 use crate::{Broker, request::context::Incoming};
 
-/// What administrators need meanwhile. None of it reaches records, topics or groups.
-const ALLOWED: [ApiKey; 15] = [
+/// The APIs that administrators need during a restore. None of them reads records or changes topics or groups.
+const ALLOWED_DURING_RESTORE: [ApiKey; 15] = [
     ApiKey::ApiVersions,
     ApiKey::SaslHandshake,
     ApiKey::SaslAuthenticate,
@@ -23,15 +24,15 @@ const ALLOWED: [ApiKey; 15] = [
     ApiKey::AlterUserScramCredentials,
 ];
 
-/// Why a request is not served now.
+/// Returns the reason to refuse this request during a restore, or None if it may be served.
 pub(crate) fn refusal(incoming: &Incoming) -> Option<String> {
-    let why = unfinished(&incoming.broker)?;
+    let reason = unfinished_message(&incoming.broker)?;
     let creates_topics = incoming.api == ApiKey::Metadata && incoming.auto_creates_topics();
-    (creates_topics || !ALLOWED.contains(&incoming.api)).then_some(why)
+    (creates_topics || !ALLOWED_DURING_RESTORE.contains(&incoming.api)).then_some(reason)
 }
 
-/// Says which restore is unfinished, if one is.
-pub(crate) fn unfinished(broker: &Broker) -> Option<String> {
+/// Returns a message that names the backup whose restore is unfinished, or None if there is no such restore.
+pub(crate) fn unfinished_message(broker: &Broker) -> Option<String> {
     let image = broker.local_shards.image.load();
     let backup = image.restoring_backup()?;
     Some(format!("the restore of backup {backup} is unfinished; if `klamm restore` has ended, run it again"))

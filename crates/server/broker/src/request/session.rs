@@ -1,4 +1,5 @@
-//! A connection's session: from a frame to its handler.
+//! The session of one client connection. It parses each frame's header, checks the login, and routes the request to its handler or to the
+//! controller.
 
 use std::{
     net::SocketAddr,
@@ -19,7 +20,7 @@ use klamm_shard::ShardError;
 use tracing::{Instrument as _, Span, field::Empty, trace_span};
 
 use crate::{
-    Broker, Listener, PeerClient, Principal, Served,
+    Broker, Listener, PeerClient, Principal, ServedApi,
     auth::{
         access_api,
         sasl::{FAILURE_DELAY, Login, SaslError, SaslStep},
@@ -33,18 +34,18 @@ use crate::{
     request::{
         apis::{self, BEFORE_LOGIN},
         client_id::ClientId,
-        context::{Answer, Answered, Incoming},
+        context::{ResponseAction, CompletedRequest, Incoming},
         dispatch,
         listener::Endpoint,
         private_api::{Caller, PrivateApi},
-        quotas::Muted,
+        quotas::MutedUntil,
         restoring,
     },
     share::sessions::ConnectionSessions,
     snapshot,
 };
 
-/// The APIs that the Kafka listeners serve beside Kafka's.
+/// Klamm's own APIs, which the Kafka listeners serve in addition to Kafka's.
 const PRIVATE_APIS: &[PrivateApi] = &[
     backup::PRIVATE_API,
     registry::wire::PRIVATE_API,
@@ -53,8 +54,8 @@ const PRIVATE_APIS: &[PrivateApi] = &[
     access_api::PRIVATE_API,
 ];
 
-/// Requests that only the controller answers. A Metadata request is one if it may create a topic.
-const FOR_CONTROLLER: [ApiKey; 17] = [
+/// The APIs that only the controller handles; other brokers forward them. A Metadata request is forwarded too if it may create a topic.
+const CONTROLLER_APIS: [ApiKey; 17] = [
     ApiKey::CreateDelegationToken,
     ApiKey::RenewDelegationToken,
     ApiKey::ExpireDelegationToken,
@@ -74,29 +75,30 @@ const FOR_CONTROLLER: [ApiKey; 17] = [
     ApiKey::AlterClientQuotas,
 ];
 
-/// The largest request before a login. Tokens are much smaller.
-const FRAME_BYTES_BEFORE_LOGIN: usize = 64 << 10;
+/// The size limit of a request before the client has logged in. SASL tokens are much smaller than this.
+const PRE_LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// Other requests whose answers come from memory and must not be old.
-const FRESH: [ApiKey; 4] = [
+/// The APIs, besides the controller's, whose responses come from memory and must not be stale. The broker first confirms that it still owns
+/// its shards.
+const NEEDS_FRESH_STATE: [ApiKey; 4] = [
     ApiKey::ListOffsets,
     ApiKey::OffsetFetch,
     ApiKey::DescribeTransactions,
     ApiKey::DescribeShareGroupOffsets,
 ];
 
-/// The other brokers, if one of them has to answer.
-fn forwards(incoming: &Incoming) -> Option<PeerClient> {
-    let parts = &incoming.broker.local_shards;
-    let is_for_controller = FOR_CONTROLLER.contains(&incoming.api)
+/// Returns the client for calls to peers if this request must be forwarded to the controller, and None if this broker handles it.
+fn forwarding_client(incoming: &Incoming) -> Option<PeerClient> {
+    let local_shards = &incoming.broker.local_shards;
+    let is_for_controller = CONTROLLER_APIS.contains(&incoming.api)
         || (incoming.api == ApiKey::Metadata && incoming.auto_creates_topics());
     let is_for_controller = is_for_controller
         && !(incoming.api == ApiKey::IncrementalAlterConfigs
             && handlers::incremental_alter_configs::alters_loggers(incoming));
-    if !is_for_controller || parts.cluster().is_ok() { None } else { parts.peers() }
+    if !is_for_controller || local_shards.cluster().is_ok() { None } else { local_shards.peers() }
 }
 
-async fn forward(incoming: &Incoming, others: &PeerClient) -> Answered {
+async fn forward(incoming: &Incoming, peers: &PeerClient) -> CompletedRequest {
     let request = ForwardedRequest {
         principal: incoming.principal.clone(),
         listener: incoming.endpoint.listener.name.clone(),
@@ -104,81 +106,81 @@ async fn forward(incoming: &Incoming, others: &PeerClient) -> Answered {
         peer: incoming.peer,
         frame: incoming.frame.clone(),
     };
-    match others.forward_to_controller(&incoming.broker.local_shards.image.load(), &request).await {
-        Ok(answer) => Answered { answer, error: ErrorCode::NONE },
-        // Clients connect again and ask for the controller.
+    match peers.forward_to_controller(&incoming.broker.local_shards.image.load(), &request).await {
+        Ok(action) => CompletedRequest { action, error: ErrorCode::NONE },
+        // Closing the connection makes the client reconnect and look up the controller again.
         Err(error) => {
-            let answer = Answer::Close(format!("the controller does not respond: {error}"));
-            Answered { answer, error: ErrorCode::NOT_CONTROLLER }
+            let action = ResponseAction::Close(format!("the controller does not respond: {error}"));
+            CompletedRequest { action, error: ErrorCode::NOT_CONTROLLER }
         }
     }
 }
 
-async fn is_fresh(incoming: &Incoming) -> Result<(), ShardError> {
+async fn confirm_freshness(incoming: &Incoming) -> Result<(), ShardError> {
     let broker = &incoming.broker;
-    let is_for_controller = FOR_CONTROLLER.contains(&incoming.api) && !planted(Bug::AnswerOldTopics);
+    let is_for_controller = CONTROLLER_APIS.contains(&incoming.api) && !planted(Bug::AnswerOldTopics);
     if is_for_controller && broker.local_shards.is_cut_off() {
         return Err(ShardError::NotServing);
     }
-    if is_for_controller || FRESH.contains(&incoming.api) {
+    if is_for_controller || NEEDS_FRESH_STATE.contains(&incoming.api) {
         broker.read_barrier.prove(broker).await
     } else {
         Ok(())
     }
 }
 
-/// The span of a request, if anybody collects traces.
-fn traced(incoming: &Incoming) -> Span {
+/// Creates the tracing span of a request. The span is disabled unless traces are being collected.
+fn request_span(incoming: &Incoming) -> Span {
     let (api, client, address) = (incoming.api.name(), &*incoming.client.name, incoming.peer);
     trace_span!("request", otel.name = api, otel.kind = "server", version = incoming.version, client, %address, error = Empty, otel.status_code = Empty)
 }
 
-async fn answer(incoming: Incoming) -> Answer {
+async fn handle_request(incoming: Incoming) -> ResponseAction {
     let broker = Arc::clone(&incoming.broker);
-    let wait = incoming.owed();
+    let wait = incoming.throttle_delay();
     if !wait.is_zero() {
         tokio::time::sleep(wait).await;
     }
-    let began = broker.env.clock.monotonic();
-    let answered = match (restoring::refusal(&incoming), forwards(&incoming)) {
-        (Some(why), _) => Answered { answer: Answer::Close(why), error: ErrorCode::BROKER_NOT_AVAILABLE },
-        (None, Some(others)) => forward(&incoming, &others).await,
-        (None, None) => match is_fresh(&incoming).await {
+    let started = broker.env.clock.monotonic();
+    let completed = match (restoring::refusal(&incoming), forwarding_client(&incoming)) {
+        (Some(reason), _) => CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE },
+        (None, Some(peers)) => forward(&incoming, &peers).await,
+        (None, None) => match confirm_freshness(&incoming).await {
             Ok(()) => dispatch::dispatch(&incoming).await,
             Err(error) => {
-                let why = format!(
+                let reason = format!(
                     "another broker may have taken over, and the store can't confirm ownership: {error}"
                 );
-                Answered { answer: Answer::Close(why), error: ErrorCode::NOT_COORDINATOR }
+                CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::NOT_COORDINATOR }
             }
         },
     };
-    broker.request_log.log_completed(&incoming, began, &answered);
-    if answered.error != ErrorCode::NONE {
-        Span::current().record("otel.status_code", "ERROR").record("error", answered.error.name());
+    broker.request_log.log_completed(&incoming, started, &completed);
+    if completed.error != ErrorCode::NONE {
+        Span::current().record("otel.status_code", "ERROR").record("error", completed.error.name());
     }
-    answered.answer
+    completed.action
 }
 
-/// A connection's state.
+/// The state of one client connection.
 pub struct Session {
     broker: Arc<Broker>,
     endpoint: Endpoint,
     peer: SocketAddr,
     login: Arc<Login>,
-    /// The last request's; clients say the same each time.
+    /// The parsed client id of the last request. It is cached because clients send the same id with every request.
     client: Arc<ClientId>,
     extra_memory: ExtraMemory,
-    muted: Arc<Muted>,
+    muted: Arc<MutedUntil>,
     produce_order: Arc<ProduceOrder>,
     share_sessions: Arc<ConnectionSessions>,
     outside_commits: Arc<OutsideCommits>,
-    /// Whether requests come by HTTP or through another broker.
-    is_passed_on: bool,
+    /// True if the requests come from an in-process client, such as the REST API, or are forwarded by another broker.
+    is_proxied: bool,
 }
 
 impl Session {
-    /// A new connection that came in by a listener; `local` is the address by which it reached the broker.
+    /// Opens the session of a new connection to `listener`. `local` is the address by which the client reached the broker.
     pub fn open(broker: Arc<Broker>, listener: Arc<Listener>, local: SocketAddr, peer: SocketAddr) -> Self {
         Self {
             broker,
@@ -191,24 +193,24 @@ impl Session {
             produce_order: Arc::default(),
             share_sessions: Arc::default(),
             outside_commits: Arc::default(),
-            is_passed_on: false,
+            is_proxied: false,
         }
     }
 
-    /// The same of a client that another broker has made sure of.
-    pub(crate) fn of(self, principal: Principal) -> Self {
-        Self { login: Arc::new(Login::authenticated(principal)), is_passed_on: true, ..self }
+    /// Turns this into the session of a proxied client, which another broker or interface has already authenticated as `principal`.
+    pub(crate) fn with_principal(self, principal: Principal) -> Self {
+        Self { login: Arc::new(Login::authenticated(principal)), is_proxied: true, ..self }
     }
 
-    /// The client showed a certificate for this name. To be called before its first request.
-    pub fn has_certificate(&mut self, subject: &str) {
+    /// Authenticates the client by the subject of its TLS certificate, unless the listener uses SASL. Call this before the first request.
+    pub fn authenticate_by_certificate(&mut self, subject: &str) {
         if self.endpoint.listener.has_sasl {
             return;
         }
-        let Some(name) = self.endpoint.listener.names.name(subject) else {
-            let why =
+        let Some(name) = self.endpoint.listener.principal_mapper.name(subject) else {
+            let reason =
                 format!("no rule of ssl.principal.mapping.rules applies to '{subject}'; add one, or DEFAULT");
-            self.broker.log_failed_login(Some(subject), self.peer, &why);
+            self.broker.log_failed_login(Some(subject), self.peer, &reason);
             return self.login.reject_certificate();
         };
         if name.is_empty() && self.broker.empty_name_log_limit.allows(self.broker.env.clock.monotonic()) {
@@ -222,57 +224,58 @@ impl Session {
         self.login.accept_certificate(principal);
     }
 
-    /// How large a request may be. Nobody gets much memory before it is known who that is.
+    /// Returns the size limit of the next request. It is small until the client has authenticated, so unknown clients can't use much
+    /// memory.
     pub fn frame_bytes_max(&self) -> usize {
         match self.login.principal(self.broker.env.clock.monotonic()) {
             Some(_) => usize::MAX,
-            None => FRAME_BYTES_BEFORE_LOGIN,
+            None => PRE_LOGIN_FRAME_BYTES_MAX,
         }
     }
 
-    /// Whether it is not known yet who the client is.
+    /// Returns true if the client has not authenticated yet.
     pub fn is_before_login(&self) -> bool {
         self.login.is_unauthenticated()
     }
 
-    /// Bytes that requests under way keep in memory beside their frames.
+    /// Returns the bytes that in-flight requests hold in memory in addition to their frames.
     pub fn extra_bytes(&self) -> usize {
         self.extra_memory.bytes()
     }
 
-    /// Takes a request up. The flag says whether it may run beside others of the connection.
-    pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = Answer> + Send + use<>) {
+    /// Starts handling a request frame. Returns whether the request may run concurrently with others of the connection, and its future.
+    pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = ResponseAction> + Send + use<>) {
         let is_raw = self.login.is_raw();
         if !is_raw && let Some(api) = PRIVATE_APIS.iter().find(|api| api.matches(&frame)) {
             return (false, Either::Left(self.call_private(api, frame)));
         }
-        let (overlaps, taken) = match is_raw {
-            true => (false, Err(self.take_token(&frame))),
-            false => match self.take_up(frame) {
-                // Requests that wait keep their order.
-                Ok((served, incoming)) => (served.overlaps && self.wait().is_zero(), Ok(incoming)),
-                Err(answer) => (false, Err(answer)),
+        let (overlaps, parsed) = match is_raw {
+            true => (false, Err(self.handle_raw_token(&frame))),
+            false => match self.parse_request(frame) {
+                // Throttled requests don't overlap, so that they stay in order.
+                Ok((served, incoming)) => (served.overlaps && self.throttle_remaining().is_zero(), Ok(incoming)),
+                Err(action) => (false, Err(action)),
             },
         };
-        let answer = async move {
-            match taken {
+        let handling = async move {
+            match parsed {
                 Ok(incoming) => {
-                    let span = traced(&incoming);
-                    answer(incoming).instrument(span).await
+                    let span = request_span(&incoming);
+                    handle_request(incoming).instrument(span).await
                 }
-                Err(answer) => {
-                    if is_raw && matches!(answer, Answer::Close(_)) {
+                Err(action) => {
+                    if is_raw && matches!(action, ResponseAction::Close(_)) {
                         tokio::time::sleep(FAILURE_DELAY).await;
                     }
-                    answer
+                    action
                 }
             }
         };
-        (overlaps, Either::Right(answer))
+        (overlaps, Either::Right(handling))
     }
 
     /// Starts a call of a private API.
-    fn call_private(&self, api: &PrivateApi, frame: Bytes) -> BoxFuture<'static, Answer> {
+    fn call_private(&self, api: &PrivateApi, frame: Bytes) -> BoxFuture<'static, ResponseAction> {
         let principal = self.login.principal(self.broker.env.clock.monotonic());
         let caller = principal.map(|principal| Caller {
             broker: Arc::clone(&self.broker),
@@ -282,28 +285,29 @@ impl Session {
         api.call(caller, frame).unwrap_or_else(|error| future::ready(self.refuse(error.to_string())).boxed())
     }
 
-    /// How long requests wait for what the client did before.
-    fn wait(&self) -> Duration {
-        self.muted.left(self.broker.env.clock.monotonic())
+    /// Returns how long the connection's requests are still throttled.
+    fn throttle_remaining(&self) -> Duration {
+        self.muted.remaining(self.broker.env.clock.monotonic())
     }
 
-    /// Answers a token that came without a header.
-    fn take_token(&self, token: &[u8]) -> Answer {
+    /// Handles a raw SASL token, which has no Kafka request header.
+    fn handle_raw_token(&self, token: &[u8]) -> ResponseAction {
         match self.login.step(&self.broker, &self.endpoint.listener, self.peer, token) {
             Ok(SaslStep { token, .. }) => {
                 let length = (token.len() as u32).to_be_bytes();
-                Answer::Frame(vec![Bytes::copy_from_slice(&length), token.into()])
+                ResponseAction::Frame(vec![Bytes::copy_from_slice(&length), token.into()])
             }
-            Err(SaslError::IllegalState(why)) => self.refuse(why.to_owned()),
-            Err(SaslError::Failed(why)) => Answer::Close(why),
+            Err(SaslError::IllegalState(reason)) => self.refuse(reason.to_owned()),
+            Err(SaslError::Failed(reason)) => ResponseAction::Close(reason),
         }
     }
 
-    /// The request in a frame, or the answer to what is none that is served.
-    fn take_up(&mut self, frame: Bytes) -> Result<(&'static Served, Incoming), Answer> {
+    /// Parses and checks a frame's header, and builds the request's context. If the request can't be served, the error is the action to
+    /// take.
+    fn parse_request(&mut self, frame: Bytes) -> Result<(&'static ServedApi, Incoming), ResponseAction> {
         let header = decode_request_header(&mut Decoder::new(&frame)).and_then(|header| {
             let client_id = header.client_id.as_deref().unwrap_or_default();
-            if !self.client.is(client_id) {
+            if !self.client.matches(client_id) {
                 self.client = Arc::new(ClientId::new(client_id));
             }
             Ok((header.api()?, header.api_version, header.correlation_id))
@@ -319,13 +323,13 @@ impl Session {
             }
             return Err(self.refuse(format!("{api} version {version} is not served")));
         }
-        let known = self.login.principal(self.broker.env.clock.monotonic());
-        if known.is_none() && !BEFORE_LOGIN.contains(&api) {
+        let principal = self.login.principal(self.broker.env.clock.monotonic());
+        if principal.is_none() && !BEFORE_LOGIN.contains(&api) {
             return Err(self.refuse(format!("{api} came before the client logged in")));
         }
         let incoming = Incoming {
             broker: Arc::clone(&self.broker),
-            principal: known.unwrap_or_else(Principal::anonymous),
+            principal: principal.unwrap_or_else(Principal::anonymous),
             login: Arc::clone(&self.login),
             endpoint: self.endpoint.clone(),
             peer: self.peer,
@@ -340,28 +344,28 @@ impl Session {
             outside_commits: Arc::clone(&self.outside_commits),
             waited_us: AtomicU64::new(0),
             muted: Arc::clone(&self.muted),
-            is_passed_on: self.is_passed_on,
+            is_proxied: self.is_proxied,
         };
         Ok((served, incoming))
     }
 
-    /// Closes the connection for a request that has no handler.
-    fn refuse(&self, why: String) -> Answer {
+    /// Logs a request that is rejected before it reaches a handler, and returns the action that closes the connection.
+    fn refuse(&self, reason: String) -> ResponseAction {
         self.broker.request_log.log_unhandled(
             self.broker.env.clock.monotonic(),
-            &why,
+            &reason,
             &self.client.name,
             self.peer,
         );
-        Answer::Close(why)
+        ResponseAction::Close(reason)
     }
 }
 
-/// ApiVersions of a version that is not served is answered in version 0, so that the client can choose (KIP-511).
-fn unsupported_version(correlation_id: i32) -> Answer {
+/// Responds in version 0 to an ApiVersions request of an unsupported version, so that the client can pick a supported one (KIP-511).
+fn unsupported_version(correlation_id: i32) -> ResponseAction {
     let api_keys = vec![handlers::api_versions::advertised_versions(ApiKey::ApiVersions)];
     let response =
         ApiVersionsResponse { error_code: ErrorCode::UNSUPPORTED_VERSION, api_keys, ..Default::default() };
     let (frame, _) = encode_response_frame(0, correlation_id, &response).expect("version 0 carries it");
-    Answer::Frame(frame)
+    ResponseAction::Frame(frame)
 }

@@ -1,7 +1,8 @@
-//! Has clients wait that do more than their quotas allow (KIP-13, KIP-124, KIP-219). They get their answer at once, with how long they should
-//! wait; what they ask before is answered after that time. Newer clients that make or delete too many partitions are refused (KIP-599).
+//! Throttles clients that exceed their quotas (KIP-13, KIP-124, KIP-219). A client gets its response at once, with a throttle time;
+//! requests that it sends within that time are delayed until the time has passed. Newer clients that create or delete too many partitions
+//! are refused instead (KIP-599).
 //!
-//! A fetch returns at most one burst of its quota, and no records while the quota is overdrawn. So reconnecting gains nothing.
+//! A fetch returns at most one burst of its quota, and no records while the quota is overdrawn, so a client gains nothing by reconnecting.
 
 use std::{future::poll_fn, mem, pin::Pin, time::Duration};
 
@@ -14,41 +15,41 @@ use crate::{
     request::{
         apis::BEFORE_LOGIN,
         context::Incoming,
-        quotas::{BURST, Owner, WAIT_MAX},
+        quotas::{BURST, AccountKey, WAIT_MAX},
     },
 };
 
-/// So long a client waits at most for the work of its requests (Kafka's `quota.window.size.seconds`): its heartbeats wait, too.
-const WORK_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The longest throttle time for the request quota (Kafka's `quota.window.size.seconds`). It is short because heartbeats are delayed too.
+const REQUEST_QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// So long a request waits at most that came by HTTP or through another broker.
-const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The longest delay of a throttled request that came from an in-process client or through another broker.
+const PROXIED_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Measures how long a request keeps a processor busy, if its client has a quota for that. Dropping this charges the rest.
-pub(crate) struct Meter<'a> {
+/// Measures the processing time of a request, if its client has a request quota. Dropping the meter charges any uncharged time.
+pub(crate) struct RequestTimeMeter<'a> {
     incoming: &'a Incoming,
-    /// What was not charged yet; None without a quota.
+    /// The processing time that has not been charged yet; None if the client has no request quota.
     busy: Option<Duration>,
 }
 
-impl<'a> Meter<'a> {
+impl<'a> RequestTimeMeter<'a> {
     pub(crate) fn of(incoming: &'a Incoming) -> Self {
-        let counts = !BEFORE_LOGIN.contains(&incoming.api) && incoming.has_quota(Quota::Requests);
-        Self { incoming, busy: counts.then_some(Duration::ZERO) }
+        let is_metered = !BEFORE_LOGIN.contains(&incoming.api) && incoming.has_quota(Quota::Requests);
+        Self { incoming, busy: is_metered.then_some(Duration::ZERO) }
     }
 
-    /// Does a piece of the request's work.
+    /// Runs `work`, and adds its duration to the request's processing time.
     pub(crate) fn time<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let clock = &self.incoming.broker.env.clock;
-        let began = self.busy.map(|_| clock.monotonic());
-        let done = work();
-        if let Some((busy, began)) = self.busy.as_mut().zip(began) {
-            *busy += clock.monotonic().saturating_sub(began);
+        let started = self.busy.map(|_| clock.monotonic());
+        let output = work();
+        if let Some((busy, started)) = self.busy.as_mut().zip(started) {
+            *busy += clock.monotonic().saturating_sub(started);
         }
-        done
+        output
     }
 
-    /// Charges the work so far.
+    /// Charges the processing time so far to the client's request quota.
     pub(crate) fn charge(&mut self) {
         if let Some(busy) = self.busy.as_mut().map(mem::take) {
             self.incoming.charge(Quota::Requests, busy.as_secs_f64() * 100.0);
@@ -56,44 +57,44 @@ impl<'a> Meter<'a> {
     }
 }
 
-impl Drop for Meter<'_> {
+impl Drop for RequestTimeMeter<'_> {
     fn drop(&mut self) {
         self.charge();
     }
 }
 
-/// The account that a user's client is charged to, and its rate; None without a quota.
-fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -> Option<(Owner, f64)> {
+/// Returns the account key and the rate of the quota that applies to this user and client id, or None if there is none.
+fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -> Option<(AccountKey, f64)> {
     let image = broker.local_shards.image.load();
     let user = image.quotas().account_name(quota, principal.name(), principal.subject(&image, ""), client);
     let found = image.quotas().find(quota, user, client)?;
     let part = |counts: bool, name: &str| if counts { name.to_owned() } else { String::new() };
-    let owner = (quota, part(found.by_user, user), part(found.by_client, client));
-    Some((owner, found.rate.get()))
+    let key = (quota, part(found.by_user, user), part(found.by_client, client));
+    Some((key, found.rate.get()))
 }
 
 impl Broker {
-    /// Charges the work of a request whose response has no throttle time. The request waits first if its client is in debt.
-    /// Each poll is charged, so a request that is dropped pays too.
+    /// Runs `work` and charges it to the request quota, for protocols whose responses have no throttle time. If the client is in debt, the
+    /// work is delayed first. Each poll is charged, so a canceled request pays too.
     pub async fn within_request_quota<F: Future>(
         &self,
         principal: &Principal,
         client: &str,
         mut work: Pin<Box<F>>,
     ) -> F::Output {
-        let Some((owner, rate)) = account(self, Quota::Requests, principal, client) else {
+        let Some((key, rate)) = account(self, Quota::Requests, principal, client) else {
             return work.await;
         };
         let clock = &self.env.clock;
-        let debt = self.accounts.charge(owner.clone(), 0.0, rate, clock.monotonic());
+        let debt = self.accounts.charge(key.clone(), 0.0, rate, clock.monotonic());
         if !debt.is_zero() {
-            tokio::time::sleep(debt.min(WORK_WAIT_MAX)).await;
+            tokio::time::sleep(debt.min(REQUEST_QUOTA_WAIT_MAX)).await;
         }
         poll_fn(|cx| {
-            let began = clock.monotonic();
+            let started = clock.monotonic();
             let polled = work.as_mut().poll(cx);
             let now = clock.monotonic();
-            self.accounts.charge(owner.clone(), now.saturating_sub(began).as_secs_f64() * 100.0, rate, now);
+            self.accounts.charge(key.clone(), now.saturating_sub(started).as_secs_f64() * 100.0, rate, now);
             polled
         })
         .await
@@ -101,62 +102,63 @@ impl Broker {
 }
 
 impl Incoming {
-    /// Whether the client has a quota.
+    /// Returns true if a quota of this kind applies to the client.
     pub(crate) fn has_quota(&self, quota: Quota) -> bool {
         self.account(quota).is_some()
     }
 
-    /// How long the client has to wait for what it did before. A request that came another way than by its own connection does not know
-    /// that connection's state, so it asks for the client's accounts. It waits for a while at most: somebody holds it for lost after that.
-    pub(crate) fn owed(&self) -> Duration {
+    /// Returns how long this request must be delayed for the client's earlier usage. A proxied request lacks the state of the client's own
+    /// connection, so it checks the quota accounts instead. Its delay is capped, because the sender would otherwise consider it lost.
+    pub(crate) fn throttle_delay(&self) -> Duration {
         let now = self.broker.env.clock.monotonic();
-        if self.is_passed_on {
-            for quota in Quota::ALL.into_iter().filter(|quota| *quota != Quota::Mutations || self.mutates()) {
+        if self.is_proxied {
+            for quota in Quota::ALL.into_iter().filter(|quota| *quota != Quota::Mutations || self.mutates_partitions()) {
                 self.charge(quota, 0.0);
             }
         }
-        let left = self.muted.left(now);
-        if self.is_passed_on { left.min(PASSED_ON_WAIT_MAX) } else { left }
+        let remaining = self.muted.remaining(now);
+        if self.is_proxied { remaining.min(PROXIED_WAIT_MAX) } else { remaining }
     }
 
-    /// How long the client should wait for all that it did, in milliseconds.
+    /// Returns the `throttle_time_ms` for the response, which is how long the client should wait for all of its usage so far.
     pub(crate) fn throttle_ms(&self) -> i32 {
-        let wait = self.muted.left(self.broker.env.clock.monotonic());
+        let wait = self.muted.remaining(self.broker.env.clock.monotonic());
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Charges the client for something.
+    /// Charges `amount` to one of the client's quotas, and mutes the connection if the client is now in debt.
     pub(crate) fn charge(&self, quota: Quota, amount: f64) {
-        let wait = self.book(quota, amount);
+        let wait = self.record_usage(quota, amount);
         match quota {
-            // The next change is refused instead.
+            // Don't mute: the client's next partition mutation is refused instead.
             Quota::Mutations if self.can_be_refused() => {}
-            Quota::Requests => self.mute(wait.min(WORK_WAIT_MAX)),
+            Quota::Requests => self.mute(wait.min(REQUEST_QUOTA_WAIT_MAX)),
             _ => self.mute(wait),
         }
     }
 
-    /// The most bytes that the client's quota allows in one fetch. The first batch is returned even if it is larger.
+    /// Returns the most bytes that the client's quota allows in one fetch. The first batch is returned even if it is larger.
     pub(crate) fn fetch_bytes_max(&self) -> usize {
         self.account(Quota::Fetch)
             .map_or(usize::MAX, |(_, rate)| ((rate * BURST.as_secs_f64()) as usize).max(1))
     }
 
-    /// Charges the client for fetched records. False if its quota is overdrawn: the records must be withheld, and are not charged.
+    /// Charges the client for fetched records. Returns false, and charges nothing, if its quota is overdrawn; the records must then be
+    /// withheld.
     pub(crate) fn admit_fetched(&self, bytes: usize) -> bool {
-        let Some((owner, rate)) = self.account(Quota::Fetch) else { return true };
+        let Some((key, rate)) = self.account(Quota::Fetch) else { return true };
         let now = self.broker.env.clock.monotonic();
         // Consumers that share a quota wake at the same time. Without this allowance, the fastest would starve the others.
         let debt_max = if self.muted.has_waited(now) { WAIT_MAX - BURST } else { Duration::ZERO };
-        let charged = self.broker.accounts.try_charge(owner, bytes as f64, rate, now, debt_max);
+        let charged = self.broker.accounts.try_charge(key, bytes as f64, rate, now, debt_max);
         let (Ok(wait) | Err(wait)) = charged;
         self.mute(wait);
         charged.is_ok()
     }
 
-    /// Refuses to make or delete partitions while the client is in debt for earlier ones.
+    /// Refuses to create or delete partitions while the client's mutation quota is overdrawn (KIP-599).
     pub(crate) fn admit_mutation(&self) -> Result<(), TopicError> {
-        let wait = self.book(Quota::Mutations, 0.0);
+        let wait = self.record_usage(Quota::Mutations, 0.0);
         if wait.is_zero() || !self.can_be_refused() {
             return Ok(());
         }
@@ -165,8 +167,8 @@ impl Incoming {
         Err((code, code.text().to_owned()))
     }
 
-    /// Whether the request may make or delete partitions.
-    fn mutates(&self) -> bool {
+    /// Returns true if the request may create or delete partitions.
+    fn mutates_partitions(&self) -> bool {
         match self.api {
             ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics => true,
             ApiKey::Metadata => self.auto_creates_topics(),
@@ -174,8 +176,8 @@ impl Incoming {
         }
     }
 
-    /// Whether the request's version knows THROTTLING_QUOTA_EXCEEDED. The broker's own program waits instead: a view that is half made
-    /// or half dropped would leave its topics behind.
+    /// Returns true if the request may be refused with THROTTLING_QUOTA_EXCEEDED, which needs a recent version. The broker's internal
+    /// principal is delayed instead: a SQL view that is only half created or half dropped would leave its topics behind.
     fn can_be_refused(&self) -> bool {
         self.principal != Principal::program()
             && matches!(
@@ -184,18 +186,18 @@ impl Incoming {
             )
     }
 
-    /// Puts an amount on the client's account. Gives how long it takes to pay its debt.
-    fn book(&self, quota: Quota, amount: f64) -> Duration {
-        let Some((owner, rate)) = self.account(quota) else { return Duration::ZERO };
-        self.broker.accounts.charge(owner, amount, rate, self.broker.env.clock.monotonic())
+    /// Adds `amount` to the client's quota account, and returns how long it takes to pay off the debt.
+    fn record_usage(&self, quota: Quota, amount: f64) -> Duration {
+        let Some((key, rate)) = self.account(quota) else { return Duration::ZERO };
+        self.broker.accounts.charge(key, amount, rate, self.broker.env.clock.monotonic())
     }
 
-    /// The account that the client is charged to, and its rate; None without a quota.
-    fn account(&self, quota: Quota) -> Option<(Owner, f64)> {
+    /// Returns the account key and the rate of the client's quota, or None if it has none.
+    fn account(&self, quota: Quota) -> Option<(AccountKey, f64)> {
         account(&self.broker, quota, &self.principal, &self.client.name)
     }
 
-    /// Has the connection's next requests wait.
+    /// Delays the connection's next requests until `wait` has passed.
     fn mute(&self, wait: Duration) {
         if !wait.is_zero() {
             self.muted.extend(self.broker.env.clock.monotonic() + wait);

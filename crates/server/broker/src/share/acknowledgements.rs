@@ -1,4 +1,4 @@
-//! Reads and checks the acknowledgements of a partition, which ShareFetch and ShareAcknowledge carry in the same form.
+//! Parses and validates the acknowledgements for a partition, which ShareFetch and ShareAcknowledge carry in the same format.
 
 use std::ops::Range;
 
@@ -6,33 +6,35 @@ use klamm_group::Acknowledgement;
 use klamm_model::Offset;
 use klamm_protocol::ErrorCode;
 
-/// How many ranges a request may acknowledge in all its partitions. A type takes one byte on the wire, and its range 24 in memory.
+/// The maximum number of ranges that one request may acknowledge across all partitions. A range can take one byte on the wire, but 24 bytes
+/// in memory.
 pub(crate) const RANGES_MAX: usize = 250_000;
 
-/// Ascending ranges, and what the member says of each.
+/// Offset ranges in ascending order, each with the member's acknowledgement type.
 pub(crate) type Acknowledgements = Vec<(Range<Offset>, Acknowledgement)>;
 
-/// An error, and what a person needs to know beside it.
-pub(crate) type Refusal = (ErrorCode, Option<&'static str>);
+/// The error code and optional error message for one partition of a share request.
+pub(crate) type PartitionError = (ErrorCode, Option<&'static str>);
 
 /// Whether a request may renew locks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Renewal {
     Allowed,
-    /// The request does not say that it renews.
+    /// The request did not set `IsRenewAck`.
     Unannounced,
     /// `share.renew.acknowledge.enable` is off.
     Disabled,
 }
 
-/// Each batch is its first and last offset, and one type for all or one for each. Neighbours of the same type become one range.
+/// Validates acknowledgement batches and converts them to ranges. Each batch has its first and last offset, and either one type for all
+/// offsets or one for each. Adjacent offsets of the same type are merged into one range.
 pub(crate) fn read<'a>(
     batches: impl Iterator<Item = (Offset, Offset, &'a [i8])>,
     renewal: Renewal,
     ranges_max: usize,
-) -> Result<Acknowledgements, Refusal> {
-    let invalid = |why| (ErrorCode::INVALID_REQUEST, Some(why));
-    let (mut all, mut next, mut touches) = (Acknowledgements::new(), 0, false);
+) -> Result<Acknowledgements, PartitionError> {
+    let invalid = |message| (ErrorCode::INVALID_REQUEST, Some(message));
+    let (mut ranges, mut next, mut has_overlap) = (Acknowledgements::new(), 0, false);
     for (first, last, types) in batches {
         if first < 0 || first > last || last == Offset::MAX || first < next - 1 {
             return Err(invalid("The offsets of acknowledgements must ascend."));
@@ -40,31 +42,31 @@ pub(crate) fn read<'a>(
         if types.len() != 1 && types.len() as u64 != last.abs_diff(first) + 1 {
             return Err(invalid("An acknowledgement needs one type, or one for each offset."));
         }
-        (touches, next) = (touches || first < next, last + 1);
+        (has_overlap, next) = (has_overlap || first < next, last + 1);
         for (offset, number) in (first..).zip(types) {
             let known = usize::try_from(*number).ok().and_then(|number| Acknowledgement::ALL.get(number));
-            let said = *known.ok_or(invalid("An acknowledgement has an unknown type."))?;
-            if said == Acknowledgement::Renew && renewal == Renewal::Unannounced {
+            let acknowledgement = *known.ok_or(invalid("An acknowledgement has an unknown type."))?;
+            if acknowledgement == Acknowledgement::Renew && renewal == Renewal::Unannounced {
                 return Err(invalid("A request that renews locks must set IsRenewAck."));
             }
             let end = if types.len() == 1 { next } else { offset + 1 };
-            match all.last_mut() {
-                Some((before, same)) if (before.end, *same) == (offset, said) => before.end = end,
-                _ => all.push((offset..end, said)),
+            match ranges.last_mut() {
+                Some((previous, previous_type)) if (previous.end, *previous_type) == (offset, acknowledgement) => previous.end = end,
+                _ => ranges.push((offset..end, acknowledgement)),
             }
-            if all.len() > ranges_max {
+            if ranges.len() > ranges_max {
                 return Err(invalid("The request acknowledges too many ranges. Acknowledge more often."));
             }
         }
     }
-    if renewal == Renewal::Disabled && all.iter().any(|(_, said)| *said == Acknowledgement::Renew) {
+    if renewal == Renewal::Disabled && ranges.iter().any(|(_, acknowledgement)| *acknowledgement == Acknowledgement::Renew) {
         return Err((
             ErrorCode::INVALID_RECORD_STATE,
             Some("Renewing acquisition locks is not enabled for the group."),
         ));
     }
-    match touches {
+    match has_overlap {
         true => Err((ErrorCode::INVALID_RECORD_STATE, Some("An offset is acknowledged twice."))),
-        false => Ok(all),
+        false => Ok(ranges),
     }
 }

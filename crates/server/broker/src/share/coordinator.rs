@@ -16,9 +16,9 @@ use crate::{
     groups::coordinators::ask_groups,
 };
 
-const CALL_MAX: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Why a delivery has no reply. It may have taken effect all the same.
+/// The reason why a delivery command got no reply. The command may still have taken effect.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DeliveryError {
     #[error(transparent)]
@@ -30,68 +30,68 @@ pub(super) enum DeliveryError {
     #[error("the group has no coordinator")]
     NoCoordinator,
     #[error("the coordinator does not respond")]
-    Late,
+    TimedOut,
     #[error("the coordinator's disk is full, or the change is too large")]
-    NoRoom,
+    NoSpace,
 }
 
 impl Broker {
-    /// Has the group's coordinator decide.
+    /// Sends a delivery to the group's coordinator, which may be this broker, and returns its reply for each partition.
     pub(super) async fn deliver_shares(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
         let shard = self.local_shards.shard_of_group(delivery.group.as_str());
         let coordinator =
             shard.and_then(|shard| self.coordinator(shard)).ok_or(DeliveryError::NoCoordinator)?;
-        let Some(others) = self.local_shards.peers().filter(|_| coordinator != self.id()) else {
-            return self.deliver_here(delivery).await;
+        let Some(peers) = self.local_shards.peers().filter(|_| coordinator != self.id()) else {
+            return self.deliver_locally(delivery).await;
         };
         let image = self.local_shards.image.load();
-        let replies = others.call_or_relay(DeliverShares, &image, coordinator, &delivery, CALL_MAX).await?;
+        let replies = peers.call_or_relay(DeliverShares, &image, coordinator, &delivery, CALL_TIMEOUT).await?;
         match replies.len() == delivery.partitions.len() {
             true => Ok(replies),
             false => Err(Corrupt::Malformed("a reply about other partitions").into()),
         }
     }
 
-    async fn deliver_here(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
+    async fn deliver_locally(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
         let groups = self.coordinator_shard(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
         let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
-        match timeout(CALL_MAX, ask_groups(&groups.shard, command))
+        match timeout(CALL_TIMEOUT, ask_groups(&groups.shard, command))
             .await
-            .map_err(|_| DeliveryError::Late)??
+            .map_err(|_| DeliveryError::TimedOut)??
         {
             Reply::Delivered(replies) => Ok(replies),
-            _ => Err(DeliveryError::NoRoom),
+            _ => Err(DeliveryError::NoSpace),
         }
     }
 
     /// Serves [`DeliverShares`].
-    pub(crate) async fn answer_deliver(&self, delivery: Delivery) -> Result<Vec<Delivered>, Refusal> {
-        Ok(self.deliver_here(delivery).await?)
+    pub(crate) async fn handle_deliver_shares(&self, delivery: Delivery) -> Result<Vec<Delivered>, Refusal> {
+        Ok(self.deliver_locally(delivery).await?)
     }
 
-    /// The offsets that partitions have. Those whose leaders don't respond are left out.
+    /// Gets the log start offset and high watermark of each partition from its leader. Partitions whose leader doesn't respond are omitted.
     pub(crate) async fn log_ranges(&self, ids: &[PartitionId]) -> BTreeMap<PartitionId, Range<Offset>> {
         let image = self.local_shards.image.load();
         let mut by_leader = BTreeMap::<BrokerId, Vec<PartitionId>>::new();
         for id in ids {
-            let shard = image.partition(*id).map(|place| place.shard);
+            let shard = image.partition(*id).map(|partition| partition.shard);
             let leader =
                 shard.filter(|shard| !self.local_shards.serves(*shard)).and_then(|shard| image.owner(shard));
             by_leader.entry(leader.map_or(self.id(), |(leader, _)| leader)).or_default().push(*id);
         }
         let image = &image;
         let calls = by_leader.into_iter().map(|(leader, ids)| async move {
-            let Some(others) = self.local_shards.peers().filter(|_| leader != self.id()) else {
-                return self.own_log_ranges(ids);
+            let Some(peers) = self.local_shards.peers().filter(|_| leader != self.id()) else {
+                return self.local_log_ranges(ids);
             };
-            let response = others.call_or_relay(GetLogRanges, image, leader, &Repeated(ids), CALL_MAX).await;
+            let response = peers.call_or_relay(GetLogRanges, image, leader, &Repeated(ids), CALL_TIMEOUT).await;
             response.map(|Repeated(ranges)| ranges).unwrap_or_default()
         });
         join_all(calls).await.into_iter().flatten().map(|(id, start, end)| (id, start..end)).collect()
     }
 
-    /// The log start and high watermark of those partitions that this broker leads.
-    fn own_log_ranges(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, Offset, Offset)> {
+    /// Returns the log start offset and high watermark of each given partition that this broker leads.
+    fn local_log_ranges(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, Offset, Offset)> {
         let ranges = ids.into_iter().filter_map(|id| {
             let marks = self.leader_partition(id).ok()?.view.watermarks();
             Some((id, marks.log_start, marks.high_watermark))
@@ -100,10 +100,10 @@ impl Broker {
     }
 
     /// Serves [`GetLogRanges`].
-    pub(crate) fn answer_log_ranges(
+    pub(crate) fn handle_log_ranges(
         &self,
         ids: Repeated<PartitionId>,
     ) -> Repeated<(PartitionId, Offset, Offset)> {
-        Repeated(self.own_log_ranges(ids.0))
+        Repeated(self.local_log_ranges(ids.0))
     }
 }

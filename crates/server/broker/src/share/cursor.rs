@@ -1,5 +1,6 @@
-//! What a leader has last heard of a group in one of its partitions, and which records are on offer to members. It keeps members from
-//! reading the same records. If it is wrong, the coordinator refuses an offer, and its reply corrects it.
+//! A partition leader's cached view of a share group's state in one partition, and the records that it is currently offering to members.
+//! The cursor keeps members from reading the same records. If it is out of date, the coordinator refuses an offer, and the reply updates
+//! the cursor.
 
 use std::{
     ops::Range,
@@ -12,127 +13,129 @@ use klamm_model::Offset;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// After this time the coordinator is asked again: an administrator may have changed the group.
+/// The age at which the cached state is refreshed from the coordinator, because an administrator may have changed the group.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
-/// Times are monotonic.
+/// A leader's cached state of one share group in one partition. All times are monotonic.
 #[derive(Default)]
 pub(super) struct Cursor {
     state: Mutex<State>,
-    /// Held while records are chosen and read for an offer.
+    /// This lock is held while the records for an offer are chosen and read.
     pub(super) reading: tokio::sync::Mutex<()>,
-    /// Tells that other records may be available.
+    /// Wakes waiting fetches when the set of available records may have changed.
     pub(super) changed: Notify,
-    /// Whether a task copies dead letters.
+    /// True while a task is copying records to the dead-letter topic.
     pub(super) is_archiving: AtomicBool,
-    /// Dead letters that were copied, but that the coordinator has not confirmed. They are not copied again.
+    /// The offsets that were copied to the dead-letter topic but that the coordinator has not confirmed yet. They are not copied again.
     pub(super) copied: Mutex<Vec<Range<Offset>>>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The last reply, and when it came.
-    heard: Option<(Availability, Duration)>,
-    /// What is on offer, by the number of its reservation.
+    /// The availability in the coordinator's last reply, and the time when it arrived.
+    last_reply: Option<(Availability, Duration)>,
+    /// The offset ranges that are being offered to members, each with the number of its reservation.
     reserved: Vec<(u64, Range<Offset>)>,
     reservations: u64,
 }
 
-/// What a leader may offer.
+/// The records that a leader may offer to a member.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Candidates {
-    /// Ascending.
+    /// The available offset ranges, in ascending order.
     pub(super) ranges: Vec<Range<Offset>>,
-    /// How many more records members may hold; below 0 if they hold too many.
-    pub(super) room: i64,
+    /// The number of further records that members may acquire. It is negative if the pending offers exceed the lock limit.
+    pub(super) locks_free: i64,
 }
 
-/// Records are on offer until this is dropped.
+/// A guard that reserves records for an offer. Dropping it makes them candidates again.
 pub(super) struct Reservation {
     cursor: Arc<Cursor>,
     number: u64,
 }
 
 impl State {
-    fn outlook(&self) -> Option<(&WindowSummary, Duration)> {
-        match &self.heard {
-            Some((Availability::Known(outlook), at)) => Some((outlook, *at)),
+    fn summary(&self) -> Option<(&WindowSummary, Duration)> {
+        match &self.last_reply {
+            Some((Availability::Known(summary), at)) => Some((summary, *at)),
             _ => None,
         }
     }
 
     fn expiry(&self) -> Option<Duration> {
-        let (outlook, at) = self.outlook()?;
-        Some(at + Duration::from_millis(outlook.expires_in_ms?))
+        let (summary, at) = self.summary()?;
+        Some(at + Duration::from_millis(summary.expires_in_ms?))
     }
 }
 
 impl Cursor {
-    /// Takes in the reply to a command that was sent at `sent`. Replies may overtake each other.
-    pub(super) fn learn(&self, news: &Availability, sent: Duration, now: Duration) {
+    /// Updates the cursor from the coordinator's reply to a command that was sent at `sent`. Replies may arrive out of order.
+    pub(super) fn learn(&self, availability: &Availability, sent: Duration, now: Duration) {
         let mut state = self.state.lock();
-        let is_different = match (news, &state.heard) {
+        let is_different = match (availability, &state.last_reply) {
             (Availability::Known(new), Some((Availability::Known(old), at))) => {
-                // Versions begin anew when a group is deleted.
+                // A lower version is stale only if its command was sent before the cached reply arrived: versions restart when a group is
+                // deleted.
                 if new.version < old.version && sent <= *at {
                     return;
                 }
                 (new.version, new.locks_free, &new.available) != (old.version, old.locks_free, &old.available)
             }
-            (_, heard) => heard.as_ref().is_none_or(|(old, _)| old != news),
+            (_, heard) => heard.as_ref().is_none_or(|(old, _)| old != availability),
         };
-        state.heard = Some((news.clone(), now));
+        state.last_reply = Some((availability.clone(), now));
         drop(state);
         if is_different {
             self.changed.notify_waiters();
         }
     }
 
-    /// Whether the group has a start offset here, as far as is known.
+    /// Returns true if the group has a start offset in this partition, according to the last reply.
     pub(super) fn is_known(&self) -> bool {
-        self.state.lock().outlook().is_some()
+        self.state.lock().summary().is_some()
     }
 
     pub(super) fn is_unset(&self) -> bool {
-        matches!(self.state.lock().heard, Some((Availability::Unset, _)))
+        matches!(self.state.lock().last_reply, Some((Availability::Unset, _)))
     }
 
-    /// Whether the coordinator is to be asked even if there is nothing to offer.
+    /// Returns true if the coordinator must be queried even when there is nothing to offer: the cached state is missing or old, or a lock
+    /// has expired.
     pub(super) fn is_stale(&self, now: Duration) -> bool {
         let state = self.state.lock();
-        state.heard.as_ref().is_none_or(|(_, at)| now >= *at + STALE_AFTER)
+        state.last_reply.as_ref().is_none_or(|(_, at)| now >= *at + STALE_AFTER)
             || state.expiry().is_some_and(|at| now >= at)
     }
 
-    /// When the next lock runs out.
+    /// Returns the time at which the next acquisition lock expires.
     pub(super) fn expiry(&self) -> Option<Duration> {
         self.state.lock().expiry()
     }
 
     pub(super) fn dead_letters(&self) -> Vec<DeadLetters> {
-        self.state.lock().outlook().map(|(outlook, _)| outlook.dead_letters.clone()).unwrap_or_default()
+        self.state.lock().summary().map(|(summary, _)| summary.dead_letters.clone()).unwrap_or_default()
     }
 
-    /// The records of a log that are available, and not on offer.
+    /// Returns the offsets within `log` that are available and not reserved for another offer.
     pub(super) fn candidates(&self, log: &Range<Offset>) -> Candidates {
         let state = self.state.lock();
-        let Some((outlook, _)) = state.outlook() else { return Candidates::default() };
-        let (mut ranges, mut room) = (Vec::new(), i64::from(outlook.locks_free));
-        for available in &outlook.available {
-            let (mut at, end) = (available.start.max(log.start), available.end.min(log.end));
+        let Some((summary, _)) = state.summary() else { return Candidates::default() };
+        let (mut ranges, mut locks_free) = (Vec::new(), i64::from(summary.locks_free));
+        for available in &summary.available {
+            let (mut offset, end) = (available.start.max(log.start), available.end.min(log.end));
             for (_, reserved) in &state.reserved {
-                let common = reserved.start.max(at)..reserved.end.min(end);
+                let common = reserved.start.max(offset)..reserved.end.min(end);
                 if !common.is_empty() {
-                    ranges.extend((at < common.start).then_some(at..common.start));
-                    (at, room) = (common.end, room - (common.end - common.start));
+                    ranges.extend((offset < common.start).then_some(offset..common.start));
+                    (offset, locks_free) = (common.end, locks_free - (common.end - common.start));
                 }
             }
-            ranges.extend((at < end).then_some(at..end));
+            ranges.extend((offset < end).then_some(offset..end));
         }
-        Candidates { ranges, room }
+        Candidates { ranges, locks_free }
     }
 
-    /// Puts candidates on offer.
+    /// Reserves these offsets for an offer, until the returned guard is dropped.
     pub(super) fn reserve(self: &Arc<Self>, ranges: &[Range<Offset>]) -> Reservation {
         let mut state = self.state.lock();
         state.reservations += 1;
@@ -169,17 +172,17 @@ mod tests {
     }
 
     #[test]
-    fn records_on_offer_are_no_candidates() {
+    fn reserved_records_are_not_candidates() {
         let cursor = Arc::<Cursor>::default();
         cursor.learn(&known(1, &[2..4, 10..Offset::MAX]), Duration::ZERO, Duration::ZERO);
         let reservation = cursor.reserve(&[3..4, 10..20, 20..30]);
-        assert_eq!(cursor.candidates(&(0..50)), Candidates { ranges: vec![2..3, 30..50], room: 79 });
+        assert_eq!(cursor.candidates(&(0..50)), Candidates { ranges: vec![2..3, 30..50], locks_free: 79 });
         drop(reservation);
-        assert_eq!(cursor.candidates(&(3..50)), Candidates { ranges: vec![3..4, 10..50], room: 100 });
+        assert_eq!(cursor.candidates(&(3..50)), Candidates { ranges: vec![3..4, 10..50], locks_free: 100 });
     }
 
     #[test]
-    fn an_older_version_counts_only_if_it_was_asked_for_later() {
+    fn lower_version_is_accepted_only_from_a_later_request() {
         let (cursor, ms) = (Cursor::default(), Duration::from_millis);
         cursor.learn(&known(7, &[7..8, 9..10]), ms(0), ms(5));
         cursor.learn(&known(6, &[6..8, 9..10]), ms(1), ms(6));

@@ -14,7 +14,7 @@ use klamm_shard::Waiter;
 use tokio::time::sleep;
 
 use super::{
-    acknowledgements::{Acknowledgements, Refusal},
+    acknowledgements::{Acknowledgements, PartitionError},
     cursor::{Cursor, Reservation},
     leading::LeaderPartition,
     offer::{Budget, Offer},
@@ -46,9 +46,9 @@ pub(crate) struct FetchLimits {
 /// The result of the request for one partition.
 #[derive(Default)]
 pub(crate) struct PartitionOutcome {
-    pub(crate) fetch_error: Option<Refusal>,
+    pub(crate) fetch_error: Option<PartitionError>,
     /// The result of the acknowledgements, or `None` if the request had none for this partition.
-    pub(crate) acknowledged: Option<Result<(), Refusal>>,
+    pub(crate) acknowledged: Option<Result<(), PartitionError>>,
     /// The offset ranges that the member acquired, each with its delivery count.
     pub(crate) acquired: Vec<(Range<Offset>, i16)>,
     pub(crate) pieces: Vec<Bytes>,
@@ -141,7 +141,7 @@ impl Exchange<'_> {
         {
             let authorized = match id.topic.is_zero() {
                 true => Err(ErrorCode::UNKNOWN_TOPIC_ID),
-                false => incoming.find(Operation::Read, "", Uuid(id.topic.0)),
+                false => incoming.find_topic(Operation::Read, "", Uuid(id.topic.0)),
             };
             match authorized.and_then(|_| incoming.broker.leader_partition(id)) {
                 Ok(leading) => parts.push(RoundPartition {
@@ -251,7 +251,7 @@ impl Exchange<'_> {
         let log = leading.readable_offsets(self.settings);
         let mut candidates = cursor.candidates(&log);
         let freed = delivery.acknowledged.iter().map(|(offsets, _)| offsets.end - offsets.start);
-        candidates.room = freed.fold(candidates.room, i64::saturating_add);
+        candidates.locks_free = freed.fold(candidates.locks_free, i64::saturating_add);
         let offer = Offer::read(leading, &candidates, (log.end, self.settings.reads_committed), budget).await;
         let offer = offer.map_err(|error| errors::of_read(&error))?;
         if offer.offered.is_empty() && offer.skipped.is_empty() {

@@ -76,7 +76,7 @@ impl Offer {
         budget: &mut Budget,
     ) -> Result<Self, ReadError> {
         let transactions = reads_committed.then(|| leading.view.transactions());
-        let (mut offer, mut at, mut left) = (Self::default(), 0, budget.records.min(candidates.room));
+        let (mut offer, mut at, mut left) = (Self::default(), 0, budget.records.min(candidates.locks_free));
         for _ in 0..READS_MAX {
             let Some(next) = intersect(&candidates.ranges, at..log_end).next().filter(|_| left > 0) else {
                 break;

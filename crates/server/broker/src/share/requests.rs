@@ -43,7 +43,7 @@ pub(crate) fn check_share_access(incoming: &Incoming, operation: Operation, grou
 
 /// Returns the error message for a topic's or partition's error code. Kafka's tools print it.
 pub(crate) fn message(code: ErrorCode) -> &'static str {
-    if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION { errors::NO_PARTITION } else { code.text() }
+    if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION { errors::UNKNOWN_PARTITION_MESSAGE } else { code.text() }
 }
 
 /// Authorizes a ShareFetch or ShareAcknowledge request, and returns its validated group id and member id.

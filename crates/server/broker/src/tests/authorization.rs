@@ -10,7 +10,7 @@ use klamm_records::{BatchBuilder, Codec, Compression};
 use parking_lot::Mutex;
 
 use super::{Stores, TOPIC as ID, send_request, broker, call, frame, new_topic, read};
-use crate::{Answer, Authorizer, Operation, Principal, Resource, config::entries, request::apis::served};
+use crate::{ResponseAction, Authorizer, Operation, Principal, Resource, config::entries, request::apis::served};
 
 /// An operation on a resource, as the authorizer checks it.
 type Permission = (Operation, Resource<'static>);
@@ -276,7 +276,7 @@ async fn create_share_groups(broker: &Arc<crate::Broker>) {
     // A share session that was opened by a forwarded request outlives its connection.
     let address = ([127, 0, 0, 1], 9092).into();
     let mut forwarded =
-        crate::Session::open(Arc::clone(broker), Arc::default(), address, address).of(Principal::anonymous());
+        crate::Session::open(Arc::clone(broker), Arc::default(), address, address).with_principal(Principal::anonymous());
     forwarded
         .call(frame(
             2,
@@ -529,7 +529,7 @@ async fn any_one_required_permission_is_enough() {
 
 async fn send_row(broker: &Arc<crate::Broker>, row: &Row) -> Vec<u8> {
     match call(broker, row.frame.clone()).await {
-        Answer::Frame(segments) => segments.concat(),
+        ResponseAction::Frame(segments) => segments.concat(),
         other => panic!("{other:?}"),
     }
 }

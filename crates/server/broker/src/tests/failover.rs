@@ -33,7 +33,7 @@ impl Connection {
     fn send(&mut self, sequence: i32) -> BoxFuture<'static, Result<i64, ErrorCode>> {
         let (_, pending) = self.session.call(frame(9, &two_records(-1, Some((77, 0, sequence)))));
         let outcome = pending.map(|pending| {
-            let Answer::Frame(segments) = pending else { panic!("{pending:?}") };
+            let ResponseAction::Frame(segments) = pending else { panic!("{pending:?}") };
             let bytes = segments.concat();
             let response = read::<ProduceRequest>(9, &bytes);
             let partition = &response.responses[0].partition_responses[0];

@@ -15,7 +15,7 @@ use klamm_store_blobs::BlockCache;
 use tokio::time::Instant;
 
 use super::{Stores, TOPIC, broker, frame, new_topic, read, two_records};
-use crate::{AllowClients, Answer, Session};
+use crate::{AllowClients, ResponseAction, Session};
 
 /// A clock that follows Tokio's paused time.
 struct PausedClock(Instant);
@@ -54,7 +54,7 @@ async fn time_to_produce(request_bytes: usize) -> Duration {
         session.call(frame(9, &request)).1
     });
     for response in requests.buffered(5).collect::<Vec<_>>().await {
-        let Answer::Frame(segments) = response else { panic!("no response") };
+        let ResponseAction::Frame(segments) = response else { panic!("no response") };
         let frame = segments.concat();
         assert!(read::<ProduceRequest<'_>>(9, &frame).responses[0].partition_responses[0].error_code.is_ok());
     }

@@ -15,7 +15,7 @@ use klamm_protocol::{
 };
 
 use super::{Stores, TOPIC, append, send_request, broker, call, frame, new_topic, outbox::GatedJournal, read, two_records};
-use crate::{AllowClients, Answer, Broker, Session};
+use crate::{AllowClients, ResponseAction, Broker, Session};
 
 /// Starts a broker on which the share group `g` is at the start of two partitions with four batches each.
 async fn broker_with_backlog() -> Arc<Broker> {
@@ -70,7 +70,7 @@ fn fetch(share_session_epoch: i32, indexes: std::ops::Range<i32>) -> ShareFetchR
 
 /// Sends a ShareFetch request, and returns the partitions in which it acquired records.
 async fn acquired_partitions(connection: &mut Session, request: &ShareFetchRequest<'_>) -> Vec<i32> {
-    let Answer::Frame(segments) = connection.call(frame(2, request)).1.await else { panic!("no response") };
+    let ResponseAction::Frame(segments) = connection.call(frame(2, request)).1.await else { panic!("no response") };
     let bytes = segments.concat();
     let partitions =
         read::<ShareFetchRequest<'_>>(2, &bytes).responses.into_iter().flat_map(|topic| topic.partitions);
@@ -101,7 +101,7 @@ async fn a_refused_request_leaves_no_partitions_in_the_session() {
     let broker = broker_with_backlog().await;
     let mut connection = connect(&broker);
     assert_eq!(acquired_partitions(&mut connection, &fetch(0, 0..1)).await, [0]);
-    assert!(matches!(call(&broker, frame(2, &fetch(1, 2..20_000))).await, Answer::Close(_)));
+    assert!(matches!(call(&broker, frame(2, &fetch(1, 2..20_000))).await, ResponseAction::Close(_)));
     assert_eq!(acquired_partitions(&mut connection, &fetch(2, 0..0)).await, [0]);
 }
 

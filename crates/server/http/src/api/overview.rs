@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use axum::Json;
 use klamm_broker::{
-    INSIDE,
+    IN_PROCESS_ADDRESS,
     snapshot::{self, Member, Snapshot},
 };
 use klamm_client::{Client, Options};
@@ -37,11 +37,11 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
     let mut calls = JoinSet::new();
     for id in topology.members.iter().filter(|one| one.is_live && one.id != broker.id()).map(|one| one.id) {
         let options = Options {
-            bootstrap: vec![INSIDE.to_owned()],
+            bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: snapshot::CLIENT_ID.to_owned(),
             ..Options::default()
         };
-        let client = Client::new(broker.inside(principal.clone(), from), options);
+        let client = Client::new(broker.in_process_env(principal.clone(), from), options);
         calls.spawn(async move { (id, poll(&client, id).await) });
     }
     let own = broker.snapshot(principal, from).await;

@@ -138,7 +138,7 @@ fn describe(watched: &Watched, identity: Option<&Identity>) -> impl IntoResponse
             .map(|known| known.principal.name().to_owned()),
         groups: principal.iter().flat_map(|principal| principal.group_names()).map(str::to_owned).collect(),
         roles: principal.map(|principal| broker.roles_of(principal)).unwrap_or_default(),
-        login_required: logins.are_asked_by_http,
+        login_required: logins.http_requires_login,
         password_login: logins.mechanisms.iter().any(|sasl| matches!(sasl, Sasl::Plain | Sasl::Scram(_))),
         token_login: logins.mechanisms.contains(&Sasl::Token) && logins.tokens.is_some(),
         oidc_login: watched.console.provider.is_some(),

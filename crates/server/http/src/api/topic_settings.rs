@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::Json;
-use klamm_broker::{INSIDE, Operation, Principal, Resource};
+use klamm_broker::{IN_PROCESS_ADDRESS, Operation, Principal, Resource};
 use klamm_client::{Client, ConfigOwner, Options, Place};
 use klamm_cluster::topic_config::{CONFIGS, Config, REPLICATION_FACTOR, ValueType};
 use serde::Serialize;
@@ -104,12 +104,12 @@ pub(super) fn storage_client(caller: &Caller) -> Client {
         return caller.client();
     }
     let options = Options {
-        bootstrap: vec![INSIDE.to_owned()],
+        bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
         client_id: CLIENT_ID.to_owned(),
         timeout: STORAGE_TIMEOUT,
         ..Options::default()
     };
-    Client::new(caller.watched.broker.inside(Principal::program(), caller.identity.address.ip()), options)
+    Client::new(caller.watched.broker.in_process_env(Principal::program(), caller.identity.address.ip()), options)
 }
 
 /// List the storage classes that a topic may have on this broker

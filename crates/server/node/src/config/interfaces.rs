@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_broker::{Logins, PlainUsers, Sasl, Tokens};
+use klamm_broker::{LoginConfig, PlainUsers, Sasl, TokenValidator};
 use klamm_http::AllowedHosts;
 
 use super::{Config, Door, is_loopback};
@@ -12,9 +12,9 @@ impl Config {
     pub(crate) fn logins(
         &self,
         listeners: &[&Door],
-        tokens: Option<Arc<dyn Tokens>>,
+        tokens: Option<Arc<dyn TokenValidator>>,
         plain_users: PlainUsers,
-    ) -> Logins {
+    ) -> LoginConfig {
         let mut mechanisms = self.enabled_mechanisms();
         let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
         let offered: Vec<_> =
@@ -23,10 +23,10 @@ impl Config {
         if !self.sources.of("sasl.enabled.mechanisms").is_set() && !offered.is_empty() {
             mechanisms.retain(|mechanism| offered.contains(mechanism));
         }
-        Logins {
+        LoginConfig {
             tokens,
             plain_users,
-            are_asked_by_http: listeners.iter().any(|listener| self.authenticates_clients(listener)),
+            http_requires_login: listeners.iter().any(|listener| self.authenticates_clients(listener)),
             mechanisms,
             single_sign_on: [&self.http_oidc_issuer, &self.http_oidc_client_id]
                 .map(|text| text.trim())

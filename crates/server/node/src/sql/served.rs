@@ -4,7 +4,7 @@ use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_broker::{Broker, INSIDE, Operation, Principal, Resource, TableStore, TableStoreError, audit};
+use klamm_broker::{Broker, IN_PROCESS_ADDRESS, Operation, Principal, Resource, TableStore, TableStoreError, audit};
 use klamm_client::{Client, Options};
 use klamm_env::{Connection, Env, Listener, Net};
 use klamm_model::StorageClass;
@@ -121,11 +121,11 @@ fn principal(caller: &Caller) -> Principal {
 
 impl Host for InBroker {
     fn client(&self, caller: &Caller) -> Option<Client> {
-        let mut env = self.broker.inside(principal(caller), caller.from);
+        let mut env = self.broker.in_process_env(principal(caller), caller.from);
         env.net = Arc::new(OnThreads { net: env.net, threads: self.threads.clone() });
         Some(Client::new(
             env,
-            Options { bootstrap: vec![INSIDE.to_owned()], client_id: "sql".to_owned(), ..Options::default() },
+            Options { bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()], client_id: "sql".to_owned(), ..Options::default() },
         ))
     }
 

@@ -13,7 +13,7 @@ use klamm_transaction::{Participants, Producer};
 use super::{
     BatchesRequest, CopyCursor, RegistryDecision, DurableSlot, EndTransactionRequest, StartReplicaRequest, ForwardedRequest, JoinTransactionRequest, Kind, PollRequest, ForkPoint,
 };
-use crate::{Answer, Principal};
+use crate::{ResponseAction, Principal};
 
 impl Wire<Kind> for ForwardedRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
@@ -34,7 +34,7 @@ impl Wire<Kind> for ForwardedRequest {
     }
 }
 
-impl Wire<Kind> for Answer {
+impl Wire<Kind> for ResponseAction {
     fn write_to(&self, out: &mut PayloadWriter) {
         match self {
             Self::Frame(segments) => {
