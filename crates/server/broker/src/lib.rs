@@ -40,7 +40,7 @@ pub use cluster::followers::Followers;
 pub use cluster::local_shards::{PartitionShard, LocalShards};
 pub use cluster::peer_rpc::PeerClient;
 pub use config::dynamic::{CopyRate, CopyRates, Tunables};
-pub use config::entries::{ConfigType, SetBy, Setting};
+pub use config::entries::{ConfigType, ConfigSource, Setting};
 pub use config::log_config::LogConfig;
 pub use config::schema_rule::{SchemaRule, SchemaValidation, SubjectStrategy};
 pub use fetch::read_replicas::ReplicaStores;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{Broker, ConfigType, CopyRate, CopyRates, LogConfig, LocalShards, SetBy, Setting, Tunables};
+use klamm_broker::{Broker, ConfigType, CopyRate, CopyRates, LogConfig, LocalShards, ConfigSource, Setting, Tunables};
 use klamm_cluster::{ConfigOwner, balancing::Policy, topic_config::Configs};
 use klamm_model::BrokerId;
 use klamm_net::Server;
@@ -93,9 +93,9 @@ impl ByClients {
         CopyRates { default, by_broker }
     }
 
-    fn set(&self, name: &str) -> impl Iterator<Item = (SetBy, Option<String>)> {
+    fn set(&self, name: &str) -> impl Iterator<Item = (ConfigSource, Option<String>)> {
         let set = |configs: &Configs, by| configs.get(name).map(|value| (by, Some(value.clone())));
-        [set(&self.for_this, SetBy::ClientForBroker), set(&self.for_all, SetBy::ClientForAll)]
+        [set(&self.for_this, ConfigSource::DynamicBroker), set(&self.for_all, ConfigSource::DynamicDefault)]
             .into_iter()
             .flatten()
     }
@@ -163,7 +163,7 @@ impl Tuned {
         if let Some(stores) = self.stores.upgrade() {
             stores.set_copy_rate(config.follower_replication_throttled_rate);
         }
-        broker.tune(tunables(&started, &config, self.id, &by_clients));
+        broker.set_tunables(tunables(&started, &config, self.id, &by_clients));
     }
 }
 
@@ -171,22 +171,22 @@ fn tunables(started: &Config, config: &Config, id: BrokerId, by_clients: &ByClie
     let mut settings: Vec<_> = KEYS.iter().map(|key| setting(key, started, by_clients)).collect();
     // What the cluster chose is told like what was configured.
     for setting in settings.iter_mut().filter(|setting| setting.name == "node.id") {
-        setting.set = vec![(SetBy::Start, Some(id.to_string()))];
+        setting.values = vec![(ConfigSource::Static, Some(id.to_string()))];
     }
     for (name, key, before, kind) in KAFKA_NAMES {
         let Some(own) = settings.iter().find(|setting| setting.name == key).cloned() else { continue };
         let told = |value: Option<String>| {
             value.map(|value| if value.contains("://") { value } else { format!("{before}{value}") })
         };
-        let set = own.set.into_iter().map(|(by, value)| (by, told(value))).collect();
-        settings.push(Setting { name, set, default: told(own.default), kind, ..own });
+        let values = own.values.into_iter().map(|(by, value)| (by, told(value))).collect();
+        settings.push(Setting { name, values, default: told(own.default), kind, ..own });
     }
     Tunables {
         auto_create_topics: config.auto_create_topics_enable,
         delete_topics: config.delete_topic_enable,
         partitions_default: config.num_partitions,
         replication_factor_default: config.default_replication_factor,
-        log: LogConfig::of_broker(&settings),
+        log: LogConfig::from_settings(&settings),
         producer_expiration_ms: i64::try_from(config.producer_id_expiration_ms).unwrap_or(i64::MAX),
         transaction_timeout_max_ms: config.transaction_max_timeout_ms,
         transactional_id_expiration_ms: config.transactional_id_expiration_ms,
@@ -225,10 +225,10 @@ fn setting(key: &Key, started: &Config, by_clients: &ByClients) -> Setting {
     let (value, default) = (told(started), told(&DEFAULTS));
     // A program that embeds the broker sets fields, which have no source.
     let is_set = started.sources.of(key.name).is_set() || value != default;
-    let at_start = is_set.then_some((SetBy::Start, value));
+    let at_start = is_set.then_some((ConfigSource::Static, value));
     Setting {
         name: key.name,
-        set: by_clients.set(key.name).chain(at_start).collect(),
+        values: by_clients.set(key.name).chain(at_start).collect(),
         default,
         is_dynamic: key.is_dynamic(),
         kind: if key.name == CLEANABLE_RATIO { ConfigType::Double } else { config_type(&key.kind) },

@@ -67,7 +67,7 @@ impl Fork {
         Ok(Some(Self { source, until }))
     }
 
-    /// Returns the fork's partition count, which is the source's. Fails if the request has any other count than -1.
+    /// Returns the fork's partition count, which is the source's. The request must have that count, or -1.
     pub(crate) fn partitions(&self, requested: i32) -> Result<i32, TopicError> {
         let source_count = self.source.partitions.len() as i32;
         if requested == -1 || requested == source_count {

@@ -54,7 +54,7 @@ struct Served {
     /// See [`LocalShards::set_unfenced_until`].
     unfenced_until: parking_lot::Mutex<Option<Duration>>,
     /// A broker that has stopped, although the metadata does not show that yet. -1 for none.
-    lost: AtomicI32,
+    down_broker: AtomicI32,
 }
 
 /// Inserts an entry into a copy-on-write map, or removes the entry if `value` is None.
@@ -72,7 +72,7 @@ fn update_map<T: Clone>(map: &ArcSwap<BTreeMap<ShardId, T>>, id: ShardId, value:
 impl LocalShards {
     /// Creates an empty set of shards.
     pub fn new(image: Arc<Image<Cluster>>) -> Self {
-        let served = Served { lost: AtomicI32::new(NO_BROKER), ..Served::default() };
+        let served = Served { down_broker: AtomicI32::new(NO_BROKER), ..Served::default() };
         Self { image, served: Arc::new(served) }
     }
 
@@ -141,12 +141,12 @@ impl LocalShards {
     /// Whether a broker is known to have stopped. Its partitions are reported as leaderless, which makes clients refresh their metadata
     /// soon.
     pub(crate) fn is_broker_down(&self, broker: BrokerId) -> bool {
-        self.served.lost.load(Ordering::Relaxed) == broker
+        self.served.down_broker.load(Ordering::Relaxed) == broker
     }
 
     /// Records a broker whose address refuses connections. None clears the record.
     pub fn set_down_broker(&self, broker: Option<BrokerId>) {
-        self.served.lost.store(broker.unwrap_or(NO_BROKER), Ordering::Relaxed);
+        self.served.down_broker.store(broker.unwrap_or(NO_BROKER), Ordering::Relaxed);
     }
 
     /// Whether this broker serves the shard, as a partition shard or a group shard.

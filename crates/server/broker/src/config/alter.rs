@@ -1,5 +1,5 @@
-//! Changing the configurations of topics, brokers and groups, for AlterConfigs and IncrementalAlterConfigs. The handlers check the form
-//! of a request; the cluster machine applies the change and checks the result.
+//! Changes the configurations of topics, brokers and groups, for AlterConfigs and IncrementalAlterConfigs. The handlers validate a
+//! request's format. The cluster's state machine applies the change and validates the result.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -16,19 +16,19 @@ use crate::{
     request::{context::Incoming, errors, occurrences::Occurrences},
 };
 
-/// What a request asks for.
+/// The change that a request specifies for one resource.
 pub(crate) enum Change {
-    /// Other configurations of a topic.
+    /// Change a topic's configurations.
     Topic(Arc<Topic>, ConfigsChange),
-    /// Other configurations of brokers, of a group, or of a subscription to client metrics.
+    /// Change the configurations of brokers, of a group, or of a client metrics subscription.
     Owner(ConfigOwner, ConfigsChange),
-    /// Other levels of this broker's log.
+    /// Change this broker's log levels.
     Loggers(Vec<loggers::Change>),
-    /// Whether a broker gives its partitions and groups to others.
+    /// Start (true) or stop (false) draining a broker, which hands its partitions and groups to other brokers.
     Drain(BrokerId, bool),
 }
 
-/// Whose configuration a request changes.
+/// The resource whose configuration a request changes.
 pub(crate) enum Target {
     Topic(Arc<Topic>),
     Owner(ConfigOwner),
@@ -36,24 +36,24 @@ pub(crate) enum Target {
     Loggers,
 }
 
-/// A wish that looks like a configuration of a broker. It is not kept: it says how the broker stands now.
+/// A pseudo-configuration of a broker. It is not stored as a configuration: setting it changes the broker's status.
 pub(crate) const DRAIN: &str = "klamm.broker.drain";
 
-/// The change that each resource of a request asks for. A resource that the request names twice is refused.
+/// Converts each resource of a request into a change. A resource that the request names twice is rejected.
 pub(crate) fn changes<R>(
     resources: &[R],
     name: impl Fn(&R) -> (i8, String),
     change: impl Fn(&R) -> Result<Change, Refusal>,
 ) -> Vec<Result<Change, Refusal>> {
     let occurrences = Occurrences::of(resources.iter().map(&name));
-    let of = |resource| match occurrences.is_repeated(&name(resource)) {
+    let to_change = |resource| match occurrences.is_repeated(&name(resource)) {
         true => Err((ErrorCode::INVALID_REQUEST, "Each resource must appear at most once.".to_owned())),
         false => change(resource),
     };
-    resources.iter().map(of).collect()
+    resources.iter().map(to_change).collect()
 }
 
-/// Makes the changes one after the other. Returns the code and message of each.
+/// Applies the changes in order. Returns the error code and message of each.
 pub(crate) async fn apply_all(
     incoming: &Incoming,
     changes: Vec<Result<Change, Refusal>>,
@@ -62,7 +62,7 @@ pub(crate) async fn apply_all(
     let mut results = Vec::with_capacity(changes.len());
     for change in changes {
         let result = match change {
-            Ok(Change::Topic(topic, change)) => apply(incoming, &topic, change, validate_only).await,
+            Ok(Change::Topic(topic, change)) => alter_topic(incoming, &topic, change, validate_only).await,
             Ok(Change::Drain(..) | Change::Loggers(_) | Change::Owner(..)) if validate_only => Ok(()),
             Ok(Change::Owner(owner, change)) => configure(incoming, owner, change).await,
             Ok(Change::Loggers(changes)) => {
@@ -73,14 +73,14 @@ pub(crate) async fn apply_all(
             Ok(Change::Drain(broker, drains)) => drain(incoming, broker, drains).await,
             Err(refusal) => Err(refusal),
         };
-        results.push(result.err().map_or((ErrorCode::NONE, None), |(code, why)| (code, Some(why.into()))));
+        results.push(result.err().map_or((ErrorCode::NONE, None), |(code, reason)| (code, Some(reason.into()))));
     }
     results
 }
 
-/// Refuses configurations that are named twice, and those that need a value and have none (the flag).
+/// Rejects duplicate keys and missing values. Each item is a key, and a flag that is true if the key needs a value but has none.
 pub(crate) fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)> + Clone) -> Result<(), Refusal> {
-    let refuse = |why: String| Err((ErrorCode::INVALID_REQUEST, why));
+    let refuse = |reason: String| Err((ErrorCode::INVALID_REQUEST, reason));
     let mut seen = HashSet::new();
     if !keys.clone().all(|(name, _)| seen.insert(name)) {
         return refuse("Error due to duplicate config keys".to_owned());
@@ -93,13 +93,13 @@ pub(crate) fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)> + Clone
     refuse(format!("Null value not supported for : {}", valueless.join(", ")))
 }
 
-/// What a resource names, if the principal may change it.
+/// Resolves a request's resource type and name, and checks that the principal may alter the resource's configuration.
 pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target, Refusal> {
-    let coded = |code: ErrorCode| Err((code, code.text().to_owned()));
+    let error_for = |code: ErrorCode| Err((code, code.text().to_owned()));
     let broker = &incoming.broker;
     match kind {
         TOPIC if !incoming.authorize(Operation::AlterConfigs, Resource::Topic(name)) => {
-            coded(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+            error_for(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         }
         TOPIC if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Default topic resources are not allowed.".to_owned()))
@@ -111,12 +111,12 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
             broker.topic(name, Uuid::ZERO).map(Target::Topic).map_err(unknown)
         }
         BROKER | BROKER_LOGGER if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) => {
-            coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+            error_for(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
         }
         BROKER if name.is_empty() => Ok(Target::Owner(ConfigOwner::Brokers)),
         BROKER => {
-            let known = name.parse().ok().filter(|id| broker.local_shards.image.load().broker(*id).is_some());
-            match known {
+            let registered = name.parse().ok().filter(|id| broker.local_shards.image.load().broker(*id).is_some());
+            match registered {
                 Some(id) => Ok(Target::Owner(ConfigOwner::Broker(id))),
                 None => broker
                     .check_id("Node", name, "")
@@ -124,14 +124,14 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
             }
         }
         CLIENT_METRICS if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) => {
-            coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+            error_for(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
         }
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Subscription name can't be empty".to_owned()))
         }
         CLIENT_METRICS => Ok(Target::Owner(ConfigOwner::ClientMetrics(name.to_owned()))),
         GROUP if !incoming.authorize(Operation::AlterConfigs, Resource::Group(name)) => {
-            coded(ErrorCode::GROUP_AUTHORIZATION_FAILED)
+            error_for(ErrorCode::GROUP_AUTHORIZATION_FAILED)
         }
         GROUP => Ok(Target::Group),
         BROKER_LOGGER => broker.check_id("Node", name, "").map(|()| Target::Loggers),
@@ -139,7 +139,7 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
     }
 }
 
-/// Refuses a value that a key of an owner can't get.
+/// Validates the value of a key for brokers, or for a client metrics subscription.
 pub(crate) fn check_value(
     incoming: &Incoming,
     owner: &ConfigOwner,
@@ -149,11 +149,11 @@ pub(crate) fn check_value(
     if let ConfigOwner::ClientMetrics(_) = owner {
         return telemetry::check(name, value);
     }
-    (incoming.broker.config.check_change)(name, value).map_err(|why| (ErrorCode::INVALID_REQUEST, why))
+    (incoming.broker.config.check_change)(name, value).map_err(|reason| (ErrorCode::INVALID_REQUEST, reason))
 }
 
-/// A change of a group's configuration, if its result is valid.
-pub(crate) fn of_group(incoming: &Incoming, group: &str, change: ConfigsChange) -> Result<Change, Refusal> {
+/// Builds the change of a group's configuration, after validating the configuration that would result.
+pub(crate) fn group_change(incoming: &Incoming, group: &str, change: ConfigsChange) -> Result<Change, Refusal> {
     let change = incoming.broker.check_group_change(group, change)?;
     let owner = ConfigOwner::Group(group.to_owned());
     let image = incoming.broker.local_shards.image.load();
@@ -164,8 +164,8 @@ pub(crate) fn of_group(incoming: &Incoming, group: &str, change: ConfigsChange) 
     Ok(Change::Owner(owner, change))
 }
 
-/// The wish to drain a broker, or to have it back.
-pub(crate) fn drain_asked(
+/// Parses a request to start or stop draining a broker. Returns None if the resource is not a broker, or if this broker is standalone.
+pub(crate) fn parse_drain(
     incoming: &Incoming,
     kind: i8,
     name: &str,
@@ -186,15 +186,15 @@ pub(crate) fn drain_asked(
 }
 
 async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Refusal> {
-    let parts = &incoming.broker.local_shards;
-    let image = parts.image.load();
+    let local_shards = &incoming.broker.local_shards;
+    let image = local_shards.image.load();
     let Some(broker) = image.broker(id).filter(|broker| broker.is_live()) else {
         return Err((ErrorCode::BROKER_NOT_AVAILABLE, format!("broker {id} is not live")));
     };
     let status = if drains { BrokerStatus::Leaving } else { BrokerStatus::Live };
     let incarnation = broker.registration.incarnation;
     let failed = |error| (errors::of_shard(&error), "try again".to_owned());
-    let cluster = parts.cluster().map_err(failed)?;
+    let cluster = local_shards.cluster().map_err(failed)?;
     let Reply::Done =
         cluster.submit_one(Command::SetBrokerStatus { id, incarnation, status }).await.map_err(failed)?
     else {
@@ -225,7 +225,7 @@ async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChang
     }
 }
 
-async fn apply(
+async fn alter_topic(
     incoming: &Incoming,
     topic: &Topic,
     change: ConfigsChange,
@@ -236,9 +236,9 @@ async fn apply(
     if let Err(refusal) = broker.require_writable(topic)
         && let Ok((after, _)) = broker.local_shards.image.load().topic_configs_after(topic.id, &change)
     {
-        // The mirror would undo a change of Kafka's keys.
-        let is_kafkas = |(name, _): &(&String, &String)| !name.starts_with("klamm.");
-        if !after.iter().filter(is_kafkas).eq(topic.configs.iter().filter(is_kafkas)) {
+        // Reject changes to Kafka's keys on a mirrored topic, because the mirror would undo them.
+        let is_kafka_key = |(name, _): &(&String, &String)| !name.starts_with("klamm.");
+        if !after.iter().filter(is_kafka_key).eq(topic.configs.iter().filter(is_kafka_key)) {
             return Err(refusal);
         }
     }
@@ -251,7 +251,7 @@ async fn apply(
             Reply::Configured(result) => {
                 if result.is_ok() {
                     audit::configs_changed(incoming, topic);
-                    // The storage class may be another one. If this fails, the mover does it later.
+                    // The storage class may have changed. If placing the partitions fails here, the mover does it later.
                     let _ = mover::place_partitions(&cluster, &broker.local_shards.image).await;
                     broker.wake_controller_tasks();
                     broker.followers.await_propagation(cluster.durable()).await;

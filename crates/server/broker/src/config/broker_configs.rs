@@ -8,21 +8,21 @@ use crate::{
     Broker,
     config::{
         entries::{
-            BUCKETS_BROKER, ConfigType, Refusal, Row, SOURCE_DEFAULT, SetBy, Setting, bucket, synonyms,
+            BUCKETS_BROKER, ConfigType, Refusal, ConfigRow, SOURCE_DEFAULT, ConfigSource, Setting, bucket, synonyms,
         },
         topic_configs,
     },
     request::listener::Endpoint,
 };
 
-/// Where clients are told to connect, as Kafka calls it.
+/// Kafka's key for the addresses that clients are told to connect to.
 const ADVERTISED: &str = "advertised.listeners";
 const DEFAULT_FACTOR: &str = "default.replication.factor";
 
 impl Setting {
-    fn row(&self, all: &[Setting]) -> Row {
-        let synonyms = synonyms(all, self.name);
-        Row {
+    fn row(&self, settings: &[Setting]) -> ConfigRow {
+        let synonyms = synonyms(settings, self.name);
+        ConfigRow {
             name: self.name,
             value: self.value().clone().filter(|_| !self.sensitive),
             source: synonyms.first().map_or(SOURCE_DEFAULT, |(_, _, source)| *source),
@@ -36,19 +36,19 @@ impl Setting {
 }
 
 impl Broker {
-    /// The broker's own configuration, with the defaults of topics that can't be set, for a client that came in by this endpoint.
-    pub(crate) fn rows(&self, endpoint: &Endpoint) -> Vec<Row> {
+    /// Returns the broker's configuration, including the read-only topic defaults. `endpoint` is the endpoint that the client connected to.
+    pub(crate) fn config_rows(&self, endpoint: &Endpoint) -> Vec<ConfigRow> {
         let settings = &self.tunables().settings;
         let mut rows: Vec<_> = settings.iter().map(|setting| setting.row(settings)).collect();
         rows.extend(topic_configs::unset_defaults(settings));
         if let Some(row) = rows.iter_mut().find(|row| row.name == ADVERTISED) {
-            // If nobody said what to advertise, it is what Metadata tells.
+            // Report the address that Metadata reports, which is known even if no advertised address is configured.
             let (host, port) = endpoint.address();
             let host = if host.contains(':') { format!("[{host}]") } else { host };
             row.value = Some(format!("{}://{host}:{port}", endpoint.listener.name));
             row.synonyms = vec![(row.name, row.value.clone(), row.source)];
         }
-        let is_default_factor = |row: &&mut Row| row.name == DEFAULT_FACTOR && row.source == SOURCE_DEFAULT;
+        let is_default_factor = |row: &&mut ConfigRow| row.name == DEFAULT_FACTOR && row.source == SOURCE_DEFAULT;
         if self.config.storage_class.has_replicas()
             && let Some(row) = rows.iter_mut().find(is_default_factor)
         {
@@ -59,7 +59,7 @@ impl Broker {
         }
         if self.local_shards.peers().is_some() {
             let value = Some(self.shards_served().join(","));
-            rows.push(Row {
+            rows.push(ConfigRow {
                 name: "klamm.broker.shards",
                 source: SOURCE_DEFAULT,
                 read_only: true,
@@ -75,24 +75,24 @@ impl Broker {
         rows
     }
 
-    /// What clients set for all brokers.
-    pub(crate) fn rows_of_all(&self) -> Vec<Row> {
-        let of_all = self.local_shards.image.load().configs_of(&ConfigOwner::Brokers);
+    /// Returns the dynamic cluster-wide defaults that clients have set for all brokers.
+    pub(crate) fn cluster_default_rows(&self) -> Vec<ConfigRow> {
+        let cluster_defaults = self.local_shards.image.load().configs_of(&ConfigOwner::Brokers);
         let tunables = self.tunables();
         let row = |(name, value): (&String, &String)| {
             let setting = tunables.settings.iter().find(|setting| setting.name == *name)?;
-            let (value, source) = (Some(value.clone()), SetBy::ClientForAll as i8);
-            Some(Row {
+            let (value, source) = (Some(value.clone()), ConfigSource::DynamicDefault as i8);
+            Some(ConfigRow {
                 synonyms: vec![(setting.name, value.clone(), source)],
                 value,
                 source,
                 ..setting.row(&[])
             })
         };
-        of_all.iter().filter_map(row).collect()
+        cluster_defaults.iter().filter_map(row).collect()
     }
 
-    /// The shards that are served here, with what they hold and how much of it.
+    /// Lists the shards that this broker serves, each as `ID:CONTENTS:COUNT`.
     fn shards_served(&self) -> Vec<String> {
         let image = self.local_shards.image.load();
         let cluster = self.local_shards.cluster().ok().map(|_| format!("0:metadata:{}", image.topic_count()));
@@ -108,14 +108,15 @@ impl Broker {
         cluster.into_iter().chain(held).collect()
     }
 
-    /// Refuses a resource's name that is not this broker's id; `what` is the id's name, `or` tells what else it could be.
-    pub(crate) fn check_id(&self, what: &str, name: &str, or: &str) -> Result<(), Refusal> {
+    /// Rejects a resource name that is not this broker's id. For the error message, `label` names the kind of id, and `alternative`
+    /// describes any other accepted value.
+    pub(crate) fn check_id(&self, label: &str, name: &str, alternative: &str) -> Result<(), Refusal> {
         let id = self.config.id;
-        let why = match name.parse::<i32>() {
-            Ok(named) if named == id => return Ok(()),
-            Ok(named) => format!("Unexpected broker id, expected {id}{or}, but received {named}"),
-            Err(_) => format!("{what} id must be an integer, but it is: {}", name.escape_debug()),
+        let reason = match name.parse::<i32>() {
+            Ok(parsed) if parsed == id => return Ok(()),
+            Ok(parsed) => format!("Unexpected broker id, expected {id}{alternative}, but received {parsed}"),
+            Err(_) => format!("{label} id must be an integer, but it is: {}", name.escape_debug()),
         };
-        Err((ErrorCode::INVALID_REQUEST, why))
+        Err((ErrorCode::INVALID_REQUEST, reason))
     }
 }

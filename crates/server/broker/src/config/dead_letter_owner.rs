@@ -1,7 +1,7 @@
-//! The user on whose behalf a group's dead letters are written: the last one who named their topic or turned copying on.
+//! The user on whose behalf a group's dead letters are written: the last user who set the dead-letter topic or enabled record copying.
 //!
-//! The owner is an entry of the group's stored configuration that clients can neither see nor change. A configuration has none if it was
-//! made without ACLs or below [`FormatLevel::DEAD_LETTER_OWNERS`]. Its dead letters are then written without further checks.
+//! The owner is an entry in the group's stored configuration that clients can neither see nor change. A configuration has no owner if it
+//! was written without ACLs, or below [`FormatLevel::DEAD_LETTER_OWNERS`]. Its dead letters are then written without further checks.
 
 use klamm_cluster::{ConfigChange, ConfigsChange, topic_config::Configs};
 use klamm_model::FormatLevel;
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{Operation, Resource, request::context::Incoming};
 
-/// Authorizes what a change does to a group's dead letters, and returns the change with their owner.
+/// Authorizes a change to a group's dead-letter settings, and returns the change with the owner entry added.
 pub(super) fn with_owner(
     incoming: &Incoming,
     group: &str,
@@ -31,7 +31,8 @@ pub(super) fn with_owner(
             ConfigsChange::Replace(configs)
         }
         ConfigsChange::Incremental(mut changes) => {
-            // The three entries change together. Otherwise a concurrent change could pair one user's topic with another's rights.
+            // Always write the three entries together. Otherwise a concurrent change could pair one user's topic with another user's
+            // permissions.
             if changes.iter().any(|(name, _)| keys.contains(&name.as_str())) {
                 changes.retain(|(name, _)| !keys.contains(&name.as_str()));
                 for key in keys {
@@ -44,7 +45,7 @@ pub(super) fn with_owner(
     })
 }
 
-/// The value of [`OWNER_KEY`] after a change. A user who only repeats the settings does not become their owner.
+/// Returns the value of [`OWNER_KEY`] after a change. A user who only repeats the existing settings does not become the owner.
 fn owner_after(
     incoming: &Incoming,
     group: &str,
@@ -54,18 +55,18 @@ fn owner_after(
     let Some(topic) = after.get(DEAD_LETTER_TOPIC.name).filter(|topic| !topic.is_empty()) else {
         return Ok(None);
     };
-    let copies =
+    let copies_records =
         |configs: &Configs| configs.get(DEAD_LETTER_COPIES.name).is_some_and(|value| value == "true");
-    if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies(before) || !copies(after)) {
+    if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies_records(before) || !copies_records(after)) {
         return Ok(before.get(OWNER_KEY).cloned());
     }
     if !incoming.authorize(Operation::Write, Resource::Topic(topic)) {
-        let why = format!("Dead letters need the right Write on the topic '{}'.", topic.escape_debug());
-        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, why));
+        let reason = format!("Dead letters need the right Write on the topic '{}'.", topic.escape_debug());
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, reason));
     }
-    if copies(after) && !incoming.authorize(Operation::Read, Resource::Group(group)) {
-        let why = "Copying records into dead letters needs the right Read on the group.".to_owned();
-        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, why));
+    if copies_records(after) && !incoming.authorize(Operation::Read, Resource::Group(group)) {
+        let reason = "Copying records into dead letters needs the right Read on the group.".to_owned();
+        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, reason));
     }
     let level = incoming.broker.local_shards.image.load().format_level();
     let is_recorded = incoming.broker.authorizer.has_acls() && level >= FormatLevel::DEAD_LETTER_OWNERS;

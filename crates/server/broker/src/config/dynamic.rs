@@ -7,37 +7,37 @@ use klamm_model::BrokerId;
 
 use crate::{Broker, LogConfig, Setting};
 
-/// What holds now.
+/// A snapshot of the configuration values that can change at runtime.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Tunables {
-    /// Whether a Metadata request for a topic that is not there makes it.
+    /// Whether a Metadata request for an unknown topic creates the topic.
     pub auto_create_topics: bool,
     /// Whether topics can be deleted.
     pub delete_topics: bool,
-    /// Partitions of a topic that does not say.
+    /// The default number of partitions of a new topic.
     pub partitions_default: i32,
-    /// Replicas of a topic that does not say.
+    /// The default replication factor of a new topic.
     pub replication_factor_default: i16,
-    /// The records of topics that do not say.
+    /// The default log configuration, which each topic can override.
     pub log: LogConfig,
-    /// How long a silent producer is remembered, in milliseconds.
+    /// How long the state of an idle producer is retained, in milliseconds.
     pub producer_expiration_ms: i64,
-    /// The longest timeout that a transaction may have, in milliseconds.
+    /// The maximum timeout of a transaction, in milliseconds.
     pub transaction_timeout_max_ms: i32,
-    /// How long an unused transactional id is remembered, in milliseconds.
+    /// How long an unused transactional id is retained, in milliseconds.
     pub transactional_id_expiration_ms: i64,
-    /// The largest fetch, in bytes.
+    /// The maximum size of a fetch response, in bytes.
     pub fetch_bytes_max: usize,
-    /// How shards move for load, while this broker is the controller.
+    /// The policy for moving shards to balance load. Applies while this broker is the controller.
     pub balancing: Policy,
-    /// How fast partitions are copied, while this broker is the controller.
+    /// The rate limits for copying partitions. They apply while this broker is the controller.
     pub copy_rates: CopyRates,
-    /// The whole configuration, as DescribeConfigs tells it.
+    /// All keys of the broker's configuration, as DescribeConfigs reports them.
     pub settings: Vec<Setting>,
 }
 
 impl Default for Tunables {
-    /// Kafka's.
+    /// Returns Kafka's defaults.
     fn default() -> Self {
         Self {
             auto_create_topics: true,
@@ -56,23 +56,23 @@ impl Default for Tunables {
     }
 }
 
-/// The limits for copying partitions, of all brokers: the controller drives every copy.
+/// The rate limits of all brokers for copying partitions. The controller needs them all, because it drives every copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyRates {
-    /// Those of brokers that have none of their own.
+    /// The limits of brokers that have no override.
     pub default: CopyRate,
-    /// Those that were set for single brokers.
+    /// The overrides for individual brokers.
     pub by_broker: BTreeMap<BrokerId, CopyRate>,
 }
 
-/// A broker's limits for copying partitions, in bytes a second.
+/// A broker's rate limits for copying partitions, in bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CopyRate {
-    /// To it (`follower.replication.throttled.rate`).
+    /// The limit for copies to this broker (`follower.replication.throttled.rate`).
     pub follower: u64,
-    /// From it to other brokers (`leader.replication.throttled.rate`).
+    /// The limit for copies from this broker to others (`leader.replication.throttled.rate`).
     pub leader: u64,
-    /// Between its own stores (`replica.alter.log.dirs.io.max.bytes.per.second`).
+    /// The limit for copies between this broker's own stores (`replica.alter.log.dirs.io.max.bytes.per.second`).
     pub local: u64,
 }
 
@@ -88,13 +88,13 @@ impl Default for CopyRate {
 }
 
 impl Broker {
-    /// What holds now.
+    /// Returns the current dynamic configuration.
     pub fn tunables(&self) -> Arc<Tunables> {
         self.local_shards.tunables().unwrap_or_default()
     }
 
-    /// Something else holds from now on.
-    pub fn tune(&self, tunables: Tunables) {
+    /// Replaces the dynamic configuration.
+    pub fn set_tunables(&self, tunables: Tunables) {
         self.local_shards.set_tunables(tunables);
     }
 }

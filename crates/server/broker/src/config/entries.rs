@@ -1,145 +1,145 @@
-//! Types that DescribeConfigs and the Alter… requests share: Kafka's numbers for resources, sources and types, and a
-//! row of a configuration.
+//! Types that DescribeConfigs and the AlterConfigs APIs share: Kafka's codes for resource types, value sources and value types, and the
+//! description of one configuration entry.
 
 use klamm_protocol::ErrorCode;
 
-/// Kafka's numbers of what has a configuration.
+/// Kafka's codes for the types of resources that have a configuration.
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
 pub(crate) const BROKER_LOGGER: i8 = 8;
 pub(crate) const CLIENT_METRICS: i8 = 16;
 pub(crate) const GROUP: i8 = 32;
 
-/// Kafka's numbers of where a value comes from.
+/// Kafka's codes for the source of a configuration value.
 pub(crate) const SOURCE_TOPIC: i8 = 1;
 pub(crate) const SOURCE_LOGGER: i8 = 6;
 pub(crate) const SOURCE_GROUP: i8 = 8;
 pub(crate) const SOURCE_DEFAULT: i8 = 5;
 
-/// A code and a text for a person.
+/// An error code and a message for the user.
 pub(crate) type Refusal = (ErrorCode, String);
 
-/// What a value is, in Kafka's numbers.
+/// The type of a configuration value, with Kafka's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 pub enum ConfigType {
-    /// Not told.
+    /// The type is not reported.
     Unknown = 0,
-    /// true or false.
+    /// `true` or `false`.
     Boolean = 1,
-    /// A text.
+    /// A string.
     String = 2,
-    /// A whole number of 32 bits.
+    /// A 32-bit integer.
     Int = 3,
-    /// A whole number of 64 bits.
+    /// A 64-bit integer.
     Long = 5,
-    /// A number.
+    /// A floating-point number.
     Double = 6,
-    /// Words between commas.
+    /// A comma-separated list.
     List = 7,
 }
 
-/// Who set a value, in Kafka's numbers; the strongest first.
+/// The source of a broker's configuration value, with Kafka's codes. The variants are ordered by precedence, highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
-pub enum SetBy {
-    /// A client, for this broker.
-    ClientForBroker = 2,
-    /// A client, for all brokers.
-    ClientForAll = 3,
-    /// A file, the environment, or a flag.
-    Start = 4,
+pub enum ConfigSource {
+    /// Set by a client at runtime, for this broker.
+    DynamicBroker = 2,
+    /// Set by a client at runtime, as the default for all brokers.
+    DynamicDefault = 3,
+    /// Set by a configuration file, an environment variable or a flag.
+    Static = 4,
 }
 
 /// A key of the broker's own configuration, for DescribeConfigs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// Its name.
+    /// The key's name.
     pub name: &'static str,
-    /// What was set, the strongest first; None for nothing.
-    pub set: Vec<(SetBy, Option<String>)>,
-    /// What it is if nobody says; None for nothing.
+    /// The explicitly set values with their sources, highest precedence first. A value of None is null.
+    pub values: Vec<(ConfigSource, Option<String>)>,
+    /// The default value. None if there is no default.
     pub default: Option<String>,
-    /// Whether it can change while the broker runs.
+    /// Whether the value can change while the broker runs.
     pub is_dynamic: bool,
-    /// What its value is.
+    /// The type of the value.
     pub kind: ConfigType,
-    /// What it is, in a line.
+    /// A one-line description of the key.
     pub doc: &'static str,
-    /// Whether the value is a secret: it is not told.
+    /// Whether the value is a secret, which is never reported to clients.
     pub sensitive: bool,
 }
 
 impl Setting {
-    /// What holds.
+    /// Returns the effective value: the set value with the highest precedence, or else the default.
     pub fn value(&self) -> &Option<String> {
-        self.set.first().map_or(&self.default, |(_, value)| value)
+        self.values.first().map_or(&self.default, |(_, value)| value)
     }
 }
 
-/// A configuration as it is told.
-pub(crate) struct Row {
+/// One configuration entry, as DescribeConfigs reports it.
+pub(crate) struct ConfigRow {
     pub(crate) name: &'static str,
-    /// None for a secret.
+    /// None if the value is a secret or is not set.
     pub(crate) value: Option<String>,
     pub(crate) source: i8,
     pub(crate) read_only: bool,
     pub(crate) sensitive: bool,
-    /// What decides, the first that is there.
+    /// The sources of the value in order of precedence. The first one is in effect.
     pub(crate) synonyms: Vec<Synonym>,
     pub(crate) kind: ConfigType,
     pub(crate) doc: &'static str,
 }
 
-impl Row {
-    /// About what it takes in memory and in an answer.
+impl ConfigRow {
+    /// Returns the approximate size of the entry, in memory and in a response.
     pub(crate) fn bytes(&self) -> usize {
-        let value = |value: &Option<String>| value.as_ref().map_or(0, String::len);
-        let synonym = |(name, told, _): &Synonym| size_of::<Synonym>() + name.len() + value(told);
+        let value_len = |value: &Option<String>| value.as_ref().map_or(0, String::len);
+        let synonym = |(name, value, _): &Synonym| size_of::<Synonym>() + name.len() + value_len(value);
         let synonyms = self.synonyms.iter().map(synonym).sum::<usize>();
-        size_of::<Self>() + self.name.len() + value(&self.value) + synonyms + self.doc.len()
+        size_of::<Self>() + self.name.len() + value_len(&self.value) + synonyms + self.doc.len()
     }
 }
 
-/// Name, value and source of what decides a value.
+/// The key name, value and source code of one source of a configuration value.
 pub(crate) type Synonym = (&'static str, Option<String>, i8);
 
-/// Keys that stand in for each other, the first that has a value.
-const FAMILIES: [&[&str]; 1] = [&["log.retention.ms", "log.retention.minutes", "log.retention.hours"]];
+/// Groups of keys that configure the same thing. In each group, the first key that has a value applies.
+const KEY_FAMILIES: [&[&str]; 1] = [&["log.retention.ms", "log.retention.minutes", "log.retention.hours"]];
 
-/// What decides the value of a broker's key, as Kafka tells it: what somebody said, then the defaults, of the key and of those
-/// that stand in for it; nothing while the key itself has no value.
+/// Returns the synonyms of a broker's key, as Kafka reports them: first the explicitly set values and then the defaults, both for the key
+/// and for the others in its family. The list starts at the key's own first entry, so it is empty if the key has no value.
 pub(crate) fn synonyms(settings: &[Setting], name: &str) -> Vec<Synonym> {
-    let family = FAMILIES.into_iter().find(|family| family.contains(&name)).unwrap_or_default();
-    let within = |setting: &&Setting| setting.name == name || family.contains(&setting.name);
-    let told = |setting: &Setting, value: &Option<String>, source| {
+    let family = KEY_FAMILIES.into_iter().find(|family| family.contains(&name)).unwrap_or_default();
+    let is_in_family = |setting: &&Setting| setting.name == name || family.contains(&setting.name);
+    let to_synonym = |setting: &Setting, value: &Option<String>, source| {
         let value = value.clone()?;
         Some((setting.name, Some(value).filter(|_| !setting.sensitive), source))
     };
-    let set = settings.iter().filter(within).flat_map(|setting| {
-        setting.set.iter().filter_map(move |(by, value)| told(setting, value, *by as i8))
+    let set = settings.iter().filter(is_in_family).flat_map(|setting| {
+        setting.values.iter().filter_map(move |(by, value)| to_synonym(setting, value, *by as i8))
     });
     let mut set: Vec<_> = set.collect();
     set.sort_by_key(|(.., by)| *by);
-    let defaults = settings.iter().filter(within);
-    let defaults = defaults.filter_map(|setting| told(setting, &setting.default, SOURCE_DEFAULT));
+    let defaults = settings.iter().filter(is_in_family);
+    let defaults = defaults.filter_map(|setting| to_synonym(setting, &setting.default, SOURCE_DEFAULT));
     set.into_iter().chain(defaults).skip_while(|(other, ..)| *other != name).collect()
 }
 
-/// How many buckets Kafka's hash map of a topic's configurations has, and that of a broker's. Some clients read the answers by
-/// place, so they are told by bucket. (Within one, Kafka's order is that in which it happens to fill the map; ours is by name.)
+/// The bucket counts of the hash maps in which Kafka keeps a topic's and a broker's configurations. Some clients read response entries by
+/// position, so we sort entries by bucket too. Within a bucket, Kafka uses insertion order, and we sort by name.
 pub(crate) const BUCKETS_TOPIC: u32 = 64;
 pub(crate) const BUCKETS_BROKER: u32 = 512;
 
-/// Where Java's hash map puts a name.
+/// Returns the bucket in which Java's `HashMap` stores this key.
 pub(crate) fn bucket(name: &str, buckets: u32) -> u32 {
     let hash = name.encode_utf16().fold(0_u32, |hash, c| hash.wrapping_mul(31).wrapping_add(c.into()));
     (hash ^ hash >> 16) & (buckets - 1)
 }
 
 #[test]
-fn names_stand_in_the_buckets_of_javas_hash_map() {
-    // "Aa" and "BB" have the same hash, 2112; num.partitions' has bits above the lower half.
+fn buckets_match_javas_hash_map() {
+    // "Aa" and "BB" both hash to 2112. The hash of "num.partitions" has bits set in its upper half.
     assert_eq!((bucket("Aa", 4096), bucket("BB", 4096)), (2112, 2112));
     assert!(bucket("default.replication.factor", 512) < bucket("num.partitions", 512));
 }

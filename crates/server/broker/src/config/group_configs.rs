@@ -1,7 +1,7 @@
-//! Describes and changes the configurations of groups. Errors and synonyms are Kafka 4.4's. Left out: the keys of streams groups.
+//! Describes and changes the configurations of groups. Errors and synonyms match Kafka 4.4. Left out: the keys of streams groups.
 //!
-//! A change is checked against the controller's keys, and against what the group has at that moment. So stored
-//! values may not fit later keys, and two concurrent changes may leave a heartbeat interval that is not below the session timeout.
+//! A change is validated against the controller's broker configuration, and against the group's values at that moment. So stored values may
+//! violate limits that change later, and two concurrent changes may leave a heartbeat interval that is not below the session timeout.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use klamm_cluster::{
 use klamm_protocol::ErrorCode;
 
 use super::{
-    entries::{ConfigType, Refusal, Row, SOURCE_DEFAULT, SOURCE_GROUP, Synonym, synonyms},
+    entries::{ConfigType, Refusal, ConfigRow, SOURCE_DEFAULT, SOURCE_GROUP, Synonym, synonyms},
     group_keys::{
         CONSUMER_HEARTBEAT, CONSUMER_SESSION, DEAD_LETTER_TOPIC, GroupValues, NUMBER_KEYS, OFFSET_RESET,
         SHARE_HEARTBEAT, SHARE_SESSION, TEXT_KEYS,
@@ -21,10 +21,10 @@ use super::{
 };
 use crate::Broker;
 
-/// The longest group id that Kafka's protocol carries.
+/// The maximum length of a group id in Kafka's protocol.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Why a group's configuration is refused. The messages are Kafka's.
+/// The reason why a group's configuration is rejected. The messages match Kafka's.
 #[derive(Debug, thiserror::Error)]
 enum GroupConfigError {
     #[error("Unknown group config name: {}", .0.escape_debug())]
@@ -53,29 +53,30 @@ fn invalid(error: impl ToString) -> Refusal {
 }
 
 impl GroupValues {
-    /// `inherited` is what decides if the group has no value of its own.
+    /// Builds the DescribeConfigs entry of a key. `inherited` lists the synonyms that apply if the group has no value of its own.
     fn row(
         &self,
         (name, kind, doc): (&'static str, ConfigType, &'static str),
         value: String,
         inherited: Vec<Synonym>,
-    ) -> Row {
-        let own = self.own.contains_key(name).then(|| (name, Some(value.clone()), SOURCE_GROUP));
+    ) -> ConfigRow {
+        let own = self.overrides.contains_key(name).then(|| (name, Some(value.clone()), SOURCE_GROUP));
         let synonyms: Vec<_> = own.into_iter().chain(inherited).collect();
         let source = synonyms.first().map_or(SOURCE_DEFAULT, |(.., source)| *source);
-        Row { name, synonyms, value: Some(value), source, read_only: false, sensitive: false, kind, doc }
+        ConfigRow { name, synonyms, value: Some(value), source, read_only: false, sensitive: false, kind, doc }
     }
 }
 
 impl Broker {
-    /// A consumer group's own session timeout and heartbeat interval, in milliseconds; None where the broker's default holds.
+    /// Returns a consumer group's own session timeout and heartbeat interval, in milliseconds. Each is None if the broker's default
+    /// applies.
     pub(crate) fn group_timing(&self, group: &str) -> (Option<i32>, Option<i32>) {
         let values = self.group_values(group);
-        (values.own_number(&CONSUMER_SESSION), values.own_number(&CONSUMER_HEARTBEAT))
+        (values.overridden_number(&CONSUMER_SESSION), values.overridden_number(&CONSUMER_HEARTBEAT))
     }
 
-    /// A group's configuration, as DescribeConfigs reports it.
-    pub(crate) fn group_rows(&self, group: &str) -> Vec<Row> {
+    /// Returns a group's configuration, as DescribeConfigs reports it.
+    pub(crate) fn group_rows(&self, group: &str) -> Vec<ConfigRow> {
         let values = self.group_values(group);
         let numbers = NUMBER_KEYS.iter().map(|key| {
             let inherited = synonyms(&values.tunables.settings, key.default.name);
@@ -91,7 +92,8 @@ impl Broker {
         numbers.chain(texts).collect()
     }
 
-    /// Checks a change of a group's configuration and its result. Returns the change with its values as Kafka writes them.
+    /// Validates a change of a group's configuration, and the resulting configuration. Returns the change with its values in Kafka's
+    /// canonical form.
     pub(crate) fn check_group_change(
         &self,
         group: &str,
@@ -109,12 +111,12 @@ impl Broker {
         canonicalize(&mut change).map_err(invalid)?;
         let owner = ConfigOwner::Group(group.to_owned());
         let after = self.local_shards.image.load().configs_after(&owner, &change).map_err(invalid)?;
-        check_limits(&GroupValues { own: Arc::new(after), tunables: self.tunables() }).map_err(invalid)?;
+        check_limits(&GroupValues { overrides: Arc::new(after), tunables: self.tunables() }).map_err(invalid)?;
         Ok(change)
     }
 }
 
-/// Refuses unknown keys and values of the wrong form. As in Kafka, any key may be deleted.
+/// Converts values to their canonical form, and rejects unknown keys and malformed values. As in Kafka, any key may be deleted.
 fn canonicalize(change: &mut ConfigsChange) -> Result<(), GroupConfigError> {
     match change {
         ConfigsChange::Replace(configs) => {
@@ -143,7 +145,7 @@ fn canonical(name: &str, value: &str) -> Result<String, GroupConfigError> {
             false => GroupConfigError::UnknownKey(name.to_owned()),
         });
     };
-    let value = key.form.canonical(name, value)?;
+    let value = key.value_type.canonical(name, value)?;
     if name == OFFSET_RESET.name && OffsetReset::parse(&value).is_none() {
         return Err(GroupConfigError::OffsetReset(value));
     }
@@ -157,7 +159,7 @@ fn check_limits(values: &GroupValues) -> Result<(), GroupConfigError> {
     let settings = &values.tunables.settings;
     for key in NUMBER_KEYS {
         let (min, max) = (key.min.value(settings), key.max.value(settings));
-        if values.own_number(key).is_some_and(|value| !(min..=max).contains(&value)) {
+        if values.overridden_number(key).is_some_and(|value| !(min..=max).contains(&value)) {
             return Err(GroupConfigError::OutOfRange { key: key.name, min, max });
         }
     }

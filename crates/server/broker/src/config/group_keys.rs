@@ -1,4 +1,5 @@
-//! The keys that a group can be given in place of the broker's defaults, and what holds for a group. Names, defaults and ranges are Kafka 4.4's.
+//! The keys with which a group can override the broker's defaults, and the lookup of a group's effective values. Names, defaults and ranges
+//! match Kafka 4.4.
 
 use std::sync::Arc;
 
@@ -9,30 +10,30 @@ use klamm_cluster::{
 
 use crate::{Broker, ConfigType, Setting, Tunables};
 
-/// A number of the broker's configuration.
+/// A numeric key of the broker's configuration.
 pub(crate) struct BrokerKey {
     pub(crate) name: &'static str,
     /// Kafka's default, for a broker whose settings lack the key.
     fallback: i32,
 }
 
-/// A number that a group may set between two of the broker's keys.
+/// A numeric group key. Keys of the broker's configuration define its default, minimum and maximum.
 pub(crate) struct NumberKey {
     pub(crate) name: &'static str,
     pub(crate) doc: &'static str,
-    /// No broker allows less.
+    /// The absolute minimum, regardless of the broker's configuration.
     pub(crate) least: i64,
     pub(crate) default: BrokerKey,
     pub(crate) min: BrokerKey,
     pub(crate) max: BrokerKey,
 }
 
-/// A key that the broker has no say in.
+/// A non-numeric group key, whose default does not depend on the broker's configuration.
 pub(crate) struct TextKey {
     pub(crate) name: &'static str,
     pub(crate) doc: &'static str,
     pub(crate) default: &'static str,
-    pub(crate) form: ValueType,
+    pub(crate) value_type: ValueType,
     pub(crate) kind: ConfigType,
 }
 
@@ -88,44 +89,44 @@ pub(crate) const OFFSET_RESET: TextKey = TextKey {
     name: "share.auto.offset.reset",
     doc: "Where a share group begins in a partition: latest, earliest, or by_duration:PnDTnHnMn.nS.",
     default: "latest",
-    form: ValueType::Text,
+    value_type: ValueType::Text,
     kind: ConfigType::String,
 };
 pub(crate) const ISOLATION: TextKey = TextKey {
     name: "share.isolation.level",
     doc: "Whether a share group gets the records of open and aborted transactions.",
     default: "read_uncommitted",
-    form: ValueType::OneOf(&["read_committed", "read_uncommitted"]),
+    value_type: ValueType::OneOf(&["read_committed", "read_uncommitted"]),
     kind: ConfigType::String,
 };
 pub(crate) const RENEWAL: TextKey = TextKey {
     name: "share.renew.acknowledge.enable",
     doc: "Whether the members of a share group may renew their locks.",
     default: "true",
-    form: ValueType::Bool,
+    value_type: ValueType::Bool,
     kind: ConfigType::Boolean,
 };
-/// The hidden entry that names the owner of the dead letters: an IP address, a space, and a principal as text.
+/// The hidden entry that stores the owner of a group's dead letters: an IP address, a space, and a principal as text.
 pub(crate) const OWNER_KEY: &str = "klamm.deadletterqueue.owner";
 pub(crate) const DEAD_LETTER_TOPIC: TextKey = TextKey {
     name: "errors.deadletterqueue.topic.name",
     doc: "The topic for the records that a share group gives up. Empty: none.",
     default: "",
-    form: ValueType::Text,
+    value_type: ValueType::Text,
     kind: ConfigType::String,
 };
 pub(crate) const DEAD_LETTER_COPIES: TextKey = TextKey {
     name: "errors.deadletterqueue.copy.record.enable",
     doc: "Whether a dead letter has the key and the value of its record.",
     default: "false",
-    form: ValueType::Bool,
+    value_type: ValueType::Bool,
     kind: ConfigType::Boolean,
 };
 
 pub(crate) const TEXT_KEYS: [&TextKey; 5] =
     [&OFFSET_RESET, &ISOLATION, &RENEWAL, &DEAD_LETTER_TOPIC, &DEAD_LETTER_COPIES];
 
-/// The value of one of the broker's keys.
+/// Returns the effective value of a key of the broker's configuration.
 pub(crate) fn setting<'a>(settings: &'a [Setting], name: &str) -> Option<&'a str> {
     settings.iter().find(|setting| setting.name == name)?.value().as_deref()
 }
@@ -136,29 +137,29 @@ impl BrokerKey {
     }
 }
 
-/// A group's own values, and the broker's.
+/// A group's own configuration values, with the broker's configuration to fall back on.
 pub(crate) struct GroupValues {
-    pub(crate) own: Arc<Configs>,
+    pub(crate) overrides: Arc<Configs>,
     pub(crate) tunables: Arc<Tunables>,
 }
 
 impl GroupValues {
-    pub(crate) fn own_number(&self, key: &NumberKey) -> Option<i32> {
-        self.own.get(key.name)?.parse().ok()
+    pub(crate) fn overridden_number(&self, key: &NumberKey) -> Option<i32> {
+        self.overrides.get(key.name)?.parse().ok()
     }
 
     pub(crate) fn number(&self, key: &NumberKey) -> i32 {
-        self.own_number(key).unwrap_or_else(|| key.default.value(&self.tunables.settings))
+        self.overridden_number(key).unwrap_or_else(|| key.default.value(&self.tunables.settings))
     }
 
     pub(crate) fn text(&self, key: &TextKey) -> &str {
-        self.own.get(key.name).map_or(key.default, String::as_str)
+        self.overrides.get(key.name).map_or(key.default, String::as_str)
     }
 }
 
 impl Broker {
     pub(crate) fn group_values(&self, group: &str) -> GroupValues {
-        let own = self.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
-        GroupValues { own, tunables: self.tunables() }
+        let overrides = self.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
+        GroupValues { overrides, tunables: self.tunables() }
     }
 }

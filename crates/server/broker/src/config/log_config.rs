@@ -13,17 +13,17 @@ use crate::{
     },
 };
 
-/// Kafka's default of `max.decompressed.message.bytes`, the size of the largest array in Java. It stands for no limit.
+/// Kafka's default of `max.decompressed.message.bytes`, which is the maximum size of a Java array. It means no limit.
 const RECORD_BYTES_UNLIMITED: usize = 2_147_483_639;
 
-/// How a partition's records are taken in and kept. The broker's is that of topics that say nothing.
+/// The settings for validating and retaining a partition's records. The broker's instance holds the defaults, which topics override.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
-    /// Old records go by age and size (`cleanup.policy`).
+    /// Whether old records are deleted by age and size (`cleanup.policy`).
     pub cleanup_delete: bool,
-    /// Only the last record of each key is wanted (`cleanup.policy`).
+    /// Whether the log is compacted to the last record of each key (`cleanup.policy`).
     pub cleanup_compact: bool,
-    /// How records are compressed; None for as they come (`compression.type`).
+    /// The codec of stored batches, or None to keep the producer's (`compression.type`).
     pub compression: Option<Codec>,
     /// `compression.gzip.level`
     pub gzip_level: i32,
@@ -33,46 +33,46 @@ pub struct LogConfig {
     pub zstd_level: i32,
     /// Whether the records of compressed batches are validated (`klamm.validate.compressed`).
     pub validate_compressed: bool,
-    /// What the schema registry must say of keys (`klamm.key.schema.validation`, `klamm.key.subject.strategy`).
+    /// The schema validation of record keys (`klamm.key.schema.validation`, `klamm.key.subject.strategy`).
     pub key_schema: SchemaRule,
-    /// The same for values.
+    /// The schema validation of record values (`klamm.value.schema.validation`, `klamm.value.subject.strategy`).
     pub value_schema: SchemaRule,
-    /// The largest batch, in bytes (`max.message.bytes`).
+    /// The maximum size of a batch, in bytes (`max.message.bytes`).
     pub message_bytes_max: usize,
-    /// The largest record of a compressed batch, in bytes after decompression; None for no limit
+    /// The maximum size of a record in a compressed batch, in bytes after decompression. None for no limit
     /// (`max.decompressed.message.bytes`).
     pub record_bytes_max: Option<usize>,
-    /// Whose time records have (`message.timestamp.type`).
+    /// Whether records carry the producer's timestamp or the broker's append time (`message.timestamp.type`).
     pub timestamp_type: TimestampType,
-    /// How far a record's time may be behind the broker's, in milliseconds (`message.timestamp.before.max.ms`).
+    /// How far a record's timestamp may be behind the broker's clock, in milliseconds (`message.timestamp.before.max.ms`).
     pub timestamp_before_max_ms: i64,
-    /// How far a record's time may be ahead of the broker's, in milliseconds (`message.timestamp.after.max.ms`).
+    /// How far a record's timestamp may be ahead of the broker's clock, in milliseconds (`message.timestamp.after.max.ms`).
     pub timestamp_after_max_ms: i64,
-    /// How much of a partition must be new before it is compacted, 0 to 1 (`min.cleanable.dirty.ratio`).
+    /// The fraction of a partition, from 0 to 1, that must be uncompacted before compaction runs (`min.cleanable.dirty.ratio`).
     pub dirty_ratio_min: f64,
     /// Records younger than this are not compacted, in milliseconds (`min.compaction.lag.ms`).
     pub compaction_lag_min_ms: i64,
-    /// Older ones are, however few there are, in milliseconds (`max.compaction.lag.ms`).
+    /// Records older than this are compacted regardless of the dirty ratio, in milliseconds (`max.compaction.lag.ms`).
     pub compaction_lag_max_ms: i64,
-    /// How long readers can hear of a deletion, in milliseconds (`delete.retention.ms`).
+    /// How long compaction retains tombstones, in milliseconds (`delete.retention.ms`).
     pub delete_retention_ms: i64,
-    /// How many replicas must have a batch (`min.insync.replicas`).
+    /// The minimum number of replicas that must hold a batch (`min.insync.replicas`).
     pub replicas_min: usize,
-    /// How long records are kept, in milliseconds; None for no limit (`retention.ms`).
+    /// How long records are retained, in milliseconds. None for no limit (`retention.ms`).
     pub retention_ms: Option<i64>,
-    /// How many bytes are kept; None for no limit (`retention.bytes`).
+    /// The number of bytes retained in each partition. None for no limit (`retention.bytes`).
     pub retention_bytes: Option<u64>,
-    /// How long the brokers' disks keep records that an object store has, too, in milliseconds; None for as long as it does
-    /// (`local.retention.ms`).
+    /// How long the brokers' disks retain records that are also in an object store, in milliseconds. None for as long as the object store
+    /// retains them (`local.retention.ms`).
     pub local_retention_ms: Option<i64>,
-    /// How many bytes of a partition they keep then; None for all (`local.retention.bytes`).
+    /// The number of bytes of a tiered partition that the brokers' disks retain. None for all of them (`local.retention.bytes`).
     pub local_retention_bytes: Option<u64>,
     /// Whether share groups may use the topic as their dead-letter queue (`errors.deadletterqueue.group.enable`).
     pub accepts_dead_letters: bool,
 }
 
 impl Default for LogConfig {
-    /// Kafka's.
+    /// Returns Kafka's defaults.
     fn default() -> Self {
         let mut log = Self {
             cleanup_delete: true,
@@ -106,8 +106,8 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// That of a broker with these settings.
-    pub fn of_broker(settings: &[Setting]) -> Self {
+    /// Builds the topic defaults from a broker's settings.
+    pub fn from_settings(settings: &[Setting]) -> Self {
         let mut log = Self::default();
         for config in CONFIGS {
             let key = config.broker_key.into_iter();
@@ -116,7 +116,7 @@ impl LogConfig {
                 log.set(config.name, &value);
             }
         }
-        // The first that has a value, as in Kafka.
+        // As in Kafka, the first of these keys that has a value applies.
         for (key, unit_ms) in
             [("log.retention.ms", 1), ("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)]
         {
@@ -130,22 +130,22 @@ impl LogConfig {
         log
     }
 
-    /// That of a topic with a configuration of its own.
-    pub(crate) fn with(&self, own: &Configs) -> Cow<'_, Self> {
-        if own.is_empty() {
+    /// Returns this configuration with a topic's overrides applied.
+    pub(crate) fn with(&self, overrides: &Configs) -> Cow<'_, Self> {
+        if overrides.is_empty() {
             return Cow::Borrowed(self);
         }
         let mut log = self.clone();
-        own.iter().for_each(|(name, value)| log.set(name, value));
+        overrides.iter().for_each(|(name, value)| log.set(name, value));
         Cow::Owned(log)
     }
 
-    /// Whether keys or values are validated at this level, or beyond.
+    /// Whether keys or values are validated at this level or a stricter one.
     pub(crate) fn validates(&self, level: SchemaValidation) -> bool {
         self.key_schema.validation.max(self.value_schema.validation) >= level
     }
 
-    /// Values were checked when they were set; one that can't be read changes nothing.
+    /// Applies one key. Values were validated when they were set, so a value that can't be parsed is ignored.
     fn set(&mut self, name: &str, value: &str) {
         fn read<T>(into: &mut T, value: Option<T>) {
             if let Some(value) = value {
@@ -157,7 +157,7 @@ impl LogConfig {
         let long = || value.parse::<i64>().ok();
         match name {
             "cleanup.policy" => {
-                let has = |wanted: &str| value.split(',').any(|word| word.trim() == wanted);
+                let has = |policy: &str| value.split(',').any(|word| word.trim() == policy);
                 (self.cleanup_delete, self.cleanup_compact) = (has("delete"), has("compact"));
             }
             "min.cleanable.dirty.ratio" => read(&mut self.dirty_ratio_min, value.parse().ok()),
@@ -214,56 +214,56 @@ impl LogConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ConfigType, SetBy};
+    use crate::{ConfigType, ConfigSource};
 
     #[test]
-    fn layers() {
+    fn topic_overrides_apply_over_defaults() {
         let log = LogConfig::default();
         assert_eq!((log.message_bytes_max, log.timestamp_after_max_ms), (1_048_588, 3_600_000));
         assert_eq!((log.retention_ms, log.retention_bytes, log.compression), (Some(604_800_000), None, None));
-        let own =
+        let configs =
             |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        let told =
-            own(&[("retention.ms", " -1 "), ("retention.bytes", "7"), ("cleanup.policy", "compact, delete")]);
-        let log = log.with(&told).into_owned();
+        let overrides =
+            configs(&[("retention.ms", " -1 "), ("retention.bytes", "7"), ("cleanup.policy", "compact, delete")]);
+        let log = log.with(&overrides).into_owned();
         assert_eq!((log.retention_ms, log.retention_bytes), (None, Some(7)));
         assert_eq!((log.cleanup_delete, log.cleanup_compact), (true, true));
         let log =
-            log.with(&own(&[("compression.type", "uncompressed"), ("cleanup.policy", "")])).into_owned();
+            log.with(&configs(&[("compression.type", "uncompressed"), ("cleanup.policy", "")])).into_owned();
         assert_eq!((log.compression, log.cleanup_delete), (Some(Codec::None), false));
-        assert_eq!(log.with(&own(&[("compression.type", "producer")])).compression, None);
+        assert_eq!(log.with(&configs(&[("compression.type", "producer")])).compression, None);
         assert_eq!((log.record_bytes_max, log.accepts_dead_letters), (None, false));
-        let told =
-            own(&[("max.decompressed.message.bytes", "9"), ("errors.deadletterqueue.group.enable", "true")]);
-        let log = log.with(&told).into_owned();
+        let overrides =
+            configs(&[("max.decompressed.message.bytes", "9"), ("errors.deadletterqueue.group.enable", "true")]);
+        let log = log.with(&overrides).into_owned();
         assert_eq!((log.record_bytes_max, log.accepts_dead_letters), (Some(9), true));
     }
 
     #[test]
-    fn of_several_keys_for_one_thing_the_finest_holds() {
+    fn retention_key_with_finest_unit_wins() {
         let setting = |name, value: &str| Setting {
             name,
-            set: vec![(SetBy::Start, Some(value.to_owned()).filter(|value| !value.is_empty()))],
+            values: vec![(ConfigSource::Static, Some(value.to_owned()).filter(|value| !value.is_empty()))],
             default: None,
             is_dynamic: true,
             kind: ConfigType::Long,
             doc: "",
             sensitive: false,
         };
-        let kept = |ms, minutes, hours| {
+        let retention_ms = |ms, minutes, hours| {
             let settings = [
                 setting("log.retention.ms", ms),
                 setting("log.retention.minutes", minutes),
                 setting("log.retention.hours", hours),
             ];
-            LogConfig::of_broker(&settings).retention_ms
+            LogConfig::from_settings(&settings).retention_ms
         };
-        assert_eq!(kept("", "", "168"), Some(604_800_000));
-        assert_eq!(kept("", "5", "168"), Some(300_000));
-        assert_eq!(kept("77", "5", "168"), Some(77));
-        assert_eq!(kept("-1", "5", "168"), None);
-        assert_eq!(kept("", "-1", "168"), None);
-        let log = LogConfig::of_broker(&[
+        assert_eq!(retention_ms("", "", "168"), Some(604_800_000));
+        assert_eq!(retention_ms("", "5", "168"), Some(300_000));
+        assert_eq!(retention_ms("77", "5", "168"), Some(77));
+        assert_eq!(retention_ms("-1", "5", "168"), None);
+        assert_eq!(retention_ms("", "-1", "168"), None);
+        let log = LogConfig::from_settings(&[
             setting("message.max.bytes", "99"),
             setting("log.cleanup.policy", "compact"),
         ]);

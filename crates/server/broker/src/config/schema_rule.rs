@@ -1,18 +1,18 @@
-//! What a topic demands of the schemas of its keys, or of its values.
+//! A topic's schema requirements for its record keys or values.
 
-/// `klamm.key.schema.validation`, or the same for values.
+/// How strictly records are validated (`klamm.key.schema.validation`, `klamm.value.schema.validation`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SchemaValidation {
-    /// Any bytes pass.
+    /// No validation: any bytes are accepted.
     #[default]
     Off,
-    /// A record names a schema of its subject.
+    /// A record must carry the id of a schema that is registered under its subject.
     Id,
-    /// It also fits that schema.
+    /// Like `Id`, and the record's payload must also conform to that schema.
     Payload,
 }
 
-/// `klamm.key.subject.strategy`, or the same for values: Confluent's three subject name strategies.
+/// How a record's subject is named, by one of Confluent's three strategies (`klamm.key.subject.strategy`, `klamm.value.subject.strategy`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SubjectStrategy {
     /// `TOPIC-key` or `TOPIC-value`.
@@ -20,16 +20,16 @@ pub enum SubjectStrategy {
     Topic,
     /// The full name of the record's type.
     Record,
-    /// The topic, a hyphen, and that name.
+    /// The topic name, a hyphen, and the full name of the record's type.
     TopicRecord,
 }
 
-/// The rule for a topic's keys, or for its values.
+/// The schema validation rule for a topic's keys or values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SchemaRule {
-    /// How much is checked.
+    /// How strictly records are validated.
     pub validation: SchemaValidation,
-    /// Which subject a record belongs to.
+    /// How the subject of a record is determined.
     pub strategy: SubjectStrategy,
 }
 

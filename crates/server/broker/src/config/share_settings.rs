@@ -1,4 +1,4 @@
-//! What holds for a share group, from its configuration and the broker's.
+//! The effective settings of a share group, from its own configuration and the broker's.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -14,15 +14,15 @@ use super::group_keys::{
 };
 use crate::{Broker, Operation, Principal, Resource};
 
-/// The first level of `share.version` with dead-letter topics.
+/// The first level of `share.version` that supports dead-letter topics.
 const DEAD_LETTERS_SINCE: i16 = 2;
 
-/// Where a group begins in a partition.
+/// The offset at which a share group starts in a partition (`share.auto.offset.reset`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OffsetReset {
     Earliest,
     Latest,
-    /// At the first record that is at most so old.
+    /// Start at the first record that is at most `ms` milliseconds old.
     ByDuration {
         ms: i64,
     },
@@ -30,7 +30,7 @@ pub(crate) enum OffsetReset {
 
 pub(crate) struct DeadLetterTopic {
     pub(crate) name: String,
-    /// What the broker wants its name to begin with.
+    /// The prefix that the broker requires for the names of dead-letter topics.
     pub(crate) prefix: String,
     pub(crate) copies_records: bool,
     /// The group's configuration, which names the owner of the dead letters.
@@ -38,7 +38,8 @@ pub(crate) struct DeadLetterTopic {
 }
 
 impl DeadLetterTopic {
-    /// Whether the owner of the dead letters has a right on a topic now; true if there is no owner. A denial gets an audit event.
+    /// Whether the owner of the dead letters currently may perform the operation on a topic. True if there is no owner. A denial is written
+    /// to the audit log.
     pub(crate) fn authorize_owner(&self, broker: &Broker, operation: Operation, topic: &str) -> bool {
         let Some(owner) = self.group_configs.get(OWNER_KEY) else { return true };
         let (ip, principal) = owner.split_once(' ').unwrap_or_default();
@@ -47,7 +48,7 @@ impl DeadLetterTopic {
     }
 }
 
-/// How a share group takes records.
+/// The settings for delivering records to a share group.
 pub(crate) struct ShareSettings {
     pub(crate) rules: DeliveryRules,
     pub(crate) reset: OffsetReset,
@@ -56,7 +57,7 @@ pub(crate) struct ShareSettings {
     pub(crate) dead_letter_topic: Option<DeadLetterTopic>,
 }
 
-/// How a share group keeps its members.
+/// The settings for a share group's membership: session timeout, heartbeat interval and size limit.
 pub(crate) struct ShareMembership {
     pub(crate) session_timeout_ms: i32,
     pub(crate) heartbeat_interval_ms: i32,
@@ -74,7 +75,7 @@ impl OffsetReset {
     }
 }
 
-/// A duration of ISO 8601 in the form PnDTnHnMn.nS.
+/// Parses an ISO 8601 duration of the form `PnDTnHnMn.nS` into milliseconds.
 fn duration_ms(text: &str) -> Option<i64> {
     let text = text.strip_prefix('P').filter(|text| !text.is_empty() && !text.ends_with('T'))?;
     let (date, time) = text.split_once('T').unwrap_or((text, ""));
@@ -105,7 +106,7 @@ impl Broker {
                     .unwrap_or("dlq.")
                     .to_owned(),
                 copies_records: values.text(&DEAD_LETTER_COPIES) == "true",
-                group_configs: Arc::clone(&values.own),
+                group_configs: Arc::clone(&values.overrides),
             });
         ShareSettings {
             rules: DeliveryRules {
@@ -121,7 +122,8 @@ impl Broker {
         }
     }
 
-    /// The group's own values may be from before the broker's changed.
+    /// Returns a share group's membership settings. The group's own values may predate a change of the broker's defaults, so a heartbeat
+    /// interval that is not below the session timeout is replaced with a third of that timeout.
     pub(crate) fn share_membership(&self, group: &str) -> ShareMembership {
         let values = self.group_values(group);
         let (session_timeout_ms, interval_ms) =
@@ -143,7 +145,7 @@ impl Broker {
 }
 
 #[test]
-fn durations_are_those_of_iso_8601() {
+fn parses_iso_8601_durations() {
     for (text, ms) in
         [("PT1H", 3_600_000), ("P2DT3M", 172_980_000), ("pt1.5s", 1_500), ("PT0,0129S", 12), ("P0D", 0)]
     {

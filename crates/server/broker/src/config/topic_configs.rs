@@ -5,11 +5,11 @@ use klamm_model::StorageClass;
 
 use crate::{
     Tunables,
-    config::entries::{ConfigType, Row, SOURCE_DEFAULT, SOURCE_TOPIC, Setting, synonyms},
+    config::entries::{ConfigType, ConfigRow, SOURCE_DEFAULT, SOURCE_TOPIC, Setting, synonyms},
 };
 
-fn kind(form: &ValueType) -> ConfigType {
-    match form {
+fn kind(value_type: &ValueType) -> ConfigType {
+    match value_type {
         ValueType::Bool => ConfigType::Boolean,
         ValueType::Int(_) | ValueType::IntRange(..) | ValueType::GzipLevel => ConfigType::Int,
         ValueType::Long(_) => ConfigType::Long,
@@ -19,26 +19,28 @@ fn kind(form: &ValueType) -> ConfigType {
     }
 }
 
-fn is_klamms(config: &Config) -> bool {
+fn is_klamm_key(config: &Config) -> bool {
     config.name.starts_with("klamm.")
 }
 
-/// All configurations of a topic, by name. Klamm's own mean nothing to Kafka's tools, so all but the storage class are
-/// shown only where they are set. They are marked read-only, although they can be changed: MirrorMaker leaves out only those, and
-/// Kafka refuses a topic's whole configuration for one key that it does not know.
-pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> impl Iterator<Item = Row> {
+/// Returns all configurations of a topic, sorted by name.
+///
+/// Klamm's own keys mean nothing to Kafka's tools, so except for the storage class they are listed only if the topic sets them. They are
+/// marked read-only although they can be changed: MirrorMaker skips only read-only keys, and Kafka rejects a topic's whole configuration if
+/// it has one unknown key.
+pub(crate) fn rows(overrides: &Configs, class: StorageClass, broker: &Tunables) -> impl Iterator<Item = ConfigRow> {
     let is_shown = |config: &&Config| {
-        !is_klamms(config) || config.name == STORAGE_CLASS || own.contains_key(config.name)
+        !is_klamm_key(config) || config.name == STORAGE_CLASS || overrides.contains_key(config.name)
     };
     CONFIGS.iter().filter(is_shown).map(move |config| {
-        let own = own.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
+        let overrides = overrides.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
         let is_set = |key: &&str| broker.settings.iter().any(|setting| setting.name == *key);
-        let below = match config.broker_key {
+        let inherited = match config.broker_key {
             Some(key) if is_set(&key) => synonyms(&broker.settings, key),
             Some(key) => vec![(key, Some(config.default.to_owned()), SOURCE_DEFAULT)],
             None => Vec::new(),
         };
-        let synonyms: Vec<_> = own.into_iter().chain(below).collect();
+        let synonyms: Vec<_> = overrides.into_iter().chain(inherited).collect();
         let (value, source) = match synonyms.first() {
             Some((_, value, source)) => (value.clone(), *source),
             None if config.name == "retention.ms" => {
@@ -47,12 +49,12 @@ pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> imp
             None => (Some(config.default.to_owned()), SOURCE_DEFAULT),
         };
         let is_class = config.name == STORAGE_CLASS;
-        Row {
+        ConfigRow {
             name: config.name,
-            // The broker's default may have changed since.
+            // Report the topic's actual class, because the broker's default may have changed since the topic was created.
             value: if is_class { Some(class.name().to_owned()) } else { value },
             source,
-            read_only: is_klamms(config),
+            read_only: is_klamm_key(config),
             sensitive: false,
             synonyms,
             kind: kind(&config.value_type),
@@ -61,13 +63,13 @@ pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> imp
     })
 }
 
-/// The defaults of topics that the broker's settings do not have. Nobody can change them.
-pub(crate) fn unset_defaults(settings: &[Setting]) -> impl Iterator<Item = Row> {
+/// Returns the topic defaults that have no key in the broker's settings. They are read-only.
+pub(crate) fn unset_defaults(settings: &[Setting]) -> impl Iterator<Item = ConfigRow> {
     let unset =
         |config: &&Config| config.broker_key.is_some_and(|key| settings.iter().all(|s| s.name != key));
     CONFIGS.iter().filter(unset).filter_map(|config| {
         let (name, value) = (config.broker_key?, Some(config.default.to_owned()));
-        Some(Row {
+        Some(ConfigRow {
             name,
             value: value.clone(),
             source: SOURCE_DEFAULT,
@@ -80,7 +82,7 @@ pub(crate) fn unset_defaults(settings: &[Setting]) -> impl Iterator<Item = Row> 
     })
 }
 
-/// The storage class of a topic with these configurations.
-pub(crate) fn storage_class(own: &Configs, default: StorageClass) -> StorageClass {
-    own.get(STORAGE_CLASS).and_then(|name| StorageClass::parse(name)).unwrap_or(default)
+/// Returns the storage class that a topic's configurations set, or else `default`.
+pub(crate) fn storage_class(overrides: &Configs, default: StorageClass) -> StorageClass {
+    overrides.get(STORAGE_CLASS).and_then(|name| StorageClass::parse(name)).unwrap_or(default)
 }

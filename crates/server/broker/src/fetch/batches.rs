@@ -6,16 +6,16 @@ use klamm_records::{BatchBuilder, BatchHeader, Compression, HEAD_BYTES};
 use klamm_shard::Fetched;
 
 /// The key of a commit marker: a version and a type.
-const COMMIT: &[u8] = &[0, 0, 0, 1];
+const COMMIT_MARKER_KEY: &[u8] = &[0, 0, 0, 1];
 
-/// A stored batch, in one piece or two.
-pub(crate) struct Stored {
+/// A stored batch, which a read returns in one or two pieces.
+pub(crate) struct StoredBatch {
     first: Bytes,
     second: Bytes,
 }
 
-impl Stored {
-    /// A batch in one piece.
+impl StoredBatch {
+    /// Wraps a batch that is in one piece.
     pub(super) fn whole(batch: Bytes) -> Self {
         Self { first: batch, second: Bytes::new() }
     }
@@ -38,10 +38,10 @@ impl Stored {
     }
 }
 
-pub(crate) fn batches(pieces: Vec<Bytes>) -> impl Iterator<Item = Stored> {
+pub(crate) fn batches(pieces: Vec<Bytes>) -> impl Iterator<Item = StoredBatch> {
     let mut pieces = pieces.into_iter();
     std::iter::from_fn(move || {
-        let mut batch = Stored { first: pieces.next()?, second: Bytes::new() };
+        let mut batch = StoredBatch { first: pieces.next()?, second: Bytes::new() };
         if batch.header().is_some_and(|header| batch.first.len() < header.batch_bytes()) {
             batch.second = pieces.next()?;
         }
@@ -54,7 +54,7 @@ pub(crate) fn batches(pieces: Vec<Bytes>) -> impl Iterator<Item = Stored> {
 pub(crate) fn without_empty_batches(mut fetched: Fetched) -> Fetched {
     let is_empty = |header: &BatchHeader| header.record_count == 0;
     let mut heads = fetched.pieces.iter().filter(|piece| piece.len() == HEAD_BYTES);
-    // The record count is the last field of a head.
+    // The record count is the last field of a batch header.
     if !heads.any(|head| head.ends_with(&[0; 4])) {
         return fetched;
     }
@@ -72,18 +72,19 @@ pub(crate) fn without_empty_batches(mut fetched: Fetched) -> Fetched {
     fetched
 }
 
-/// Builds a batch that covers the offsets `from..end` without data. Its only record is a commit marker of no producer at the last offset.
+/// Builds a batch that covers the offsets `from..end` without data. Its only record is a commit marker at the last offset, with no producer
+/// id.
 pub(super) fn gap_batch(from: Offset, end: Offset, leader_epoch: i32) -> Bytes {
     let last = i32::try_from(end - from - 1).expect("the caller limits a gap to i32::MAX offsets");
     let mut gap =
         BatchBuilder::new(Compression::default()).base_offset(from).leader_epoch(leader_epoch).control();
-    gap.push_at(last, -1, Some(COMMIT), Some(&[0; 6]), &[]);
+    gap.push_at(last, -1, Some(COMMIT_MARKER_KEY), Some(&[0; 6]), &[]);
     gap.build().expect("a single marker fits into a batch")
 }
 
 #[cfg(test)]
 #[test]
-fn gaps_are_batches() {
+fn gap_batches_are_valid_control_batches() {
     use klamm_records::{Limits, single, validate};
     for (from, end) in [(0, 1), (5, 1000), (7, 7 + i64::from(i32::MAX))] {
         let batch = validate(single(&gap_batch(from, end, -1)).unwrap(), &Limits::broker()).unwrap();

@@ -1,7 +1,8 @@
-//! A fetch that may name partitions of the derived `__consumer_offsets`. These are read from their logs, and only from the leader.
+//! Serves a fetch that may name partitions of the derived `__consumer_offsets` topic. These are read from their derived logs, and only from
+//! the leader.
 //!
-//! Stored partitions of the same fetch go the usual way, with half of its bytes so that they can't starve the derived ones. The fetch
-//! ends when either kind has `min_bytes`.
+//! Stored partitions in the same fetch take the normal path, with half of the byte limit so that they can't starve the derived ones. The
+//! fetch completes when either kind has `min_bytes`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -32,7 +33,7 @@ struct DerivedReader {
     bytes_max: u32,
 }
 
-/// [`racks::fetch`] for stored and derived partitions.
+/// Like [`racks::fetch`], but serves derived partitions as well as stored ones.
 pub(crate) async fn fetch(
     incoming: &Incoming,
     rack: &str,
@@ -79,14 +80,14 @@ async fn fetch_both(
         _ = waited => None,
         fetched = racks::fetch(incoming, rack, &stored, &half), if !stored.is_empty() => Some(fetched),
     };
-    let (of_stored, preferred) = match fetched {
+    let (stored_results, preferred) = match fetched {
         Some(fetched) => fetched,
         None => racks::fetch(incoming, rack, &stored, &no_wait).await,
     };
-    let stored_bytes = of_stored.iter().flat_map(|result| &result.pieces).map(Bytes::len).sum();
+    let stored_bytes = stored_results.iter().flat_map(|result| &result.pieces).map(Bytes::len).sum();
     results.extend(read(incoming, &readers, params.bytes_max, stored_bytes).await);
     results.extend(
-        of_stored
+        stored_results
             .into_iter()
             .map(|result| PartitionResult { position: positions[result.position], ..result }),
     );
@@ -104,7 +105,7 @@ async fn open(
     let partition = incoming.broker.locate_derived(&topic, key.index, requested.leader_epoch)?;
     let log = incoming.broker.derived_log(&partition).await?;
     if !(0..=log.end()).contains(&requested.offset) {
-        // The offset may be a successor's, and the client resets its position for this error.
+        // The offset may come from a newer owner, and this error makes the client reset its position. So confirm ownership first.
         partition.shard.shard.prove_ownership().await.map_err(|error| errors::of_shard(&error))?;
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
@@ -112,22 +113,22 @@ async fn open(
     Ok(DerivedReader { position, shard: partition.shard, log, offset: requested.offset, bytes_max })
 }
 
-/// Waits until the logs have `bytes_min` bytes for their readers, or a shard has ended.
+/// Waits until the logs have `bytes_min` bytes for their readers, or until one of the shards stops.
 async fn await_records(readers: &[DerivedReader], bytes_min: u64) {
     while !readers.is_empty() {
         let (mut available, mut events) = (0, Vec::with_capacity(readers.len()));
         for reader in readers {
-            // Watch first, then look: nothing is missed between the two.
+            // Subscribe before checking the available bytes, so that no append is missed in between.
             let mut appends = reader.log.appends();
             available +=
                 reader.log.available_bytes(reader.offset, bytes_min.min(u64::from(reader.bytes_max)));
-            let has_ended = async move {
+            let has_stopped = async move {
                 tokio::select! { biased;
                     () = reader.shard.shard.terminated() => true,
                     _ = appends.changed() => false,
                 }
             };
-            events.push(has_ended.boxed());
+            events.push(has_stopped.boxed());
         }
         if available >= bytes_min || select_all(events).await.0 {
             return;
@@ -135,7 +136,7 @@ async fn await_records(readers: &[DerivedReader], bytes_min: u64) {
     }
 }
 
-/// Fills a response of at most `bytes_max` bytes, which has `stored_bytes` already.
+/// Reads the derived partitions into a response of at most `bytes_max` bytes, of which stored partitions already use `stored_bytes`.
 async fn read(
     incoming: &Incoming,
     readers: &[DerivedReader],
@@ -145,15 +146,15 @@ async fn read(
     let selection = incoming.client.selection().ok().flatten();
     let (mut results, mut bytes) = (Vec::with_capacity(readers.len()), stored_bytes);
     for reader in readers {
-        let room = bytes_max.saturating_sub(bytes).min(reader.bytes_max as usize);
-        let pieces = match (reader.log.read(reader.offset, room, bytes == 0), selection) {
+        let bytes_left = bytes_max.saturating_sub(bytes).min(reader.bytes_max as usize);
+        let pieces = match (reader.log.read(reader.offset, bytes_left, bytes == 0), selection) {
             (Some(batch), Some(selection)) => {
                 selection.filter_batch(&incoming.broker.filter_pools, batch).await
             }
             (batch, _) => batch.into_iter().collect(),
         };
         bytes += pieces.iter().map(Bytes::len).sum::<usize>();
-        // From after the read, so that no record lies beyond it.
+        // Get the end offset after the read, so that no returned record lies beyond it.
         let end = reader.log.end();
         results.push(PartitionResult {
             position: reader.position,

@@ -7,12 +7,13 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// A decompressed batch up to this size needs no reservation.
 const UNRESERVED_BYTES_MAX: usize = 1 << 20;
-/// A decompressed batch above this size may take a minute to filter. It has a pool of its own, so that usual batches don't wait for it.
+/// A decompressed batch above this size may take a minute to filter. Such batches have a separate pool, so that smaller ones don't wait for
+/// them.
 const USUAL_BYTES_MAX: usize = 8 << 20;
-/// The memory of each pool.
+/// The capacity of each pool, in bytes.
 const POOL_BYTES: usize = 64 << 20;
 
-/// The memory for decompressed batches that are being filtered. A permit stands for a byte.
+/// The memory budget for decompressed batches that are being filtered. One permit is one byte.
 pub(crate) struct FilterPools {
     usual: Semaphore,
     huge: Semaphore,
@@ -35,17 +36,17 @@ impl FilterPools {
             return Ok((payload.clone(), None));
         }
         let job = || decompress(codec, payload, DecompressCap::default());
-        let plain = offload(job).await?;
-        if plain.len() <= UNRESERVED_BYTES_MAX {
-            return Ok((plain, None));
+        let decompressed = offload(job).await?;
+        if decompressed.len() <= UNRESERVED_BYTES_MAX {
+            return Ok((decompressed, None));
         }
-        let pool = if plain.len() <= USUAL_BYTES_MAX { &self.usual } else { &self.huge };
-        let bytes = plain.len().min(POOL_BYTES) as u32;
+        let pool = if decompressed.len() <= USUAL_BYTES_MAX { &self.usual } else { &self.huge };
+        let bytes = decompressed.len().min(POOL_BYTES) as u32;
         if let Ok(memory) = pool.try_acquire_many(bytes) {
-            return Ok((plain, Some(memory)));
+            return Ok((decompressed, Some(memory)));
         }
         // The size is known only after decompression. The fetch must not hold the memory while it waits, so it decompresses twice.
-        drop(plain);
+        drop(decompressed);
         let memory = pool.acquire_many(bytes).await.expect("the semaphore is never closed");
         Ok((offload(job).await?, Some(memory)))
     }

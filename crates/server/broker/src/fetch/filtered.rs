@@ -12,14 +12,14 @@ use klamm_records::{BatchError, BatchHeader, ControlType, DecompressCap, RecordI
 use klamm_shard::{Fetched, PartitionView, Partitions, ReadError, ReadLimits};
 
 use crate::fetch::{
-    batches::{Stored, batches, gap_batch},
+    batches::{StoredBatch, batches, gap_batch},
     filter_pools::FilterPools,
 };
 
-/// The bytes that are read at a time. The task yields between two reads.
+/// The number of bytes that are read at a time. The task yields between two reads.
 const STEP_BYTES: usize = 1 << 20;
 
-/// A client's filter.
+/// A client's record filter, and how it is applied to batches.
 pub(crate) struct Selection {
     filter: Filter,
     /// Whether a batch with a matching record is returned whole.
@@ -27,8 +27,8 @@ pub(crate) struct Selection {
 }
 
 /// The result of a filtered read.
-pub(crate) struct Selected {
-    /// Its `end` is the first offset that was not scanned.
+pub(crate) struct FilteredRead {
+    /// The matching batches. `fetched.end` is the first offset that was not scanned.
     pub(crate) fetched: Fetched,
     /// Whether any record matched.
     pub(crate) has_records: bool,
@@ -58,7 +58,7 @@ impl Selection {
         view: &PartitionView,
         range: ScanRange,
         mut budget: usize,
-    ) -> Result<Selected, ReadError> {
+    ) -> Result<FilteredRead, ReadError> {
         let ScanRange { from, requested, room, at_least_one } = range;
         let mut selected = Fetched { end: from, ..Fetched::default() };
         let (mut returned_end, mut has_records, mut unyielded_bytes) = (requested, false, 0);
@@ -70,7 +70,7 @@ impl Selection {
             };
             let read = match partitions.read(view, selected.end, step, at_least_one && !has_records).await {
                 Ok(read) if read.bytes > 0 => read,
-                // An error after the first step ends the read, which keeps what it has found.
+                // An error after the first step stops the read, which returns the records found so far.
                 Err(error) if selected.end == from => return Err(error),
                 _ => break,
             };
@@ -91,10 +91,11 @@ impl Selection {
                     selected.bytes += bytes;
                     let is_new = read.stored_bytes > 0 || bytes < whole_bytes;
                     selected.stored_bytes += if is_new { bytes } else { 0 };
-                    // A read from a store is one allocation, so a small part is copied in order not to pin all of it.
+                    // A read from a store is one allocation. Copy a small part of it, so that the response does not pin the whole
+                    // allocation.
                     let is_part = read.stored_bytes > 0 && bytes < read.bytes / 2;
-                    let own = |piece: Bytes| if is_part { Bytes::copy_from_slice(&piece) } else { piece };
-                    selected.pieces.extend(picked.into_iter().map(own));
+                    let detach = |piece: Bytes| if is_part { Bytes::copy_from_slice(&piece) } else { piece };
+                    selected.pieces.extend(picked.into_iter().map(detach));
                 }
                 if budget == 0 {
                     break;
@@ -103,12 +104,12 @@ impl Selection {
             tokio::task::yield_now().await;
         }
         add_gap_batches(&mut selected, returned_end);
-        Ok(Selected { fetched: selected, has_records })
+        Ok(FilteredRead { fetched: selected, has_records })
     }
 
     /// Filters a batch that is not stored in a partition. Returns its matching records, or else a marker at its last offset.
     pub(crate) async fn filter_batch(&self, pools: &FilterPools, batch: Bytes) -> Vec<Bytes> {
-        let batch = Stored::whole(batch);
+        let batch = StoredBatch::whole(batch);
         let Some(header) = batch.header() else { return Vec::new() };
         let mut pieces = self.pick(pools, &header, batch, header.base_offset, &mut 0).await;
         if pieces.is_empty() {
@@ -122,7 +123,7 @@ impl Selection {
         &self,
         pools: &FilterPools,
         header: &BatchHeader,
-        batch: Stored,
+        batch: StoredBatch,
         from: Offset,
         budget: &mut usize,
     ) -> Vec<Bytes> {
@@ -148,20 +149,21 @@ impl Selection {
             Some(Ok(plain)) => (plain.len(), self.select(header, &plain, from)),
             _ => match Box::pin(pools.decompress(codec, &payload)).await {
                 Ok((plain, _memory)) => (plain.len(), self.select_in_steps(header, &plain, from).await),
-                // It may have been decompressed up to the cap.
+                // The batch may have been decompressed up to the cap before the error, so charge that size to the budget.
                 Err(error) => (DecompressCap::default().limit_bytes(payload.len()), Err(error)),
             },
         };
         *budget = budget.saturating_sub(plain_bytes.saturating_sub(payload.len()));
         match picked {
             Ok(Picked::Nothing) => vec![],
-            Ok(Picked::Some(some)) => vec![some],
+            Ok(Picked::Some(matching)) => vec![matching],
             // A batch that can't be decoded is returned unfiltered, so that the client reports the error.
             Ok(Picked::All) | Err(_) => batch.pieces(),
         }
     }
 
-    /// Other clients' jobs run between the steps, and a connection that has closed drops the rest.
+    /// Filters a large batch in steps, off the I/O threads. Other clients' jobs run between the steps, and the remaining steps are dropped
+    /// if the connection closes.
     async fn select_in_steps(
         &self,
         header: &BatchHeader,

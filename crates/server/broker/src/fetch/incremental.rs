@@ -55,7 +55,7 @@ pub(crate) fn update_partitions(
     request: &FetchRequest<'_>,
 ) {
     for (key, new) in requested {
-        let reported = partitions.get(&key).and_then(|known| known.reported);
+        let reported = partitions.get(&key).and_then(|existing| existing.reported);
         partitions.insert(key, RequestedPartition { reported, ..new });
     }
     let mut forgotten = HashSet::new();
@@ -68,13 +68,13 @@ pub(crate) fn update_partitions(
             }
         }
     }
-    // Removing them one by one would shift the others each time.
+    // Remove them in one pass. Removing them one by one would shift the remaining partitions each time.
     if !forgotten.is_empty() {
         partitions.retain(|key, _| !forgotten.contains(key));
     }
 }
 
-/// Whether a result tells the client something new: an error, a redirect, records, or other offsets than last time.
+/// Whether a result has anything new for the client: an error, a redirect, records, or offsets that differ from those last reported.
 pub(crate) fn has_changed(
     partition: &RequestedPartition,
     result: &PartitionResult,

@@ -15,7 +15,7 @@ use klamm_security::Quota;
 use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::{forks::Fork, topics::TopicError},
-    config::{entries::Row, topic_configs},
+    config::{entries::ConfigRow, topic_configs},
     observability::audit,
     request::{
         context::{Incoming, NoResponse},
@@ -168,7 +168,7 @@ fn error_result<'a>(topic: CreatableTopic<'a>, (error_code, message): TopicError
 }
 
 fn success_result<'a>(incoming: &Incoming, topic: CreatableTopic<'a>, new: &NewTopic) -> CreatableTopicResult<'a> {
-    let config = |row: Row| CreatableTopicConfigs {
+    let config = |row: ConfigRow| CreatableTopicConfigs {
         name: row.name.into(),
         value: row.value.map(Into::into),
         read_only: row.read_only,

@@ -12,7 +12,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     config::{
         entries::{
-            BROKER, BROKER_LOGGER, BUCKETS_TOPIC, CLIENT_METRICS, ConfigType, GROUP, Refusal, Row, TOPIC,
+            BROKER, BROKER_LOGGER, BUCKETS_TOPIC, CLIENT_METRICS, ConfigType, GROUP, Refusal, ConfigRow, TOPIC,
             bucket,
         },
         topic_configs,
@@ -33,7 +33,7 @@ pub(crate) async fn handle<'a>(
     request: DescribeConfigsRequest<'a>,
 ) -> Result<DescribeConfigsResponse<'a>, NoResponse> {
     let documented = request.include_documentation && incoming.version >= TYPES_SINCE;
-    let to_result = |row: Row| DescribeConfigsResourceResult {
+    let to_result = |row: ConfigRow| DescribeConfigsResourceResult {
         name: row.name.into(),
         value: row.value.map(Str::from),
         read_only: row.read_only,
@@ -59,14 +59,14 @@ pub(crate) async fn handle<'a>(
                 _ => resource.resource_name.clone(),
             };
             let name = (resource.resource_type, name);
-            repeats.charge(name, rows.iter().map(Row::bytes).sum())?;
+            repeats.charge(name, rows.iter().map(ConfigRow::bytes).sum())?;
         }
         let (error_code, message) = match &rows {
             Ok(_) => (ErrorCode::NONE, String::new()),
             Err(refusal) => refusal.clone(),
         };
         let requested_keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
-        let is_requested = |row: &Row| requested_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == row.name));
+        let is_requested = |row: &ConfigRow| requested_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == row.name));
         Ok(DescribeConfigsResult {
             error_code,
             error_message: Some(message.into()),
@@ -83,7 +83,7 @@ fn synonym<'a>((name, value, source): (&'static str, Option<String>, i8)) -> Des
     DescribeConfigsSynonym { name: name.into(), value: value.map(Into::into), source }
 }
 
-fn resource_configs(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<Vec<Row>, Refusal> {
+fn resource_configs(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigRow>, Refusal> {
     let broker = &incoming.broker;
     let with_message = |code: ErrorCode| (code, code.text().to_owned());
     let name = &*resource.resource_name;
@@ -104,9 +104,9 @@ fn resource_configs(incoming: &Incoming, resource: &DescribeConfigsResource<'_>)
         BROKER | BROKER_LOGGER if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) => {
             Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
-        BROKER if name.is_empty() => Ok(broker.rows_of_all()),
+        BROKER if name.is_empty() => Ok(broker.cluster_default_rows()),
         BROKER => {
-            broker.check_id("Broker", name, " or empty string").map(|()| broker.rows(&incoming.endpoint))
+            broker.check_id("Broker", name, " or empty string").map(|()| broker.config_rows(&incoming.endpoint))
         }
         BROKER_LOGGER => broker.check_id("Broker", name, "").map(|()| broker.loggers.rows()),
         GROUP if !incoming.authorize(Operation::DescribeConfigs, Resource::Group(name)) => {

@@ -39,7 +39,7 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
             configs.iter().try_for_each(|(name, value)| alter::check_value(incoming, &owner, name, value))?;
             Ok(Change::Owner(owner, ConfigsChange::Replace(configs)))
         }
-        Target::Group => alter::of_group(incoming, &resource.resource_name, ConfigsChange::Replace(configs)),
+        Target::Group => alter::group_change(incoming, &resource.resource_name, ConfigsChange::Replace(configs)),
         Target::Loggers => {
             Err((ErrorCode::INVALID_REQUEST, format!("Unknown resource type {BROKER_LOGGER}")))
         }

@@ -10,7 +10,7 @@ use klamm_protocol::{
 use crate::{
     config::{
         alter::{self, Change, DRAIN, Target},
-        entries::{BROKER_LOGGER, ConfigType, Refusal, SetBy, Setting, synonyms},
+        entries::{BROKER_LOGGER, ConfigType, Refusal, ConfigSource, Setting, synonyms},
     },
     observability::loggers,
     request::context::{Incoming, NoResponse},
@@ -42,7 +42,7 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
     if let [config] = &resource.configs[..]
         && config.name == DRAIN
         && let Some(drain) =
-            alter::drain_asked(incoming, resource.resource_type, &resource.resource_name, config.value.as_deref())
+            alter::parse_drain(incoming, resource.resource_type, &resource.resource_name, config.value.as_deref())
     {
         return drain;
     }
@@ -75,7 +75,7 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
             // No group configuration is a list, so there is no list default.
             let changes = resource.configs.iter().map(|config| change(config, &|| None));
             let changes = ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?);
-            alter::of_group(incoming, &resource.resource_name, changes)
+            alter::group_change(incoming, &resource.resource_name, changes)
         }
         Target::Loggers => {
             let changes = resource.configs.iter().map(|config| match config.config_operation {
@@ -135,6 +135,6 @@ fn topic_list_default(requested: &AlterableConfig<'_>, settings: &[Setting]) -> 
 fn broker_list_default(requested: &AlterableConfig<'_>, settings: &[Setting]) -> Option<String> {
     let setting =
         settings.iter().find(|setting| setting.name == &*requested.name && setting.kind == ConfigType::List)?;
-    let static_value = setting.set.iter().find(|(by, _)| *by == SetBy::Start).map(|(_, value)| value);
+    let static_value = setting.values.iter().find(|(by, _)| *by == ConfigSource::Static).map(|(_, value)| value);
     Some(static_value.unwrap_or(&setting.default).clone().unwrap_or_default())
 }

@@ -6,7 +6,7 @@ use klamm_env::watch;
 use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;
 
-use crate::config::entries::{ConfigType, Refusal, Row, SOURCE_LOGGER};
+use crate::config::entries::{ConfigType, Refusal, ConfigRow, SOURCE_LOGGER};
 
 /// The name of the root logger, whose level applies to all loggers without a level of their own.
 const ROOT: &str = "root";
@@ -136,10 +136,10 @@ impl Loggers {
     }
 
     /// Returns each logger and its effective level, as rows for DescribeConfigs.
-    pub(crate) fn rows(&self) -> Vec<Row> {
+    pub(crate) fn rows(&self) -> Vec<ConfigRow> {
         let filter = self.filter.borrow().clone();
         let root = level_in(&filter, ROOT).unwrap_or_else(|| "INFO".to_owned());
-        let row = |name: &'static str| Row {
+        let row = |name: &'static str| ConfigRow {
             name,
             value: Some(level_in(&filter, name).unwrap_or_else(|| root.clone())),
             source: SOURCE_LOGGER,

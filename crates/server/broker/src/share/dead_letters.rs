@@ -21,7 +21,7 @@ use super::{cursor::Cursor, leading::LeaderPartition};
 use crate::{
     Broker, Operation,
     config::share_settings::DeadLetterTopic,
-    fetch::batches::{Stored, batches},
+    fetch::batches::{StoredBatch, batches},
     produce::schemas::{RegistryView, SchemaCheck},
     request::errors,
 };
@@ -212,7 +212,7 @@ struct DeadLetterBatch<'a> {
 impl DeadLetterBatch<'_> {
     /// Adds a dead letter for each record of `stored` within `offsets`, until the batch is full. Returns the first offset that was not
     /// processed.
-    fn add_batch(&mut self, stored: &Stored, offsets: Range<Offset>, pending: &DeadLetters) -> Offset {
+    fn add_batch(&mut self, stored: &StoredBatch, offsets: Range<Offset>, pending: &DeadLetters) -> Offset {
         let Some(header) = stored.header() else { return offsets.end };
         let offsets = offsets.start.max(header.base_offset)..offsets.end.min(header.next_offset());
         let mut next_offset = offsets.start;
@@ -228,7 +228,7 @@ impl DeadLetterBatch<'_> {
 
     fn add_records(
         &mut self,
-        stored: &Stored,
+        stored: &StoredBatch,
         header: &BatchHeader,
         next_offset: &mut Offset,
         end: Offset,

@@ -7,7 +7,7 @@ use klamm_model::FormatLevel;
 use klamm_protocol::{self as kafka, ErrorCode, Str};
 
 use super::{Stores, send_request, broker};
-use crate::{AllowClients, Broker, ConfigType, SetBy, Setting, Tunables, config::entries::GROUP};
+use crate::{AllowClients, Broker, ConfigType, ConfigSource, Setting, Tunables, config::entries::GROUP};
 
 const SESSION: &str = "consumer.session.timeout.ms";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
@@ -135,7 +135,7 @@ async fn group_config_is_validated_against_broker_config() {
     let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
     let setting = |name: &'static str, value: &str| Setting {
         name,
-        set: vec![(SetBy::Start, Some(value.to_owned()))],
+        values: vec![(ConfigSource::Static, Some(value.to_owned()))],
         default: None,
         is_dynamic: false,
         kind: ConfigType::Int,
@@ -146,7 +146,7 @@ async fn group_config_is_validated_against_broker_config() {
         setting("group.consumer.min.session.timeout.ms", "1000"),
         setting("group.consumer.session.timeout.ms", "8000"),
     ];
-    broker.tune(Tunables { settings, ..Tunables::default() });
+    broker.set_tunables(Tunables { settings, ..Tunables::default() });
     assert_eq!(describe_timing(&broker).await, ["5000 from 5", "8000 from 4"]);
 
     let too_short = Err(format!("{SESSION} must be greater than {HEARTBEAT}"));

@@ -57,7 +57,7 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
         let parts = Stores::default().start().await;
         let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
         let copy_rates = CopyRates { by_broker: [(1, rate)].into(), ..CopyRates::default() };
-        broker.tune(Tunables { copy_rates, ..Tunables::default() });
+        broker.set_tunables(Tunables { copy_rates, ..Tunables::default() });
         broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
         assert!(append(&broker, -1, None).await.is_ok());
         relocate(&parts, StorageClass::Memory).await;
@@ -66,7 +66,7 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert!(parts.image.load().move_of(PARTITION).is_some(), "{rate:?}");
         assert!(append(&broker, -1, None).await.is_ok(), "producers go on");
-        broker.tune(Tunables::default());
+        broker.set_tunables(Tunables::default());
         assert_eq!(wait_for_move(&parts, StorageClass::Memory).await, (0, 4));
     }
 }

@@ -4,7 +4,7 @@ use klamm_cluster::{Cluster, ConfigOwner, topic_config::Configs};
 use klamm_protocol::{ErrorCode, Uuid};
 use regex::{Regex, RegexBuilder};
 
-use crate::config::entries::{ConfigType, Refusal, Row, SOURCE_DEFAULT};
+use crate::config::entries::{ConfigType, Refusal, ConfigRow, SOURCE_DEFAULT};
 
 /// The largest push, in bytes (Kafka's `telemetry.max.bytes`).
 pub(crate) const PUSH_BYTES_MAX: i32 = 1 << 20;
@@ -137,12 +137,12 @@ impl Subscription {
 }
 
 /// Returns a subscription's configuration, including defaults, as rows for DescribeConfigs.
-pub(crate) fn rows(configs: &Configs) -> Vec<Row> {
+pub(crate) fn rows(configs: &Configs) -> Vec<ConfigRow> {
     let row = |(name, default, kind, doc): (&'static str, &str, ConfigType, &'static str)| {
         let set = configs.get(name).cloned();
         let source = if set.is_some() { SOURCE_METRICS } else { SOURCE_DEFAULT };
         let value = Some(set.unwrap_or_else(|| default.to_owned()));
-        Row { name, value, source, read_only: false, sensitive: false, synonyms: Vec::new(), kind, doc }
+        ConfigRow { name, value, source, read_only: false, sensitive: false, synonyms: Vec::new(), kind, doc }
     };
     CONFIGS.map(row).into()
 }
