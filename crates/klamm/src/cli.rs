@@ -183,7 +183,7 @@ fn assignment(text: &str) -> Result<(String, String), InvalidValue> {
 }
 
 /// Parses the command line. The first argument is the program's name.
-pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, Stop> {
+pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, CliError> {
     let keys = serve::keys_help();
     let command = Cli::command().mut_subcommand("serve", |serve| serve.after_long_help(keys));
     let args: Vec<_> = args.into_iter().collect();
@@ -192,17 +192,17 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocati
         Some(ContextValue::String(name))
             if name == "sql" && cfg!(not(feature = "sql")) && is_first_command(&command, &args) =>
         {
-            Stop::failed(WITHOUT_SQL)
+            CliError::failed(WITHOUT_SQL)
         }
-        _ => Stop::Clap(suggest_json(error, &command, &args)),
+        _ => CliError::Clap(suggest_json(error, &command, &args)),
     })?;
-    let cli = Cli::from_arg_matches(&matches).map_err(Stop::Clap)?;
+    let cli = Cli::from_arg_matches(&matches).map_err(CliError::Clap)?;
     let serves = matches!(cli.command, None | Some(Command::Serve(_)));
     if cli.command.is_some() && cli.serve != ServeArgs::default() {
-        return Err(Stop::failed("flags of a broker (--listen, --data, --config, -c) go after the command"));
+        return Err(CliError::failed("flags of a broker (--listen, --data, --config, -c) go after the command"));
     }
     if serves && cli.remote.bootstrap.is_some() {
-        return Err(Stop::failed(
+        return Err(CliError::failed(
             "-b is for commands that talk to a broker; a broker takes --listen HOST:PORT",
         ));
     }
@@ -234,7 +234,7 @@ fn suggest_json(mut error: clap::Error, root: &clap::Command, args: &[OsString])
 }
 
 /// Runs the parsed command.
-pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<(), Stop> {
+pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<(), CliError> {
     match command {
         Command::Serve(args) => serve::run(&args).await,
         Command::Dev(args) => Box::pin(dev::run(&args)).await,
@@ -268,7 +268,7 @@ pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<()
 
 /// The reason why a command exits early. It determines the message and the exit code.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub(crate) enum CliError {
     /// A request for help or for the version, or an invalid command line.
     Clap(clap::Error),
     /// A failure, with a message that states what went wrong, where, and what to do.
@@ -281,7 +281,7 @@ pub(crate) enum Stop {
     Quiet,
 }
 
-impl Stop {
+impl CliError {
     /// Creates a failure with this message.
     pub(crate) fn failed(message: impl fmt::Display) -> Self {
         Self::Failed(message.to_string())
@@ -298,14 +298,14 @@ impl Stop {
             Self::Logged => ExitCode::FAILURE,
             Self::Denied => ExitCode::from(2),
             Self::Clap(_) | Self::Failed(_) => {
-                say::say(self);
+                say::print_stderr(self);
                 ExitCode::FAILURE
             }
         }
     }
 }
 
-impl fmt::Display for Stop {
+impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Quiet | Self::Logged | Self::Denied => Ok(()),
@@ -321,26 +321,26 @@ impl fmt::Display for Stop {
     }
 }
 
-impl From<ConfigError> for Stop {
+impl From<ConfigError> for CliError {
     fn from(error: ConfigError) -> Self {
         Self::failed(error)
     }
 }
 
-impl From<klamm_client::Error> for Stop {
+impl From<klamm_client::Error> for CliError {
     fn from(error: klamm_client::Error) -> Self {
         Self::failed(error)
     }
 }
 
-impl From<klamm_access_api::Error> for Stop {
+impl From<klamm_access_api::Error> for CliError {
     fn from(error: klamm_access_api::Error) -> Self {
         Self::failed(error)
     }
 }
 
 /// Treats an I/O error as a failed write to standard output. Commands convert their other I/O errors explicitly.
-impl From<std::io::Error> for Stop {
+impl From<std::io::Error> for CliError {
     fn from(error: std::io::Error) -> Self {
         match error.kind() {
             std::io::ErrorKind::BrokenPipe => Self::Quiet,

@@ -4,7 +4,7 @@ mod cli;
 
 use std::process::ExitCode;
 
-use cli::Stop;
+use cli::CliError;
 
 /// jemalloc returns freed memory to the system. The C library's allocator retains gigabytes after an in-memory topic is deleted.
 #[global_allocator]
@@ -28,7 +28,7 @@ fn main() -> ExitCode {
         .build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return Stop::failed(format!("can't start threads: {error}")).print(),
+        Err(error) => return CliError::failed(format!("can't start threads: {error}")).print(),
     };
     let result = runtime.block_on(cli::run(invocation));
     runtime.shutdown_background();
@@ -40,8 +40,8 @@ fn main() -> ExitCode {
 
 /// Enables the deliberate bug that the variable `PLANTED_BUG` names, to check that the tests detect it.
 #[cfg(feature = "planted")]
-fn plant() -> Result<(), Stop> {
+fn plant() -> Result<(), CliError> {
     let Some(name) = std::env::var_os("PLANTED_BUG") else { return Ok(()) };
-    klamm_model::plant(klamm_model::Bug::named(&name.to_string_lossy()).map_err(Stop::failed)?);
+    klamm_model::plant(klamm_model::Bug::named(&name.to_string_lossy()).map_err(CliError::failed)?);
     Ok(())
 }

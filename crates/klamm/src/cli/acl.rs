@@ -6,8 +6,8 @@ use klamm_security::{ANY, Acl, AclFilter, GROUP_PREFIX, Operation, Permission};
 use serde_json::json;
 
 use super::{
-    Remote, Stop,
-    listing::{ListArgs, Listing, Shape, print, print_json},
+    Remote, CliError,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
 };
 
 /// The subcommands of `klamm acl`.
@@ -78,16 +78,16 @@ pub(crate) struct Rule {
 }
 
 impl Rule {
-    fn acls(&self, permission: Permission) -> Result<Vec<Acl>, Stop> {
+    fn acls(&self, permission: Permission) -> Result<Vec<Acl>, CliError> {
         let invalid_resource = || {
             let expected = "expected topic:NAME, group:NAME, transactionalid:NAME or cluster";
-            Stop::failed(format!("{:?} is not a resource; {expected}", self.resource))
+            CliError::failed(format!("{:?} is not a resource; {expected}", self.resource))
         };
         let (resource, pattern, name) = klamm_security::resource(&self.resource).ok_or_else(invalid_resource)?;
         let acl = |operation: &str| {
             let known: Vec<_> = Operation::ALL.iter().map(|operation_kind| operation_kind.name().to_lowercase()).collect();
             let unknown =
-                || Stop::failed(format!("{operation:?} is not an operation; expected {}", known.join(", ")));
+                || CliError::failed(format!("{operation:?} is not an operation; expected {}", known.join(", ")));
             Ok(Acl {
                 resource,
                 pattern,
@@ -108,7 +108,7 @@ pub(super) fn principal(user: &str) -> String {
 }
 
 /// Runs `klamm acl`.
-pub(super) async fn run(command: AclCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: AclCommand, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     let add = async |rule: &Rule, permission| {
         let acls = rule.acls(permission)?;
@@ -139,7 +139,7 @@ pub(super) async fn run(command: AclCommand, remote: &Remote) -> Result<(), Stop
             let all = [rule.acls(Permission::Allow)?, rule.acls(Permission::Deny)?].concat();
             let to_remove: Vec<_> = all.into_iter().filter(|acl| existing.contains(acl)).collect();
             if to_remove.is_empty() {
-                return Err(Stop::failed("there is no such ACL; `klamm acl list` lists them"));
+                return Err(CliError::failed("there is no such ACL; `klamm acl list` lists them"));
             }
             client.remove_acls(&to_remove).await?;
             print(&format!("removed {} rules\n", to_remove.len()))
@@ -154,17 +154,17 @@ fn past_tense(permission: Permission) -> &'static str {
     }
 }
 
-async fn check(args: CheckArgs, access: &Access) -> Result<(), Stop> {
+async fn check(args: CheckArgs, access: &Access) -> Result<(), CliError> {
     let CheckArgs { user, operation, resource, groups, host, list } = args;
     let groups =
         groups.iter().map(|group| group.strip_prefix(GROUP_PREFIX).unwrap_or(group).to_owned()).collect();
     let decision =
         access.check(Check { principal: principal(&user), groups, operation, resource, host }).await?;
     match list.output {
-        Shape::Table => print(&explain(&decision))?,
-        Shape::Json => print_json(&json!(decision))?,
+        OutputFormat::Table => print(&explain(&decision))?,
+        OutputFormat::Json => print_json(&json!(decision))?,
     }
-    if decision.allowed { Ok(()) } else { Err(Stop::Denied) }
+    if decision.allowed { Ok(()) } else { Err(CliError::Denied) }
 }
 
 fn explain(decision: &Decision) -> String {

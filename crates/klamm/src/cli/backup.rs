@@ -19,9 +19,9 @@ use rustix::{fs::Mode, process::umask};
 use serde_json::{Value, json};
 
 use super::{
-    InvalidValue, Remote, Stop, datetime,
-    listing::{ListArgs, Listing, Shape, print, print_json},
-    say::{plural, say},
+    InvalidValue, Remote, CliError, datetime,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    say::{plural, print_stderr},
     text, units,
 };
 
@@ -113,19 +113,19 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    async fn open(&self, env: &Env) -> Result<Archive, Stop> {
+    async fn open(&self, env: &Env) -> Result<Archive, CliError> {
         let key = self.key(env).await?;
-        Ok(Archive::open(env, &self.location).await.map_err(Stop::failed)?.with_key(key))
+        Ok(Archive::open(env, &self.location).await.map_err(CliError::failed)?.with_key(key))
     }
 
-    async fn open_or_create(&self, env: &Env) -> Result<Archive, Stop> {
+    async fn open_or_create(&self, env: &Env) -> Result<Archive, CliError> {
         let key = self.key(env).await?;
-        Ok(Archive::open_or_create(env, &self.location).await.map_err(Stop::failed)?.with_key(key))
+        Ok(Archive::open_or_create(env, &self.location).await.map_err(CliError::failed)?.with_key(key))
     }
 
-    async fn key(&self, env: &Env) -> Result<Option<EncryptionKey>, Stop> {
+    async fn key(&self, env: &Env) -> Result<Option<EncryptionKey>, CliError> {
         let Some(path) = &self.encryption_key_file else { return Ok(None) };
-        let failed = |cause: &dyn Display| Stop::failed(format!("{}: {cause}", path.display()));
+        let failed = |cause: &dyn Display| CliError::failed(format!("{}: {cause}", path.display()));
         let bytes = read_key_file(env, path).await.map_err(|error| failed(&error))?;
         let text = text::decode(&bytes).ok().filter(|_| bytes.len() <= KEY_FILE_BYTES_MAX).ok_or(BadKey);
         text.and_then(|text| text.parse()).map(Some).map_err(|error| failed(&error))
@@ -200,7 +200,7 @@ fn until(text: &str) -> Result<i64, InvalidValue> {
 }
 
 /// Runs `klamm backup`.
-pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), CliError> {
     let (env, progress) = (Env::os(), Progress::default());
     match command {
         BackupCommand::Create(args) => {
@@ -225,14 +225,14 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
     }
 }
 
-async fn prune(env: &Env, args: PruneArgs) -> Result<(), Stop> {
+async fn prune(env: &Env, args: PruneArgs) -> Result<(), CliError> {
     let PruneArgs { location, keep_last, keep_within, dry_run, list } = args;
     let archive = location.open(env).await?;
     let policy = PrunePolicy { keep_last: keep_last.unwrap_or(1) as usize, keep_within, dry_run };
     // Pruning rewrites manifests, which contain salted passwords, so only their owner may read them.
     umask(Mode::RWXG | Mode::RWXO);
-    let pruned = klamm_backup::prune(&archive, &policy).await.map_err(Stop::failed)?;
-    if list.output == Shape::Json {
+    let pruned = klamm_backup::prune(&archive, &policy).await.map_err(CliError::failed)?;
+    if list.output == OutputFormat::Json {
         return print_json(&json!(pruned));
     }
     let verb = if dry_run { "would delete" } else { "deleted" };
@@ -244,7 +244,7 @@ async fn prune(env: &Env, args: PruneArgs) -> Result<(), Stop> {
 }
 
 /// Runs `klamm restore`.
-pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), CliError> {
     let RestoreArgs { archive: args, backup, topic: topics, until, without_sql, no_retention, no_verify } =
         args;
     let restore_options = RestoreOptions { backup, without_sql, no_retention, no_verify };
@@ -263,10 +263,10 @@ pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), St
 }
 
 /// Lists the readable backups, and then fails if any backup is unreadable.
-async fn list(archive: &Archive, args: &ListArgs) -> Result<(), Stop> {
+async fn list(archive: &Archive, args: &ListArgs) -> Result<(), CliError> {
     let mut listing = Listing::new(&["id", "cluster", "topics", "groups", "size", "copied"]);
     let (mut summaries, mut errors) = (Vec::new(), Vec::new());
-    for (id, summary) in archive.list().await.map_err(Stop::failed)? {
+    for (id, summary) in archive.list().await.map_err(CliError::failed)? {
         match summary {
             Ok(one) => {
                 let (size, copied) = (mib(one.bytes), mib(one.copied_bytes));
@@ -284,10 +284,10 @@ async fn list(archive: &Archive, args: &ListArgs) -> Result<(), Stop> {
         }
     }
     match args.output {
-        Shape::Table => listing.print(args)?,
-        Shape::Json => print_json(&json!(summaries))?,
+        OutputFormat::Table => listing.print(args)?,
+        OutputFormat::Json => print_json(&json!(summaries))?,
     }
-    if errors.is_empty() { Ok(()) } else { Err(Stop::failed(errors.join("\n"))) }
+    if errors.is_empty() { Ok(()) } else { Err(CliError::failed(errors.join("\n"))) }
 }
 
 /// Awaits a backup, verification or restore, and meanwhile prints its notes and progress on standard error.
@@ -295,7 +295,7 @@ async fn await_with_progress(
     work: impl Future<Output = klamm_backup::Result<Summary>>,
     progress: &Progress,
     quiet: bool,
-) -> Result<Summary, Stop> {
+) -> Result<Summary, CliError> {
     let is_terminal = std::io::stderr().is_terminal();
     let (mut work, mut printed_notes, mut ticks) = (pin!(work), 0, 0_u64);
     loop {
@@ -305,11 +305,11 @@ async fn await_with_progress(
             let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
         for note in progress.notes(printed_notes) {
-            say(format_args!("note: {}", note.replace(char::is_control, "\u{fffd}")));
+            print_stderr(format_args!("note: {}", note.replace(char::is_control, "\u{fffd}")));
             printed_notes += 1;
         }
         if let Ok(outcome) = outcome {
-            return outcome.map_err(Stop::failed);
+            return outcome.map_err(CliError::failed);
         }
         ticks += 1;
         let (phase, done, total) = progress.now();
@@ -321,8 +321,8 @@ async fn await_with_progress(
     }
 }
 
-fn report(line: &str, summary: &Summary, progress: &Progress, args: &ListArgs) -> Result<(), Stop> {
-    if args.output == Shape::Table {
+fn report(line: &str, summary: &Summary, progress: &Progress, args: &ListArgs) -> Result<(), CliError> {
+    if args.output == OutputFormat::Table {
         return print(&format!("{line}\n"));
     }
     let mut value: Value = json!(summary);

@@ -12,9 +12,9 @@ use serde_json::json;
 
 use self::served::{ServedShard, served_shards};
 use super::{
-    Remote, Stop,
+    Remote, CliError,
     listing::{ListArgs, Listing, print},
-    say::say,
+    say::print_stderr,
 };
 
 /// The subcommands of `klamm cluster`.
@@ -107,7 +107,7 @@ pub(crate) struct BalanceArgs {
 }
 
 /// Runs `klamm cluster`.
-pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), CliError> {
     let command = match command {
         ClusterCommand::Change(change) => return change::run(change).await,
         command => command,
@@ -132,7 +132,7 @@ pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), 
     }
 }
 
-async fn status(client: &Client, args: &ListArgs) -> Result<(), Stop> {
+async fn status(client: &Client, args: &ListArgs) -> Result<(), CliError> {
     let mut topics = client.topics().await?;
     topics.retain(|topic| !topic.internal);
     let metadata = client.refresh(Some(&[]), false).await?;
@@ -151,7 +151,7 @@ async fn status(client: &Client, args: &ListArgs) -> Result<(), Stop> {
     listing.print(args)
 }
 
-async fn brokers(client: &Client, args: &ListArgs) -> Result<(), Stop> {
+async fn brokers(client: &Client, args: &ListArgs) -> Result<(), CliError> {
     let mut topics = client.topics().await?;
     topics.retain(|topic| !topic.internal);
     let metadata = client.refresh(Some(&[]), false).await?;
@@ -171,7 +171,7 @@ async fn brokers(client: &Client, args: &ListArgs) -> Result<(), Stop> {
     listing.print(args)
 }
 
-async fn shards(client: &Client, args: &ListArgs) -> Result<(), Stop> {
+async fn shards(client: &Client, args: &ListArgs) -> Result<(), CliError> {
     let metadata = client.refresh(Some(&[]), false).await?;
     let mut all = Vec::new();
     for broker in metadata.brokers.keys() {
@@ -180,7 +180,7 @@ async fn shards(client: &Client, args: &ListArgs) -> Result<(), Stop> {
         );
     }
     if all.is_empty() {
-        say("no broker reports shards: only Klamm brokers with replicated or shared stores do");
+        print_stderr("no broker reports shards: only Klamm brokers with replicated or shared stores do");
     }
     all.sort_by_key(|(id, broker, _)| (*id, *broker));
     let mut listing = Listing::new(&["shard", "holds", "count", "broker"]);

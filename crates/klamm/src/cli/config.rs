@@ -12,9 +12,9 @@ use klamm_client::{ConfigChange, ConfigOwner};
 use serde_json::json;
 
 use super::{
-    Remote, ServeArgs, Stop, assignment,
+    Remote, ServeArgs, CliError, assignment,
     listing::{ListArgs, Listing, print},
-    say::{plural, say},
+    say::{plural, print_stderr},
 };
 
 /// The subcommands of `klamm config`.
@@ -95,7 +95,7 @@ pub(crate) struct CheckArgs {
 }
 
 /// Runs `klamm config`.
-pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), CliError> {
     match command {
         ConfigCommand::Print(args) => {
             let config = load(&args.serve).await?;
@@ -139,10 +139,10 @@ pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), S
             }
             serve.config = properties.or(serve.config);
             let config = load(&serve).await?;
-            check_plan(&config).map_err(Stop::failed)?;
-            config.caveats().iter().for_each(|caveat| say(format!("note: {caveat}")));
+            check_plan(&config).map_err(CliError::failed)?;
+            config.caveats().iter().for_each(|caveat| print_stderr(format!("note: {caveat}")));
             for (key, reason) in serve.unused(&*Env::os().disk, &config).await {
-                say(format!("{} has no effect: {reason}", key.escape_debug()));
+                print_stderr(format!("{} has no effect: {reason}", key.escape_debug()));
             }
             let set_count = KEYS.iter().filter(|key| config.sources.of(key.name).is_set()).count();
             print(&format!(
@@ -163,38 +163,38 @@ impl ResourceArgs {
     }
 }
 
-async fn alter(remote: &Remote, resource: &ResourceArgs, changes: Vec<ConfigChange>) -> Result<(), Stop> {
+async fn alter(remote: &Remote, resource: &ResourceArgs, changes: Vec<ConfigChange>) -> Result<(), CliError> {
     let (owner, resource) = resource.owner();
     remote.client().await?.alter_configs(&owner, &changes).await?;
     print(&format!("{resource}: {} changed\n", plural(changes.len(), "configuration")))
 }
 
-async fn load(args: &ServeArgs) -> Result<Config, Stop> {
+async fn load(args: &ServeArgs) -> Result<Config, CliError> {
     Ok(args.configure(&*Env::os().disk).await?.0)
 }
 
 /// Fails if a broker could not start with a translated file, although each of its settings is valid. Kafka needs no `--insecure`, so the
 /// need for that flag is only a note.
-async fn check_translated(mut serve: ServeArgs) -> Result<(), Stop> {
+async fn check_translated(mut serve: ServeArgs) -> Result<(), CliError> {
     if let Err(insecure_error @ ConfigError::Open { .. }) = serve.configure(&*Env::os().disk).await {
-        say(format!("note: {insecure_error}"));
+        print_stderr(format!("note: {insecure_error}"));
         serve.insecure = true;
     }
     let mut config = load(&serve).await?;
     if let Err(insecure_error) = check_plan(&config) {
         config.insecure = true;
-        check_plan(&config).map_err(Stop::failed)?;
-        say(format!("note: {insecure_error}"));
+        check_plan(&config).map_err(CliError::failed)?;
+        print_stderr(format!("note: {insecure_error}"));
     }
     Ok(())
 }
 
-fn translate(text: &str) -> Result<(), Stop> {
+fn translate(text: &str) -> Result<(), CliError> {
     let settings = kafka::translate(text);
     let lines: String = settings.iter().map(|setting| format!("{setting}\n")).collect();
     print(&lines)?;
-    say(kafka::Summary::of(&settings).to_string());
+    print_stderr(kafka::Summary::of(&settings).to_string());
     let refused: Vec<_> =
         settings.iter().filter_map(|setting| Some(format!("{}: {}", setting.key, setting.refusal()?))).collect();
-    if refused.is_empty() { Ok(()) } else { Err(Stop::failed(refused.join("\nklamm: "))) }
+    if refused.is_empty() { Ok(()) } else { Err(CliError::failed(refused.join("\nklamm: "))) }
 }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use self::{printer::Printer, start::StartPosition};
 use super::{
-    Remote, Stop,
+    Remote, CliError,
     escape::Delimiter,
     format::Format,
     registry::{RegistryArgs, Sides},
@@ -124,11 +124,11 @@ impl ConsumeArgs {
         if self.read_uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
     }
 
-    async fn decoder(&self, remote: &Remote) -> Result<Option<Decoder>, Stop> {
+    async fn decoder(&self, remote: &Remote) -> Result<Option<Decoder>, CliError> {
         let Some(sides) = self.decode else {
             let has_unused_flags = self.registry.is_given();
             return if has_unused_flags {
-                Err(Stop::failed("--registry-url and --registry-ca need --decode"))
+                Err(CliError::failed("--registry-url and --registry-ca need --decode"))
             } else {
                 Ok(None)
             };
@@ -137,12 +137,12 @@ impl ConsumeArgs {
         Ok(Some(Decoder::new(registry, &self.topic, self.schema_context.as_deref(), sides.list())))
     }
 
-    fn printer(&self, decoder: Option<Decoder>) -> Result<Printer, Stop> {
+    fn printer(&self, decoder: Option<Decoder>) -> Result<Printer, CliError> {
         let null = if self.null { "NULL" } else { "" };
         let format = match (&self.format, self.json) {
             (_, true) => None,
             (Some(text), _) => {
-                Some(Format::parse(text, null).map_err(|error| Stop::failed(format!("-f: {error}")))?)
+                Some(Format::parse(text, null).map_err(|error| CliError::failed(format!("-f: {error}")))?)
             }
             (None, false) => {
                 let separator = self.key_separator.clone().map(|separator| separator.0);
@@ -159,18 +159,18 @@ const FLUSH_GRACE: Duration = Duration::from_secs(1);
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `klamm consume`.
-pub(super) async fn run(args: ConsumeArgs, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(args: ConsumeArgs, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     let mut printer = args.printer(args.decoder(remote).await?)?;
     match (read(args, client, &mut printer).await, printer.undecoded()) {
-        (Ok(()) | Err(Stop::Quiet), count @ 1..) => {
-            Err(Stop::failed(format!("{} could not be decoded", plural(count, "record"))))
+        (Ok(()) | Err(CliError::Quiet), count @ 1..) => {
+            Err(CliError::failed(format!("{} could not be decoded", plural(count, "record"))))
         }
         (done, _) => done,
     }
 }
 
-async fn read(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Result<(), Stop> {
+async fn read(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Result<(), CliError> {
     if let Some(name) = &args.group {
         return group::run(&args, client, name, printer).await;
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Remote, Stop,
+    Remote, CliError,
     listing::{ListArgs, Listing, print},
 };
 
@@ -68,35 +68,35 @@ struct Contexts {
 }
 
 /// Returns the path of `contexts.toml`.
-fn path() -> Result<PathBuf, Stop> {
+fn path() -> Result<PathBuf, CliError> {
     let folder = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
     let folder = folder.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".config")));
     let folder = folder
-        .ok_or_else(|| Stop::failed("contexts are stored in the home directory, but HOME is not set"))?;
+        .ok_or_else(|| CliError::failed("contexts are stored in the home directory, but HOME is not set"))?;
     Ok(folder.join("klamm").join("contexts.toml"))
 }
 
 impl Contexts {
-    async fn read(env: &Env) -> Result<Self, Stop> {
+    async fn read(env: &Env) -> Result<Self, CliError> {
         let path = path()?;
         let text = match env.disk.read_input(&path).await {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
-            Err(error) => return Err(Stop::failed(format!("can't read {}: {error}", path.display()))),
+            Err(error) => return Err(CliError::failed(format!("can't read {}: {error}", path.display()))),
         };
         let text = String::from_utf8_lossy(&text);
         // The parser's full error quotes the line, which may contain a password, so report only the line number.
         toml::from_str(&text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
-            Stop::failed(format!("{}, line {line}: {}", path.display(), error.message()))
+            CliError::failed(format!("{}, line {line}: {}", path.display(), error.message()))
         })
     }
 
-    async fn write(&self, env: &Env) -> Result<(), Stop> {
+    async fn write(&self, env: &Env) -> Result<(), CliError> {
         let path = path()?;
-        let text = toml::to_string(self).map_err(Stop::failed)?;
-        let failed = |error| Stop::failed(format!("can't write {}: {error}", path.display()));
+        let text = toml::to_string(self).map_err(CliError::failed)?;
+        let failed = |error| CliError::failed(format!("can't write {}: {error}", path.display()));
         env.disk.create_folder(path.parent().expect("it is in a folder")).await.map_err(failed)?;
         // The file may contain passwords, so only its owner may read it.
         let previous_mask = umask(Mode::RWXG | Mode::RWXO);
@@ -105,14 +105,14 @@ impl Contexts {
         written.map_err(failed)
     }
 
-    fn named(&self, name: &str) -> Result<&Context, Stop> {
-        let missing = || Stop::failed(format!("there is no context {name}; `klamm context list` shows all"));
+    fn named(&self, name: &str) -> Result<&Context, CliError> {
+        let missing = || CliError::failed(format!("there is no context {name}; `klamm context list` shows all"));
         self.contexts.get(name).ok_or_else(missing)
     }
 }
 
 /// Returns the context with this name. Without a name, returns the current context, if one is set.
-pub(super) async fn find(env: &Env, name: Option<&str>) -> Result<Option<Context>, Stop> {
+pub(super) async fn find(env: &Env, name: Option<&str>) -> Result<Option<Context>, CliError> {
     if name.is_none() && path().is_err() {
         return Ok(None);
     }
@@ -121,7 +121,7 @@ pub(super) async fn find(env: &Env, name: Option<&str>) -> Result<Option<Context
 }
 
 /// Runs `klamm context`.
-pub(super) async fn run(command: ContextCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: ContextCommand, remote: &Remote) -> Result<(), CliError> {
     let env = Env::os();
     let mut saved = Contexts::read(&env).await?;
     let message = match command {
@@ -144,7 +144,7 @@ pub(super) async fn run(command: ContextCommand, remote: &Remote) -> Result<(), 
         ContextCommand::Set { name } => {
             let context = remote.context()?;
             if context.bootstrap.is_none() {
-                return Err(Stop::failed("specify the cluster's address: -b HOST:PORT"));
+                return Err(CliError::failed("specify the cluster's address: -b HOST:PORT"));
             }
             saved.contexts.insert(name.clone(), context);
             saved.current = Some(name.clone());

@@ -12,7 +12,7 @@ use klamm::{
 use rustix::process::{Pid, getppid, test_kill_process};
 
 use super::{
-    InvalidValue, ServeArgs, Stop, assignment, log, serve,
+    InvalidValue, ServeArgs, CliError, assignment, log, serve,
     signals::{HANG_UP, Signals},
 };
 
@@ -108,7 +108,7 @@ fn without_delays(mut config: Config) -> Config {
 }
 
 /// Runs `klamm dev`.
-pub(super) async fn run(args: &DevArgs) -> Result<(), Stop> {
+pub(super) async fn run(args: &DevArgs) -> Result<(), CliError> {
     let (env, serve) = (Env::os(), args.serve_args());
     let parent = args.parent.and_then(Pid::from_raw).map(Parent::new).transpose()?;
     let (config, fit) = serve.configure(&*env.disk).await?;
@@ -123,17 +123,17 @@ async fn run_cluster(
     config: Config,
     fit: Fit,
     parent: Option<Parent>,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     serve::warn_about_settings(serve, &env, &config, &fit).await;
     let (config, options) = (without_delays(config), args.options());
     let (cluster, mut signals) = tokio::select! {
         started = Signals::during_startup(Box::pin(DevCluster::start(&config, &options, env.clone()))) => started?,
         () = Parent::wait_for_exit(parent) => return Ok(()),
     };
-    let mut cluster = cluster.map_err(Stop::failed)?;
+    let mut cluster = cluster.map_err(CliError::failed)?;
     let state = cluster.state().await;
     let ready = match args.json {
-        true => serde_json::to_string(&state).map_err(Stop::failed)?,
+        true => serde_json::to_string(&state).map_err(CliError::failed)?,
         false => welcome(&state),
     };
     // `serve` logs this URL, but here the log level is `warn`. It goes to standard error because programs parse standard output.
@@ -148,11 +148,11 @@ async fn run_cluster(
             () = Parent::wait_for_exit(parent) => break,
         };
         match event {
-            DevEvent::Failed(reason) => return Err(Stop::failed(reason)),
+            DevEvent::Failed(reason) => return Err(CliError::failed(reason)),
             DevEvent::LogFilter(filter) => log::set_filter(&filter),
             DevEvent::ReloadAsked => {
                 let reloaded = match serve.configure(&*env.disk).await {
-                    Ok((config, _)) => cluster.reload(&without_delays(config)).await.map_err(Stop::failed),
+                    Ok((config, _)) => cluster.reload(&without_delays(config)).await.map_err(CliError::failed),
                     Err(error) => Err(error.into()),
                 };
                 if let Err(error) = reloaded {
@@ -175,11 +175,11 @@ struct Parent {
 }
 
 impl Parent {
-    fn new(pid: Pid) -> Result<Self, Stop> {
+    fn new(pid: Pid) -> Result<Self, CliError> {
         let parent = Self { pid, is_direct: getppid() == Some(pid) };
         match parent.is_alive() {
             true => Ok(parent),
-            false => Err(Stop::failed(format!("--parent: there is no process {}", pid.as_raw_nonzero()))),
+            false => Err(CliError::failed(format!("--parent: there is no process {}", pid.as_raw_nonzero()))),
         }
     }
 

@@ -12,7 +12,7 @@ use klamm_client::{Client, Options};
 use klamm_env::{BLOCK_BYTES, OpenMode};
 use tokio::time::timeout;
 
-use super::{ServeArgs, Stop, listing::print, say::plural};
+use super::{ServeArgs, CliError, listing::print, say::plural};
 
 /// The arguments of `klamm doctor`: the configuration of the broker to check for.
 #[derive(Debug, Args)]
@@ -38,14 +38,14 @@ enum Severity {
 /// The result of one check.
 struct Finding {
     subject: String,
-    state: Severity,
+    severity: Severity,
     /// The observed state, and the remedy if one is needed.
     message: String,
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = match self.state {
+        let state = match self.severity {
             Severity::Good => "ok",
             Severity::Advice => "advice",
             Severity::Bad => "BAD",
@@ -66,15 +66,15 @@ const GIB: u64 = 1 << 30;
 const DAY_S: i64 = 86_400;
 
 /// Runs `klamm doctor`.
-pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
+pub(super) async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let env = Env::os();
     let (config, fit) = args.serve.configure(&*env.disk).await?;
     let mut worst = Severity::Good;
     let mut report = |finding: Finding| {
-        worst = worst.max(finding.state);
+        worst = worst.max(finding.severity);
         print(&finding.to_string())
     };
-    report(Finding { subject: "configuration".to_owned(), state: Severity::Good, message: "it is good".to_owned() })?;
+    report(Finding { subject: "configuration".to_owned(), severity: Severity::Good, message: "it is good".to_owned() })?;
     for listener_config in config.listeners()? {
         report(check_listener(&env, &listener_config).await)?;
         if let Some(address) = &listener_config.advertised {
@@ -89,16 +89,16 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
         ("peer.listen", &config.peer_listen),
     ];
     for (key, address) in other_listeners.into_iter().filter(|(_, address)| !address.is_empty()) {
-        let (state, message) = match env.net.listen(address).await {
+        let (severity, message) = match env.net.listen(address).await {
             Ok(_) => (Severity::Good, "the port is free".to_owned()),
             Err(error) => {
                 (Severity::Advice, format!("{error}; choose another address, unless this broker runs there"))
             }
         };
-        report(Finding { subject: format!("{key} {address}"), state, message })?;
+        report(Finding { subject: format!("{key} {address}"), severity, message })?;
     }
     report(check_open_files(&fit))?;
-    if let Some(folder) = storage::folder(&config).map_err(Stop::failed)? {
+    if let Some(folder) = storage::folder(&config).map_err(CliError::failed)? {
         for finding in check_disk(&env, &folder).await {
             report(finding)?;
         }
@@ -109,16 +109,16 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
     if !config.sasl_oauthbearer_jwks_endpoint_url.is_empty() {
         report(check_token_audience(&config.sasl_oauthbearer_expected_audience))?;
     }
-    for reached in storage::reach(&config, &env).await.map_err(Stop::failed)? {
-        let (state, message) = match reached.took {
+    for reached in storage::reach(&config, &env).await.map_err(CliError::failed)? {
+        let (severity, message) = match reached.took {
             Ok(took) => (Severity::Good, format!("it answers in {}", format_ms(took))),
             Err(reason) => (Severity::Bad, reason),
         };
-        report(Finding { subject: format!("store {}", reached.url), state, message })?;
+        report(Finding { subject: format!("store {}", reached.url), severity, message })?;
     }
     report(check_clock().await)?;
     match worst {
-        Severity::Bad => Err(Stop::failed("some checks failed; see the lines marked BAD")),
+        Severity::Bad => Err(CliError::failed("some checks failed; see the lines marked BAD")),
         _ => Ok(()),
     }
 }
@@ -131,22 +131,22 @@ fn format_ms(took: Duration) -> String {
 async fn check_listener(env: &Env, config: &Door) -> Finding {
     let subject = format!("listener {}", config.address);
     let error = match env.net.listen(&config.address).await {
-        Ok(_) => return Finding { subject, state: Severity::Good, message: "the port is free".to_owned() },
+        Ok(_) => return Finding { subject, severity: Severity::Good, message: "the port is free".to_owned() },
         Err(error) => error,
     };
     let options = Options { bootstrap: vec![config.address.clone()], timeout: CHECK_TIMEOUT, ..Options::default() };
     let client = Client::new(env.clone(), options);
     let runs = !config.protocol.has_tls() && client.serves(klamm_client::ApiKey::Metadata).await.is_ok();
-    let (state, message) = match runs {
+    let (severity, message) = match runs {
         true => (Severity::Good, "a broker runs there".to_owned()),
         false => (Severity::Advice, format!("{error}; end what listens there, unless it is this broker")),
     };
-    Finding { subject, state, message }
+    Finding { subject, severity, message }
 }
 
 /// Checks that the advertised address is reachable from this machine. The result may differ on other machines.
 async fn check_advertised(env: &Env, address: &str) -> Finding {
-    let (state, message) = match timeout(CHECK_TIMEOUT, env.net.connect(address)).await {
+    let (severity, message) = match timeout(CHECK_TIMEOUT, env.net.connect(address)).await {
         Ok(Ok(_)) => (Severity::Good, "something answers there".to_owned()),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => (
             Severity::Good,
@@ -159,12 +159,12 @@ async fn check_advertised(env: &Env, address: &str) -> Finding {
             (Severity::Advice, "no answer; look for a firewall between clients and this address".to_owned())
         }
     };
-    Finding { subject: format!("advertised address {address}"), state, message }
+    Finding { subject: format!("advertised address {address}"), severity, message }
 }
 
 fn check_open_files(fit: &Fit) -> Finding {
     let limit = klamm_env::raise_open_files();
-    let (state, message) = match (fit, limit) {
+    let (severity, message) = match (fit, limit) {
         (Fit::Short(reason), _) => (Severity::Bad, reason.clone()),
         (_, Some(limit)) if limit < OPEN_FILES_MIN => {
             (Severity::Advice, format!("{limit}; raise it with `ulimit -n`, or LimitNOFILE= in systemd's unit"))
@@ -172,14 +172,14 @@ fn check_open_files(fit: &Fit) -> Finding {
         (_, Some(limit)) => (Severity::Good, limit.to_string()),
         (_, None) => (Severity::Good, "no limit".to_owned()),
     };
-    Finding { subject: "open files".to_owned(), state, message }
+    Finding { subject: "open files".to_owned(), severity, message }
 }
 
 /// Checks the data directory's permissions, free space and sync latency.
 async fn check_disk(env: &Env, folder: &Path) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut report = |what: &str, state, message| {
-        findings.push(Finding { subject: format!("{what} {}", folder.display()), state, message });
+    let mut report = |label: &str, severity, message| {
+        findings.push(Finding { subject: format!("{label} {}", folder.display()), severity, message });
     };
     if let Err(error) = env.disk.create_folder(folder).await {
         report("data in", Severity::Bad, format!("{error}; choose another folder with --data"));
@@ -242,7 +242,7 @@ async fn sync_time(env: &Env, folder: &Path) -> std::io::Result<Duration> {
 async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (file, expires) in klamm::certificate_expiries(env, config).await {
-        let (state, message) = match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(DAY_S)) {
+        let (severity, message) = match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(DAY_S)) {
             Err(error) => (Severity::Bad, error.cause().to_owned()),
             Ok(days) if days < 0 => (Severity::Bad, "it has expired; put a new one there".to_owned()),
             Ok(days) if days < 30 => (
@@ -251,7 +251,7 @@ async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
             ),
             Ok(days) => (Severity::Good, format!("it expires in {} days", days)),
         };
-        findings.push(Finding { subject: format!("certificate {file}"), state, message });
+        findings.push(Finding { subject: format!("certificate {file}"), severity, message });
     }
     findings
 }
@@ -259,7 +259,7 @@ async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
 /// Checks whether tokens that were issued for other services can log in.
 fn check_token_audience(expected: &str) -> Finding {
     let mut audiences = expected.split(',').map(str::trim);
-    let (state, message) = if audiences.clone().all(str::is_empty) {
+    let (severity, message) = if audiences.clone().all(str::is_empty) {
         let message = "none is expected, so a cluster from before the audience check accepts tokens for any service, \
             and a newer one refuses all tokens with an audience; set sasl.oauthbearer.expected.audience";
         (Severity::Advice, message)
@@ -268,7 +268,7 @@ fn check_token_audience(expected: &str) -> Finding {
     } else {
         (Severity::Good, expected)
     };
-    Finding { subject: "token audience".to_owned(), state, message: message.to_owned() }
+    Finding { subject: "token audience".to_owned(), severity, message: message.to_owned() }
 }
 
 /// Checks that the system clock is synchronized, because timestamps and retention depend on it.
@@ -277,10 +277,10 @@ async fn check_clock() -> Finding {
     command.args(["show", "--property=NTPSynchronized", "--value"]).stdin(Stdio::null()).kill_on_drop(true);
     let response = timeout(CHECK_TIMEOUT, command.output()).await;
     let response = response.ok().and_then(Result::ok).map(|output| output.stdout);
-    let (state, message) = match response.as_deref() {
+    let (severity, message) = match response.as_deref() {
         Some(b"yes\n") => (Severity::Good, "it is synchronized"),
         Some(b"no\n") => (Severity::Advice, "it is not synchronized; timestamps and retention go by it"),
         _ => (Severity::Good, "nobody here knows whether it is synchronized; timestamps and retention go by it"),
     };
-    Finding { subject: "clock".to_owned(), state, message: message.to_owned() }
+    Finding { subject: "clock".to_owned(), severity, message: message.to_owned() }
 }

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use self::config::GroupConfigCommand;
 use super::{
-    InvalidValue, Remote, Stop,
-    listing::{ListArgs, Listing, Shape, print, print_json},
+    InvalidValue, Remote, CliError,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
     reset::{self, ResetArgs},
     say::plural,
 };
@@ -90,7 +90,7 @@ pub(crate) struct GroupArgs {
 }
 
 /// Runs `klamm group`.
-pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         GroupCommand::List { group_type, list } => self::list(&client, group_type, &list).await,
@@ -98,8 +98,8 @@ pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), St
         GroupCommand::Lag { one: args, committed } => {
             let offsets = lag(&client, &args.group, committed).await?;
             match args.list.output {
-                Shape::Json => print_json(&offsets.json()),
-                Shape::Table => print(&lag_text(&args.group, &offsets)),
+                OutputFormat::Json => print_json(&offsets.json()),
+                OutputFormat::Table => print(&lag_text(&args.group, &offsets)),
             }
         }
         GroupCommand::Reset(args) => reset::run(&client, &args).await,
@@ -114,7 +114,7 @@ pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), St
     }
 }
 
-async fn list(client: &Client, group_type: Option<GroupType>, args: &ListArgs) -> Result<(), Stop> {
+async fn list(client: &Client, group_type: Option<GroupType>, args: &ListArgs) -> Result<(), CliError> {
     let groups = match group_type {
         Some(group_type) => client.groups_of_type(group_type).await?,
         None => client.groups().await?,
@@ -132,14 +132,14 @@ fn parse_group_type(text: &str) -> Result<GroupType, InvalidValue> {
 }
 
 /// Returns the group's details, or an error if the group does not exist.
-async fn existing_group(client: &Client, group: &str) -> Result<GroupDetails, Stop> {
+async fn existing_group(client: &Client, group: &str) -> Result<GroupDetails, CliError> {
     match client.group_details(group).await? {
         Some(described) => Ok(described),
-        None => Err(Stop::failed(format!("there is no group {group}; `klamm group list` lists them"))),
+        None => Err(CliError::failed(format!("there is no group {group}; `klamm group list` lists them"))),
     }
 }
 
-async fn describe(client: &Client, args: &GroupArgs) -> Result<(), Stop> {
+async fn describe(client: &Client, args: &GroupArgs) -> Result<(), CliError> {
     let described = existing_group(client, &args.group).await?;
     let mut members = Listing::new(&["member", "client", "host", "partitions", "instance"]);
     for member in &described.members {
@@ -154,7 +154,7 @@ async fn describe(client: &Client, args: &GroupArgs) -> Result<(), Stop> {
     }
     let offsets = lag(client, &args.group, false).await?;
     let GroupDetails { group_type, state, epoch, assignor, .. } = &described;
-    if args.list.output == Shape::Json {
+    if args.list.output == OutputFormat::Json {
         return print_json(&json!({
             "group": args.group, "kind": group_type.name(), "state": state, "epoch": epoch, "assignor": assignor,
             "members": members.json(), "offsets": offsets.json(),
@@ -171,12 +171,12 @@ async fn delete_offsets(
     group: &str,
     topic: &str,
     partition: Option<i32>,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     let partitions = client.partitions(topic, partition).await?;
     match (existing_group(client, group).await?.group_type, partition) {
         (GroupType::Share, None) => client.delete_share_offsets(group, topic).await?,
         (GroupType::Share, Some(_)) => {
-            return Err(Stop::failed(format!(
+            return Err(CliError::failed(format!(
                 "{group} is a share group, whose offsets are deleted by topic; leave out -p"
             )));
         }
@@ -192,7 +192,7 @@ fn lag_text(group: &str, offsets: &Listing) -> String {
     if offsets.is_empty() { format!("group {group} has no committed offsets\n") } else { offsets.table() }
 }
 
-async fn lag(client: &Client, group: &str, only_committed: bool) -> Result<Listing, Stop> {
+async fn lag(client: &Client, group: &str, only_committed: bool) -> Result<Listing, CliError> {
     let offsets = client.group_offsets(group, only_committed).await?;
     if offsets.is_empty() {
         existing_group(client, group).await?;

@@ -5,14 +5,14 @@ use std::io::Write as _;
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value};
 
-use super::Stop;
+use super::CliError;
 
 /// The maximum width of a column. A longer cell is not truncated, so that it can be copied; it shifts only the rest of its own row.
 const COLUMN_CHARS_MAX: usize = 60;
 
 /// The output format of a list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Shape {
+pub(crate) enum OutputFormat {
     /// Aligned columns
     #[default]
     Table,
@@ -25,7 +25,7 @@ pub(crate) enum Shape {
 pub(crate) struct ListArgs {
     /// The output format
     #[arg(short = 'o', long = "output", value_enum, default_value_t)]
-    pub(super) output: Shape,
+    pub(super) output: OutputFormat,
 }
 
 /// Rows under named columns.
@@ -88,10 +88,10 @@ impl Listing {
     }
 
     /// Prints the rows in the format that `--output` selects.
-    pub(super) fn print(&self, args: &ListArgs) -> Result<(), Stop> {
+    pub(super) fn print(&self, args: &ListArgs) -> Result<(), CliError> {
         match args.output {
-            Shape::Table => print(&self.table()),
-            Shape::Json => print_json(&self.json()),
+            OutputFormat::Table => print(&self.table()),
+            OutputFormat::Json => print_json(&self.json()),
         }
     }
 }
@@ -107,14 +107,14 @@ fn cell(value: &Value) -> String {
 }
 
 /// Writes text to standard output.
-pub(super) fn print(text: &str) -> Result<(), Stop> {
+pub(super) fn print(text: &str) -> Result<(), CliError> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())?;
     Ok(out.flush()?)
 }
 
 /// Writes a value to standard output as indented JSON.
-pub(super) fn print_json(value: &Value) -> Result<(), Stop> {
+pub(super) fn print_json(value: &Value) -> Result<(), CliError> {
     print(&format!("{value:#}\n"))
 }
 

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 
 use self::{progress::Progress, report::printable};
 use super::{
-    Remote, Stop,
-    listing::{ListArgs, Shape, print, print_json},
-    say::{plural, say},
+    CliError, Remote,
+    listing::{ListArgs, OutputFormat, print, print_json},
+    say::{plural, print_stderr},
     units,
 };
 
@@ -35,7 +35,7 @@ pub(crate) struct MirrorArgs {
     name: Option<String>,
     /// The output format
     #[arg(short, long, global = true, value_enum, default_value_t, display_order = 50)]
-    output: Shape,
+    output: OutputFormat,
 }
 
 #[derive(Debug, Subcommand)]
@@ -117,7 +117,7 @@ fn name(text: &str) -> Result<String, InvalidName> {
 }
 
 /// Runs `klamm mirror`.
-pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), CliError> {
     let (env, list) = (Env::os(), ListArgs { output: args.output });
     let mirrors = Mirrors::of(&remote.client().await?);
     let name = args.name.as_deref().unwrap_or(DEFAULT_NAME);
@@ -138,7 +138,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
             show(&list, &json!(verification), &report::verification(&verification))?;
             match verification.differences.len() {
                 0 => Ok(()),
-                count => Err(Stop::failed(format!(
+                count => Err(CliError::failed(format!(
                     "the mirror differs from its source, or could not be compared with it, in {}",
                     plural(count, "partition")
                 ))),
@@ -156,7 +156,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
             drop(progress);
             show(&list, &json!(promotion), &report::promotion(&promotion))?;
             if !promotion.obstacles.is_empty() {
-                return Err(Stop::failed(report::obstacles(&promotion, wait.is_some())));
+                return Err(CliError::failed(report::obstacles(&promotion, wait.is_some())));
             }
             print_next_step(&list, &report::after_promotion(name, topics.is_empty()));
             Ok(())
@@ -173,14 +173,14 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), Stop> {
 }
 
 /// Starts a comparison of the mirror with its source, and polls until it finishes. Restarts it if the controller changes.
-async fn verify(env: &Env, mirrors: &Mirrors, name: &str, topics: &[String]) -> Result<Verification, Stop> {
+async fn verify(env: &Env, mirrors: &Mirrors, name: &str, topics: &[String]) -> Result<Verification, CliError> {
     let mut progress = Progress::new(env, None);
     let mut last = mirrors.verify(name, topics).await?;
     while last.is_running {
         progress.wait_for_next_poll(&report::verifying(&last)).await;
         last = match mirrors.verification(name).await {
             Ok(next) if next.started_at_ms == last.started_at_ms => next,
-            Ok(_) => return Err(Stop::failed("another verification of this mirror has replaced this one")),
+            Ok(_) => return Err(CliError::failed("another verification of this mirror has replaced this one")),
             Err(Error::Refused(failure)) if failure.kind == FailureKind::NotFound => {
                 mirrors.verify(name, topics).await?
             }
@@ -190,21 +190,21 @@ async fn verify(env: &Env, mirrors: &Mirrors, name: &str, topics: &[String]) -> 
     Ok(last)
 }
 
-fn show(list: &ListArgs, value: &Value, text: &str) -> Result<(), Stop> {
+fn show(list: &ListArgs, value: &Value, text: &str) -> Result<(), CliError> {
     match list.output {
-        Shape::Table => print(text),
-        Shape::Json => print_json(value),
+        OutputFormat::Table => print(text),
+        OutputFormat::Json => print_json(value),
     }
 }
 
 /// Prints the suggested next step on standard error, unless the output format is JSON.
 fn print_next_step(list: &ListArgs, advice: &str) {
-    if list.output == Shape::Table {
-        say(format_args!("next: {advice}"));
+    if list.output == OutputFormat::Table {
+        print_stderr(format_args!("next: {advice}"));
     }
 }
 
-impl From<Error> for Stop {
+impl From<Error> for CliError {
     fn from(error: Error) -> Self {
         Self::failed(printable(&error.to_string()))
     }

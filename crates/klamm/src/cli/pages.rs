@@ -6,7 +6,7 @@ use clap::{Args, Command};
 use clap_complete::Shell;
 use klamm::Env;
 
-use super::{Stop, listing::print};
+use super::{CliError, listing::print};
 
 /// The arguments of `klamm completion`.
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub(crate) struct ManArgs {
 }
 
 /// Writes a shell's completion script to standard output.
-pub(super) fn complete(args: &CompletionArgs, mut command: Command) -> Result<(), Stop> {
+pub(super) fn complete(args: &CompletionArgs, mut command: Command) -> Result<(), CliError> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "klamm", &mut script);
     let mut out = std::io::stdout().lock();
@@ -39,9 +39,9 @@ pub(super) fn complete(args: &CompletionArgs, mut command: Command) -> Result<()
 }
 
 /// Writes a man page for each command and subcommand.
-pub(super) async fn man(args: &ManArgs, mut command: Command) -> Result<(), Stop> {
+pub(super) async fn man(args: &ManArgs, mut command: Command) -> Result<(), CliError> {
     let disk = Env::os().disk;
-    let write_error = |error| Stop::failed(format!("can't write pages to {}: {error}", args.folder.display()));
+    let write_error = |error| CliError::failed(format!("can't write pages to {}: {error}", args.folder.display()));
     disk.create_folder(&args.folder).await.map_err(write_error)?;
     command.build();
     let (mut pending, mut count) = (vec![(String::new(), command)], 0);

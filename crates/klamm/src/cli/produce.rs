@@ -11,9 +11,9 @@ use klamm_client::{Acks, Codec, Compression, Header, Producer, ProducerOptions, 
 
 use self::{encode::EncodeArgs, failures::FailureReporter, feed::Feed};
 use super::{
-    InvalidValue, Remote, Stop,
+    InvalidValue, Remote, CliError,
     escape::Delimiter,
-    say::{plural, say},
+    say::{plural, print_stderr},
     signals::Signals,
 };
 
@@ -100,7 +100,7 @@ fn codec(text: &str) -> Result<Codec, InvalidValue> {
 }
 
 /// Runs `klamm produce`.
-pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     let has_keys = args.json || args.key_separator.is_some();
     let encoders = args.schemas.encoders(&args.topic, has_keys, remote).await?;
@@ -131,18 +131,18 @@ pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), Stop> 
     let read_result = feed.read_all(&args.files, &mut signals).await;
     let (summary, took) = tokio::select! { biased;
         _ = signals.next() => {
-            return Err(Stop::failed("stopped by a signal; what was read last may not be written"));
+            return Err(CliError::failed("stopped by a signal; what was read last may not be written"));
         }
         finished = feed.finish() => finished?,
     };
     // If the command failed before it sent any record, print only the error.
     if !args.quiet && (read_result.is_ok() || summary.records > 0) {
-        say(format_summary(&summary, &args.topic, took));
+        print_stderr(format_summary(&summary, &args.topic, took));
     }
     if summary.failed == 0 {
         return read_result;
     }
-    let failure = Stop::failed(format!(
+    let failure = CliError::failed(format!(
         "{} sent, {} failed",
         plural(summary.records as usize, "record"),
         summary.failed
@@ -150,7 +150,7 @@ pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), Stop> 
     match read_result {
         Ok(()) => Err(failure),
         Err(stop) => {
-            say(failure);
+            print_stderr(failure);
             Err(stop)
         }
     }

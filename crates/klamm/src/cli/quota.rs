@@ -5,7 +5,7 @@ use klamm_security::{Named, Quota, QuotaOwner};
 use serde_json::json;
 
 use super::{
-    Remote, Stop,
+    Remote, CliError,
     listing::{ListArgs, Listing, print},
 };
 
@@ -75,7 +75,7 @@ impl Owner {
 }
 
 /// Runs `klamm quota`.
-pub(super) async fn run(command: QuotaCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: QuotaCommand, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         QuotaCommand::List(args) => {
@@ -111,7 +111,7 @@ pub(super) async fn run(command: QuotaCommand, remote: &Remote) -> Result<(), St
             let changes: Vec<_> =
                 Quota::ALL.into_iter().zip(given).filter(|(_, rate)| rate.is_some()).collect();
             if changes.is_empty() {
-                return Err(Stop::failed(
+                return Err(CliError::failed(
                     "specify a quota: --produce, --fetch, --requests, --mutations or --connections",
                 ));
             }

@@ -8,7 +8,7 @@ use klamm::{
     recovery::{self, Repair},
 };
 
-use super::{ServeArgs, Stop, listing::print, say::say};
+use super::{ServeArgs, CliError, listing::print, say::print_stderr};
 
 /// The arguments of both repair commands: the broker's configuration, which locates its data, and the confirmation flags.
 #[derive(Debug, Args)]
@@ -24,47 +24,47 @@ pub(crate) struct RepairArgs {
 }
 
 /// Runs `klamm storage salvage`.
-pub(super) async fn salvage(args: &RepairArgs) -> Result<(), Stop> {
+pub(super) async fn salvage(args: &RepairArgs) -> Result<(), CliError> {
     let env = Env::os();
     let config = args.serve.configure(&*env.disk).await?.0;
-    match recovery::salvage(&config, &env).await.map_err(Stop::failed)? {
+    match recovery::salvage(&config, &env).await.map_err(CliError::failed)? {
         Some(repair) => confirm_and_apply(repair, args, "salvaged").await,
         None => print("nothing to salvage\n"),
     }
 }
 
 /// Runs `klamm cluster recover`.
-pub(super) async fn recover(args: &RepairArgs) -> Result<(), Stop> {
+pub(super) async fn recover(args: &RepairArgs) -> Result<(), CliError> {
     let env = Env::os();
     let config = args.serve.configure(&*env.disk).await?.0;
-    match recovery::recover(&config, &env).await.map_err(Stop::failed)? {
+    match recovery::recover(&config, &env).await.map_err(CliError::failed)? {
         Some(repair) => confirm_and_apply(repair, args, "recovered").await,
         None => print("nothing to recover: this is the only disk of its cluster\n"),
     }
 }
 
-async fn confirm_and_apply(repair: Repair, args: &RepairArgs, past_tense: &str) -> Result<(), Stop> {
+async fn confirm_and_apply(repair: Repair, args: &RepairArgs, past_tense: &str) -> Result<(), CliError> {
     // A closed pipe normally exits with 0, but here it must not look like a successful repair.
     print(&repair.report().to_string())
-        .map_err(|_| Stop::failed("nothing was changed: the report can't be written"))?;
+        .map_err(|_| CliError::failed("nothing was changed: the report can't be written"))?;
     if args.dry_run {
-        say("nothing was changed: this was a dry run");
+        print_stderr("nothing was changed: this was a dry run");
         return Ok(());
     }
     if !args.yes {
         confirm()?;
     }
-    let report_path = Box::pin(repair.apply()).await.map_err(Stop::failed)?;
+    let report_path = Box::pin(repair.apply()).await.map_err(CliError::failed)?;
     print(&format!("{past_tense}; the broker can start. This report is in {}\n", report_path.display()))
 }
 
-fn confirm() -> Result<(), Stop> {
+fn confirm() -> Result<(), CliError> {
     let input = std::io::stdin();
     if !input.is_terminal() {
-        return Err(Stop::failed("nothing was changed; add --yes to accept these losses"));
+        return Err(CliError::failed("nothing was changed; add --yes to accept these losses"));
     }
     let _ = write!(std::io::stderr(), "Type yes to accept these losses: ");
     let mut answer = String::new();
-    input.read_line(&mut answer).map_err(|error| Stop::failed(format!("can't read the answer: {error}")))?;
-    if answer.trim() == "yes" { Ok(()) } else { Err(Stop::failed("nothing was changed")) }
+    input.read_line(&mut answer).map_err(|error| CliError::failed(format!("can't read the answer: {error}")))?;
+    if answer.trim() == "yes" { Ok(()) } else { Err(CliError::failed("nothing was changed")) }
 }

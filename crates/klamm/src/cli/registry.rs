@@ -7,7 +7,7 @@ use klamm::Env;
 use klamm_registry_client::{Error, RegistryClient};
 use klamm_schema::Side;
 
-use super::{Remote, Stop};
+use super::{Remote, CliError};
 
 /// The environment variable with the registry's URL. A broker reads it as `registry.url`.
 const URL_VARIABLE: &str = "KLAMM_REGISTRY_URL";
@@ -32,14 +32,14 @@ impl RegistryArgs {
     }
 
     /// Returns a client of the registry that the flag or the variable names, if any. It does not connect yet.
-    pub(super) async fn by_url(&self) -> Result<Option<RegistryClient>, Stop> {
+    pub(super) async fn by_url(&self) -> Result<Option<RegistryClient>, CliError> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let url = self.registry_url.clone().or_else(|| Some(variable(URL_VARIABLE)?.to_string_lossy().into_owned()));
         match url {
             Some(url) => {
                 at_url(&url, self.registry_ca.clone().or_else(|| Some(variable(CA_VARIABLE)?.into()))).await.map(Some)
             }
-            None if self.registry_ca.is_some() => Err(Stop::failed(
+            None if self.registry_ca.is_some() => Err(CliError::failed(
                 "--registry-ca needs --registry-url; the cluster's own registry is reached with --tls-ca",
             )),
             None => Ok(None),
@@ -47,7 +47,7 @@ impl RegistryArgs {
     }
 
     /// Returns a client of the named registry, or else of the cluster's own.
-    pub(super) async fn client(&self, remote: &Remote) -> Result<RegistryClient, Stop> {
+    pub(super) async fn client(&self, remote: &Remote) -> Result<RegistryClient, CliError> {
         match self.by_url().await? {
             Some(registry) => Ok(registry),
             None => Ok(RegistryClient::of_cluster(remote.client().await?)),
@@ -56,12 +56,12 @@ impl RegistryArgs {
 }
 
 /// Creates a client of the registry at a URL. The certificates in the file `ca` replace the system's trust roots.
-pub(super) async fn at_url(url: &str, ca: Option<PathBuf>) -> Result<RegistryClient, Stop> {
+pub(super) async fn at_url(url: &str, ca: Option<PathBuf>) -> Result<RegistryClient, CliError> {
     let env = Env::os();
     let roots = match ca {
         Some(file) => {
             let roots = env.disk.read_input(&file).await;
-            Some(roots.map_err(|error| Stop::failed(format!("can't read {}: {error}", file.display())))?)
+            Some(roots.map_err(|error| CliError::failed(format!("can't read {}: {error}", file.display())))?)
         }
         None => None,
     };
@@ -86,7 +86,7 @@ impl Sides {
     }
 }
 
-impl From<Error> for Stop {
+impl From<Error> for CliError {
     fn from(error: Error) -> Self {
         match error {
             Error::NoRegistry => Self::failed(format!("{error}, with --registry-url or {URL_VARIABLE}")),

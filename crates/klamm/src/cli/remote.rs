@@ -10,7 +10,7 @@ use klamm_security::Mechanism;
 use klamm_tls::{Connector, KeyPair, Trust};
 
 use super::{
-    Stop,
+    CliError,
     context::{self, Context},
     tls_files::COMMAND_PASSWORDS,
 };
@@ -55,7 +55,7 @@ pub(crate) struct Remote {
 
 impl Remote {
     /// Creates a Kafka client. It does not connect yet.
-    pub(super) async fn client(&self) -> Result<Client, Stop> {
+    pub(super) async fn client(&self) -> Result<Client, CliError> {
         let (options, token) = self.settings().await?;
         let client = Client::new(Env::os(), options);
         Ok(match token {
@@ -65,7 +65,7 @@ impl Remote {
     }
 
     /// Resolves the client's options, and the token source if there is a token file. A token replaces the user and password.
-    pub(super) async fn settings(&self) -> Result<(Options, Option<TokenSource>), Stop> {
+    pub(super) async fn settings(&self) -> Result<(Options, Option<TokenSource>), CliError> {
         let env = Env::os();
         let remote = self.merged_with_context(&env).await?;
         let options = Options {
@@ -79,7 +79,7 @@ impl Remote {
 
     /// Fills the unset flags from the context. A bootstrap address without a named context bypasses the current context entirely, so that
     /// its password is not sent to another broker.
-    async fn merged_with_context(&self, env: &Env) -> Result<Self, Stop> {
+    async fn merged_with_context(&self, env: &Env) -> Result<Self, CliError> {
         let name = self.context.clone().or_else(|| std::env::var(CONTEXT_VARIABLE).ok());
         if name.is_none() && (self.bootstrap.is_some() || std::env::var_os(BOOTSTRAP_VARIABLE).is_some()) {
             return Ok(self.clone());
@@ -98,10 +98,10 @@ impl Remote {
     }
 
     /// Converts the flags to a context that can be saved. Paths become absolute, so that they work from any directory.
-    pub(super) fn context(&self) -> Result<Context, Stop> {
+    pub(super) fn context(&self) -> Result<Context, CliError> {
         self.addresses()?;
         let absolute = |file: &Option<PathBuf>| match file {
-            Some(file) => std::path::absolute(file).map(Some).map_err(Stop::failed),
+            Some(file) => std::path::absolute(file).map(Some).map_err(CliError::failed),
             None => Ok(None),
         };
         Ok(Context {
@@ -119,27 +119,27 @@ impl Remote {
         })
     }
 
-    fn addresses(&self) -> Result<Vec<String>, Stop> {
+    fn addresses(&self) -> Result<Vec<String>, CliError> {
         let (text, source) = match (&self.bootstrap, std::env::var(BOOTSTRAP_VARIABLE)) {
             (Some(text), _) => (text.clone(), "-b"),
             (None, Ok(text)) => (text, BOOTSTRAP_VARIABLE),
             (None, Err(_)) => return Ok(Options::default().bootstrap),
         };
         addresses(&text).ok_or_else(|| {
-            Stop::failed(format!("{source} is {text:?}; expected HOST:PORT, such as 127.0.0.1:9092"))
+            CliError::failed(format!("{source} is {text:?}; expected HOST:PORT, such as 127.0.0.1:9092"))
         })
     }
 
-    fn login(&self) -> Result<Option<Login>, Stop> {
+    fn login(&self) -> Result<Option<Login>, CliError> {
         let Some(text) = self.login.clone().or_else(|| std::env::var(USER_VARIABLE).ok()) else { return Ok(None) };
         let (user, password) = text
             .split_once(':')
-            .ok_or_else(|| Stop::failed(format!("--as and {USER_VARIABLE} have the form USER:PASSWORD")))?;
+            .ok_or_else(|| CliError::failed(format!("--as and {USER_VARIABLE} have the form USER:PASSWORD")))?;
         let (user, password) = (user.to_owned(), password.to_owned());
         Ok(Some(Login { user, password, mechanism: Some(Mechanism::Sha256) }))
     }
 
-    async fn connector(&self, env: &Env) -> Result<Option<Connector>, Stop> {
+    async fn connector(&self, env: &Env) -> Result<Option<Connector>, CliError> {
         let ca = self.tls_ca.clone().or_else(|| std::env::var_os(TLS_CA_VARIABLE).map(Into::into));
         if !self.tls && ca.is_none() && self.tls_cert.is_none() {
             return Ok(None);
@@ -148,7 +148,7 @@ impl Remote {
         let key_pair = COMMAND_PASSWORDS.key_pair(env, self.tls_cert.as_deref(), self.tls_key.as_deref()).await?;
         let trust = roots.as_deref().map_or(Trust::System, Trust::Only);
         let connector = Connector::new(trust, key_pair.as_ref().map(KeyPair::identity));
-        connector.map(Some).map_err(|error| Stop::failed(format!("can't use these certificates: {error}")))
+        connector.map(Some).map_err(|error| CliError::failed(format!("can't use these certificates: {error}")))
     }
 }
 

@@ -7,9 +7,9 @@ use klamm_client::{At, Client, TopicPartition};
 use serde_json::json;
 
 use super::{
-    Stop, datetime,
-    listing::{ListArgs, Listing, Shape},
-    say::say,
+    CliError, datetime,
+    listing::{ListArgs, Listing, OutputFormat},
+    say::print_stderr,
 };
 
 pub(super) const EXAMPLES: &str = "\
@@ -82,8 +82,8 @@ fn target(words: &[String]) -> Result<Target, InvalidTarget> {
 }
 
 /// Runs `klamm group reset`.
-pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), Stop> {
-    let target = target(&args.to).map_err(Stop::failed)?;
+pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), CliError> {
+    let target = target(&args.to).map_err(CliError::failed)?;
     let partitions = client.partitions(&args.topic, args.partition).await?;
     // Setting the offsets of a group that does not exist creates the group.
     let reset = Box::pin(client.prepare_reset(&args.group, &partitions, args.share)).await?;
@@ -99,8 +99,8 @@ pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), Stop> {
         reset.execute(client, &new).await?;
     }
     listing.print(&args.list)?;
-    if !args.execute && args.list.output == Shape::Table {
-        say("nothing was changed: this was a dry run; --execute applies it");
+    if !args.execute && args.list.output == OutputFormat::Table {
+        print_stderr("nothing was changed: this was a dry run; --execute applies it");
     }
     Ok(())
 }
@@ -110,13 +110,13 @@ async fn clamp_offset(
     client: &Client,
     partitions: &[TopicPartition],
     offset: i64,
-) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+) -> Result<BTreeMap<TopicPartition, i64>, CliError> {
     let clamped = client.nearest(partitions, offset).await?;
     for (partition, clamped) in &clamped {
         match offset.cmp(clamped) {
-            Ordering::Less => say(format!("offset {offset} is before the start of {partition}; using {clamped}")),
+            Ordering::Less => print_stderr(format!("offset {offset} is before the start of {partition}; using {clamped}")),
             Ordering::Equal => {}
-            Ordering::Greater => say(format!("offset {offset} is beyond the end of {partition}; using {clamped}")),
+            Ordering::Greater => print_stderr(format!("offset {offset} is beyond the end of {partition}; using {clamped}")),
         }
     }
     Ok(clamped)

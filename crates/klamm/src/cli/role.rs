@@ -5,7 +5,7 @@ use klamm_access_api::Access;
 use serde_json::json;
 
 use super::{
-    Remote, Stop,
+    Remote, CliError,
     acl::principal,
     listing::{ListArgs, Listing, print},
 };
@@ -47,7 +47,7 @@ impl Members {
 }
 
 /// Runs `klamm role`.
-pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), CliError> {
     let access = Access::of(&remote.client().await?);
     match command {
         RoleCommand::List(args) => {
@@ -71,7 +71,7 @@ pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), Sto
             // Fail if a name was not a member, so that a typo is not mistaken for a revocation.
             match named - removed {
                 0 => Ok(()),
-                unknown => Err(Stop::failed(format!(
+                unknown => Err(CliError::failed(format!(
                     "role {} did not have {unknown} of these; `klamm role list` lists its members",
                     members.role
                 ))),

@@ -3,7 +3,7 @@
 use std::{fmt::Display, io::Write as _};
 
 /// Writes a line to standard error. Write errors are ignored, so a closed standard error does not stop a command.
-pub(super) fn say(line: impl Display) {
+pub(super) fn print_stderr(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 

@@ -11,8 +11,8 @@ use serde_json::json;
 
 use self::file::SchemaFile;
 use super::{
-    Remote, Stop,
-    listing::{ListArgs, Shape, print, print_json},
+    Remote, CliError,
+    listing::{ListArgs, OutputFormat, print, print_json},
     registry::RegistryArgs,
 };
 
@@ -87,7 +87,7 @@ Examples:
 }
 
 /// Runs `klamm schema`.
-pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), CliError> {
     let registry = args.registry.client(remote).await?;
     let api = registry.api();
     match args.command {
@@ -112,9 +112,9 @@ pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), Stop> {
 }
 
 /// Converts a registry error. If the request was refused or invalid, the message starts with the failed `action`.
-fn failure(action: &str, error: Error) -> Stop {
+fn failure(action: &str, error: Error) -> CliError {
     match error {
-        Error::Refused { .. } | Error::Invalid(_) => Stop::failed(format!("can't {action}: {error}")),
+        Error::Refused { .. } | Error::Invalid(_) => CliError::failed(format!("can't {action}: {error}")),
         other => other.into(),
     }
 }
@@ -124,17 +124,17 @@ async fn register(
     normalize: bool,
     list: &ListArgs,
     registry: &RegistryClient,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     let subject = &file.subject;
     let registered = registry.api().register(subject, &file.read().await?, normalize).await;
     let registered = registered.map_err(|error| failure(&format!("register {}", file.name()), error))?;
     let id = registered.id;
     match (list.output, registered.version) {
-        (Shape::Json, version) => print_json(&json!({"subject": subject, "version": version, "id": id})),
-        (Shape::Table, Some(version)) => {
+        (OutputFormat::Json, version) => print_json(&json!({"subject": subject, "version": version, "id": id})),
+        (OutputFormat::Table, Some(version)) => {
             print(&format!("subject {subject} has the schema as version {version}, with id {id}\n"))
         }
-        (Shape::Table, None) => print(&format!("subject {subject} has the schema, with id {id}\n")),
+        (OutputFormat::Table, None) => print(&format!("subject {subject} has the schema, with id {id}\n")),
     }
 }
 
@@ -143,7 +143,7 @@ async fn check(
     version: Option<i32>,
     list: &ListArgs,
     registry: &RegistryClient,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     let (subject, name, definition) = (&file.subject, file.name(), file.read().await?);
     let failed = |error| failure(&format!("check {name}"), error);
     let exists = registry.api().version(subject, version, false).await.map_err(failed)?.is_some();
@@ -154,19 +154,19 @@ async fn check(
         (false, None) => registry.parse(subject, definition).await.map(|_| Vec::new()).map_err(failed)?,
     };
     match list.output {
-        Shape::Json => {
+        OutputFormat::Json => {
             print_json(&json!({"subject": subject, "compatible": reasons.is_empty(), "reasons": reasons}))?
         }
-        Shape::Table if !exists => {
+        OutputFormat::Table if !exists => {
             print(&format!("{name} is valid, and subject {subject} has no version yet\n"))?
         }
-        Shape::Table if reasons.is_empty() => {
+        OutputFormat::Table if reasons.is_empty() => {
             print(&format!("{name} is compatible with subject {subject}\n"))?
         }
-        Shape::Table => {}
+        OutputFormat::Table => {}
     }
     if reasons.is_empty() {
         return Ok(());
     }
-    Err(Stop::failed(format!("{name} is not compatible with subject {subject}:\n  {}", reasons.join("\n  "))))
+    Err(CliError::failed(format!("{name} is not compatible with subject {subject}:\n  {}", reasons.join("\n  "))))
 }

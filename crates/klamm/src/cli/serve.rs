@@ -10,7 +10,7 @@ use klamm::{
 use klamm_env::Disk;
 
 use super::{
-    Stop, assignment, container, log,
+    CliError, assignment, container, log,
     signals::{HANG_UP, Signals},
 };
 
@@ -165,7 +165,7 @@ impl ServeArgs {
 }
 
 /// Runs `klamm serve`.
-pub(crate) async fn run(args: &ServeArgs) -> Result<(), Stop> {
+pub(crate) async fn run(args: &ServeArgs) -> Result<(), CliError> {
     let env = Env::os();
     let (config, fit) = args.configure(&*env.disk).await?;
     let broker = Box::pin(run_broker(env, args, config.clone(), fit));
@@ -175,18 +175,18 @@ pub(crate) async fn run(args: &ServeArgs) -> Result<(), Stop> {
 /// Starts the log that `config` specifies, and then runs the brokers' future.
 pub(super) async fn with_log(
     config: &Config,
-    brokers: impl Future<Output = Result<(), Stop>>,
-) -> Result<(), Stop> {
-    log::start(config).map_err(Stop::failed)?;
+    brokers: impl Future<Output = Result<(), CliError>>,
+) -> Result<(), CliError> {
+    log::start(config).map_err(CliError::failed)?;
     let is_json = log::is_json(config);
     let result = brokers.await;
     #[cfg(feature = "traces")]
     super::traces::shutdown();
     match result {
         // A JSON log must contain only JSON, so log the error instead of printing it.
-        Err(Stop::Failed(reason)) if is_json && tracing::enabled!(tracing::Level::ERROR) => {
+        Err(CliError::Failed(reason)) if is_json && tracing::enabled!(tracing::Level::ERROR) => {
             tracing::error!("{reason}");
-            Err(Stop::Logged)
+            Err(CliError::Logged)
         }
         result => result,
     }
@@ -203,11 +203,11 @@ pub(super) fn with_machine_defaults(mut config: Config) -> Config {
 }
 
 /// Runs a seed-only node until SIGTERM or SIGINT.
-async fn run_seed(config: &Config, env: &Env) -> Result<(), Stop> {
+async fn run_seed(config: &Config, env: &Env) -> Result<(), CliError> {
     for reason in config.caveats() {
         tracing::warn!(why = reason, "the configuration may not do what is meant");
     }
-    let run_seed = Seed::start(config, env).await.map_err(Stop::failed)?;
+    let run_seed = Seed::start(config, env).await.map_err(CliError::failed)?;
     let mut signals = Signals::new()?;
     let _ = writeln!(
         std::io::stdout(),
@@ -237,7 +237,7 @@ pub(super) fn print_ready_line(ready: &str) {
 }
 
 /// Runs a broker until it fails or receives SIGTERM or SIGINT. SIGHUP reloads the configuration.
-async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<(), Stop> {
+async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<(), CliError> {
     let started_at = env.clock.monotonic();
     warn_about_settings(args, &env, &config, &fit).await;
     if config.cluster_seed_only {
@@ -245,7 +245,7 @@ async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Res
     }
     let (klamm, mut signals) =
         Signals::during_startup(Box::pin(Klamm::start(with_machine_defaults(config), env.clone()))).await?;
-    let klamm = klamm.map_err(Stop::failed)?;
+    let klamm = klamm.map_err(CliError::failed)?;
     if let Fit::GaveWay(message) = &fit {
         tracing::info!("{message}"); // Logged only after a successful start, to keep startup errors free of noise.
     }
@@ -260,10 +260,10 @@ async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Res
     let signal = tokio::select! { biased;
         reason = klamm.failed() => {
             if !klamm.is_removed() {
-                return Err(Stop::failed(reason));
+                return Err(CliError::failed(reason));
             }
             // Exit with 0, because a supervisor would restart a removed broker that exits with an error.
-            super::say::say(reason);
+            super::say::print_stderr(reason);
             return Ok(());
         }
         signal = async {
@@ -291,9 +291,9 @@ async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Res
 }
 
 /// Waits for a broker to stop, and fails after `limit`.
-pub(super) async fn stop_within(limit: Duration, stop: impl Future<Output = ()>) -> Result<(), Stop> {
+pub(super) async fn stop_within(limit: Duration, stop: impl Future<Output = ()>) -> Result<(), CliError> {
     tokio::time::timeout(limit, stop).await.map_err(|_| {
-        Stop::failed(format!(
+        CliError::failed(format!(
             "the broker exits without finishing its writes, which have waited for {limit:?}; its disk may be full or stalled; \
              free space or repair the disk, then start the broker again"
         ))

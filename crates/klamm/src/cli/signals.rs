@@ -8,7 +8,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::Stop;
+use super::CliError;
 
 /// The name of the signal that reloads a broker's configuration instead of stopping it.
 pub(super) const HANG_UP: &str = "SIGHUP";
@@ -23,9 +23,9 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    pub(super) fn new() -> Result<Self, Stop> {
+    pub(super) fn new() -> Result<Self, CliError> {
         let listen =
-            |kind| signal(kind).map_err(|error| Stop::failed(format!("can't wait for signals: {error}")));
+            |kind| signal(kind).map_err(|error| CliError::failed(format!("can't wait for signals: {error}")));
         Ok(Self {
             term: listen(SignalKind::terminate())?,
             int: listen(SignalKind::interrupt())?,
@@ -44,7 +44,7 @@ impl Signals {
 
     /// Runs a broker's startup, which SIGINT aborts immediately and SIGTERM after `START_GRACE`. Clients are already served near the end of
     /// the startup, so the returned listeners retain the signals that arrived during it.
-    pub(super) async fn during_startup<T>(start: impl Future<Output = T>) -> Result<(T, Self), Stop> {
+    pub(super) async fn during_startup<T>(start: impl Future<Output = T>) -> Result<(T, Self), CliError> {
         let (retained, mut watched) = (Self::new()?, Self::new()?);
         let aborted = async {
             tokio::select! { biased;
@@ -56,7 +56,7 @@ impl Signals {
         };
         tokio::select! { biased;
             started = start => Ok((started, retained)),
-            () = aborted => Err(Stop::failed("a signal ended the broker before it had started")),
+            () = aborted => Err(CliError::failed("a signal ended the broker before it had started")),
         }
     }
 }

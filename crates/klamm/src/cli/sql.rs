@@ -21,7 +21,7 @@ use tokio::{io::AsyncReadExt as _, time::timeout};
 use url::Url;
 
 use self::{screen::TerminalWriter, server::Server};
-use super::{Remote, Stop, registry::RegistryArgs, say::say, signals::Signals};
+use super::{Remote, CliError, registry::RegistryArgs, say::print_stderr, signals::Signals};
 
 /// The interval between progress updates of a long query on a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -62,17 +62,17 @@ pub(crate) struct SqlArgs {
 }
 
 /// Runs `klamm sql`, and escapes control characters in its error.
-pub(super) async fn run(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(args: SqlArgs, remote: &Remote) -> Result<(), CliError> {
     run_statements(args, remote).await.map_err(|stop| match stop {
-        Stop::Failed(reason) => Stop::failed(terminal::escaped(&reason)),
+        CliError::Failed(reason) => CliError::failed(terminal::escaped(&reason)),
         other => other,
     })
 }
 
-async fn run_statements(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
+async fn run_statements(args: SqlArgs, remote: &Remote) -> Result<(), CliError> {
     let engine = match args.server {
         Some(_) if args.registry.is_given() => {
-            return Err(Stop::failed(
+            return Err(CliError::failed(
                 "with --server, statements use the broker's schema registry; its key registry.url names another",
             ));
         }
@@ -101,13 +101,13 @@ async fn run_statements(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
     }
     let mut bytes = Vec::new();
     let read = tokio::io::stdin().read_to_end(&mut bytes).await;
-    read.map_err(|error| Stop::failed(format!("can't read standard input: {error}")))?;
-    let unreadable = |reason| Stop::failed(format!("standard input {reason}; save the script as UTF-8"));
+    read.map_err(|error| CliError::failed(format!("can't read standard input: {error}")))?;
+    let unreadable = |reason| CliError::failed(format!("standard input {reason}; save the script as UTF-8"));
     runner.execute(&super::text::decode(&bytes).map_err(unreadable)?).await
 }
 
-fn failed(error: impl Into<Error>) -> Stop {
-    Stop::failed(error.into())
+fn failed(error: impl Into<Error>) -> CliError {
+    CliError::failed(error.into())
 }
 
 /// The engine that runs statements: in this process, or in a broker (`--server`).
@@ -123,7 +123,7 @@ impl Engine {
         statement: Statement,
         format: ResultFormat,
         out: &mut impl Write,
-    ) -> Result<Vec<String>, Stop> {
+    ) -> Result<Vec<String>, CliError> {
         let session = match self {
             Self::InProcess { session, .. } => session,
             Self::Server(server) => return server.run(&statement, format, out).await,
@@ -164,22 +164,22 @@ struct StatementRunner {
 }
 
 impl StatementRunner {
-    async fn execute(&mut self, text: &str) -> Result<(), Stop> {
+    async fn execute(&mut self, text: &str) -> Result<(), CliError> {
         let mut out: Box<dyn Write + Send> = match std::io::stdout() {
             out if !out.is_terminal() => Box::new(out),
             _ if self.format == ResultFormat::Arrow => {
-                return Err(Stop::failed("the form arrow is binary; send it to a file or a pipe"));
+                return Err(CliError::failed("the form arrow is binary; send it to a file or a pipe"));
             }
             out => Box::new(TerminalWriter::new(out, self.format)),
         };
         for statement in Statement::split(text).map_err(failed)? {
             let warnings = tokio::select! { biased;
-                signal = self.signals.next() => Err(Stop::failed(format!("stopped by {signal}"))),
+                signal = self.signals.next() => Err(CliError::failed(format!("stopped by {signal}"))),
                 warnings = self.engine.run(statement, self.format, &mut out) => warnings,
             };
             let flushed = out.flush();
             for warning in warnings? {
-                say(format_args!("warning: {}", terminal::escaped(&warning)));
+                print_stderr(format_args!("warning: {}", terminal::escaped(&warning)));
             }
             flushed?;
         }
@@ -208,10 +208,10 @@ impl StatementRunner {
     }
 
     /// Runs statements like `execute`, but prints a failure instead of returning it.
-    async fn execute_or_report(&mut self, text: &str) -> Result<(), Stop> {
+    async fn execute_or_report(&mut self, text: &str) -> Result<(), CliError> {
         match self.execute(text).await {
-            Err(Stop::Failed(reason)) => {
-                say(terminal::escaped(&reason));
+            Err(CliError::Failed(reason)) => {
+                print_stderr(terminal::escaped(&reason));
                 Ok(())
             }
             result => result,

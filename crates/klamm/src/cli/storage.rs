@@ -7,7 +7,7 @@ use klamm::{Env, storage};
 use serde_json::json;
 
 use super::{
-    ServeArgs, Stop,
+    ServeArgs, CliError,
     listing::{ListArgs, Listing},
     recovery::{self, RepairArgs},
 };
@@ -48,7 +48,7 @@ pub(crate) struct CheckArgs {
 }
 
 /// Runs `klamm storage`.
-pub(super) async fn run(command: StorageCommand) -> Result<(), Stop> {
+pub(super) async fn run(command: StorageCommand) -> Result<(), CliError> {
     match command {
         StorageCommand::Check(args) => check(*args).await,
         StorageCommand::Cost(args) => cost::run(args).await,
@@ -56,10 +56,10 @@ pub(super) async fn run(command: StorageCommand) -> Result<(), Stop> {
     }
 }
 
-async fn check(args: CheckArgs) -> Result<(), Stop> {
+async fn check(args: CheckArgs) -> Result<(), CliError> {
     let env = Env::os();
     let config = args.serve.configure(&*env.disk).await?.0;
-    let reports = storage::check(&config, &env).await.map_err(Stop::failed)?;
+    let reports = storage::check(&config, &env).await.map_err(CliError::failed)?;
     let mut listing =
         Listing::new(&["shard", "holds", "entries", "segments", "bytes", "missing", "left over"]);
     let mut missing = Vec::new();
@@ -74,7 +74,7 @@ async fn check(args: CheckArgs) -> Result<(), Stop> {
     listing.print(&args.list)?;
     match missing.first() {
         None => Ok(()),
-        Some(first) => Err(Stop::failed(format!(
+        Some(first) => Err(CliError::failed(format!(
             "{} blobs are missing, the first is {first}; restore them from a backup or a version of the store, and find out what \
              deletes from it",
             missing.len()

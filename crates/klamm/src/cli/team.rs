@@ -8,7 +8,7 @@ use klamm_security::{
     ResourceType, role_principal,
 };
 
-use super::{Remote, Stop, acl::principal, listing::print};
+use super::{Remote, CliError, acl::principal, listing::print};
 
 /// The resource types that a team owns. Permissions on a topic also cover its schema subjects.
 const RESOURCES: [ResourceType; 3] =
@@ -50,18 +50,18 @@ pub(crate) struct Team {
 }
 
 /// Runs `klamm team`.
-pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote) -> Result<(), Stop> {
-    let role = role_principal(&team.name).map_err(Stop::failed)?;
+pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote) -> Result<(), CliError> {
+    let role = role_principal(&team.name).map_err(CliError::failed)?;
     let prefix = team.prefix.unwrap_or_else(|| format!("{}.", team.name));
     if prefix.is_empty() || !prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     {
-        return Err(Stop::failed(format!(
+        return Err(CliError::failed(format!(
             "{prefix:?} is not a prefix; expected letters, digits, '.', '_' and '-'"
         )));
     }
     let members: Vec<_> = team.members.iter().map(|member| principal(member)).collect();
     for member in &members {
-        Membership::new(&team.name, member).map_err(Stop::failed)?;
+        Membership::new(&team.name, member).map_err(CliError::failed)?;
     }
     let rates = [
         (Quota::Produce, team.produce.map(|bytes| bytes as f64)),
@@ -76,7 +76,7 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote)
     access.roles().await?;
     let existing = client.acls(&AclFilter::default()).await?;
     if let Some(other) = existing.iter().find(|acl| is_overlapping_team(acl, &role, &prefix)) {
-        return Err(Stop::failed(format!(
+        return Err(CliError::failed(format!(
             "the prefix {prefix} overlaps {}, which {} owns; choose another one with --prefix",
             other.resource_text(),
             other.principal

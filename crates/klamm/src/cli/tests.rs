@@ -22,7 +22,7 @@ fn exit_message(line: &str) -> String {
 
 async fn load(line: &str, environment: &[(&str, &str)]) -> Result<Config, String> {
     let environment = environment.iter().map(|(name, value)| ((*name).into(), (*value).into()));
-    serve(line).load(&*Env::os().disk, environment).await.map_err(|error| Stop::from(error).to_string())
+    serve(line).load(&*Env::os().disk, environment).await.map_err(|error| CliError::from(error).to_string())
 }
 
 #[test]

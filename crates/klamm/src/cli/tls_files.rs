@@ -6,7 +6,7 @@ use std::path::Path;
 use klamm::Env;
 use klamm_tls::{KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_store, open_trust_store};
 
-use super::{Stop, text};
+use super::{CliError, text};
 
 /// The names of the environment variables that hold the passwords of one connection's TLS files.
 pub(super) struct PasswordVariables {
@@ -31,7 +31,7 @@ pub(super) const MIRROR_PASSWORDS: PasswordVariables = PasswordVariables {
 
 impl PasswordVariables {
     /// Reads a trust store, and returns its certificates as PEM.
-    pub(super) async fn roots(&self, env: &Env, file: Option<&Path>) -> Result<Option<Vec<u8>>, Stop> {
+    pub(super) async fn roots(&self, env: &Env, file: Option<&Path>) -> Result<Option<Vec<u8>>, CliError> {
         let Some(file) = file else { return Ok(None) };
         let roots = open_trust_store(&read(env, file).await?, &password(self.trust_store));
         roots.map(Some).map_err(|error| self.store_error(file, &error, self.trust_store))
@@ -43,7 +43,7 @@ impl PasswordVariables {
         env: &Env,
         certificate: Option<&Path>,
         key: Option<&Path>,
-    ) -> Result<Option<KeyPair>, Stop> {
+    ) -> Result<Option<KeyPair>, CliError> {
         let Some(certificate) = certificate else { return Ok(None) };
         let bytes = read(env, certificate).await?;
         let passwords = Passwords { store: &password(self.key_store), key: &password(self.key) };
@@ -58,22 +58,22 @@ impl PasswordVariables {
         opened.map(Some).map_err(|error| self.store_error(key.unwrap_or(certificate), &error, self.key_store))
     }
 
-    fn store_error(&self, file: &Path, error: &StoreError, store_password: &str) -> Stop {
+    fn store_error(&self, file: &Path, error: &StoreError, store_password: &str) -> CliError {
         let variable = error.password_to_correct(store_password, self.key);
         let hint = variable.map(|variable| format!("; check {variable}")).unwrap_or_default();
-        Stop::failed(format!("can't use these certificates: {}: {error}{hint}", file.display()))
+        CliError::failed(format!("can't use these certificates: {}: {error}{hint}", file.display()))
     }
 }
 
 /// Reads a file that must not be empty. PEM with a byte order mark is converted to plain UTF-8.
-async fn read(env: &Env, file: &Path) -> Result<Vec<u8>, Stop> {
+async fn read(env: &Env, file: &Path) -> Result<Vec<u8>, CliError> {
     let bytes = env.disk.read_input(file).await;
-    let bytes = bytes.map_err(|error| Stop::failed(format!("can't read {}: {error}", file.display())))?;
+    let bytes = bytes.map_err(|error| CliError::failed(format!("can't read {}: {error}", file.display())))?;
     match bytes[..] {
-        [] => Err(Stop::failed(format!("{} is empty", file.display()))),
+        [] => Err(CliError::failed(format!("{} is empty", file.display()))),
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
             let text =
-                text::decode(&bytes).map_err(|cause| Stop::failed(format!("{} {cause}", file.display())))?;
+                text::decode(&bytes).map_err(|cause| CliError::failed(format!("{} {cause}", file.display())))?;
             Ok(text.into_bytes())
         }
         _ => Ok(bytes),

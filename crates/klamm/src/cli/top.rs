@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{
-    Remote, Stop,
+    Remote, CliError,
     listing::{Listing, print},
     signals::Signals,
 };
@@ -45,7 +45,7 @@ struct Sample {
 }
 
 /// Runs `klamm top`.
-pub(super) async fn run(args: &TopArgs, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(args: &TopArgs, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     let mut signals = Signals::new()?;
     let sampling = async {
@@ -68,7 +68,7 @@ pub(super) async fn run(args: &TopArgs, remote: &Remote) -> Result<(), Stop> {
 }
 
 impl Sample {
-    async fn take(client: &Client) -> Result<Self, Stop> {
+    async fn take(client: &Client) -> Result<Self, CliError> {
         let mut topics = client.topics().await?;
         topics.retain(|topic| !topic.internal);
         let metadata = client.known();

@@ -10,8 +10,8 @@ use klamm_client::{
 use serde_json::{Value, json};
 
 use super::{
-    Remote, Stop, assignment,
-    listing::{ListArgs, Listing, Shape, print, print_json},
+    Remote, CliError, assignment,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
     say::plural,
 };
 
@@ -153,7 +153,7 @@ pub(crate) struct ForkArgs {
 }
 
 /// Runs `klamm topic`.
-pub(super) async fn run(command: TopicCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: TopicCommand, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         TopicCommand::Create(args) => create(&client, args).await,
@@ -166,7 +166,7 @@ pub(super) async fn run(command: TopicCommand, remote: &Remote) -> Result<(), St
     }
 }
 
-async fn create(client: &Client, args: CreateArgs) -> Result<(), Stop> {
+async fn create(client: &Client, args: CreateArgs) -> Result<(), CliError> {
     let CreateArgs { name, partitions, replicas, config: configs, if_not_exists } = args;
     let new = NewTopic { name, partitions, replicas, configs };
     match client.create_topic(&new).await {
@@ -182,7 +182,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<(), Stop> {
     print(&format!("created topic {} with {}\n", new.name, plural(count, "partition")))
 }
 
-async fn list(client: &Client, all: bool, args: &ListArgs) -> Result<(), Stop> {
+async fn list(client: &Client, all: bool, args: &ListArgs) -> Result<(), CliError> {
     let mut listing = Listing::new(&["topic", "partitions", "replicas"]);
     for topic in client.topics().await?.iter().filter(|topic| all || !is_internal(topic)) {
         let replicas = topic.partitions.first().map(|partition| partition.replicas.len());
@@ -195,7 +195,7 @@ fn is_internal(topic: &Topic) -> bool {
     topic.internal || topic.name.starts_with("__")
 }
 
-async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), Stop> {
+async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), CliError> {
     let topics = match &args.name {
         Some(name) => vec![client.topic(name, false).await?],
         None => client.topics().await?.into_iter().filter(|topic| !is_internal(topic)).collect(),
@@ -211,7 +211,7 @@ async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), Stop> {
         };
         let shown = |config: &&ConfigEntry| args.defaults || config.own;
         let configs: Option<Vec<_>> = configs.as_ref().map(|all| all.iter().filter(shown).collect());
-        if args.list.output == Shape::Json {
+        if args.list.output == OutputFormat::Json {
             let entry = |config: &&ConfigEntry| (config.name.clone(), json!(config.value));
             let configs = configs.map(|all| Value::Object(all.iter().map(entry).collect()));
             let (id, partitions) = (topic.id.to_string(), listing.json());
@@ -235,8 +235,8 @@ async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), Stop> {
         }
     }
     match args.list.output {
-        Shape::Json => print_json(&Value::Array(all)),
-        Shape::Table => print(&text),
+        OutputFormat::Json => print_json(&Value::Array(all)),
+        OutputFormat::Table => print(&text),
     }
 }
 
@@ -263,12 +263,12 @@ async fn partitions(client: &Client, topic: &Topic) -> Result<Listing, Error> {
     Ok(listing)
 }
 
-async fn alter(client: &Client, args: AlterArgs) -> Result<(), Stop> {
+async fn alter(client: &Client, args: AlterArgs) -> Result<(), CliError> {
     let set = args.config.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
     let delete = args.delete_config.iter().cloned().map(ConfigChange::Delete);
     let changes: Vec<_> = set.chain(delete).collect();
     if changes.is_empty() && args.partitions.is_none() {
-        return Err(Stop::failed("nothing to alter: give -p N, -c KEY=VALUE or --delete-config KEY"));
+        return Err(CliError::failed("nothing to alter: give -p N, -c KEY=VALUE or --delete-config KEY"));
     }
     client.topic(&args.name, false).await?;
     // Brokers accept the deletion of an unknown key, so a mistyped key would appear to succeed.
@@ -277,7 +277,7 @@ async fn alter(client: &Client, args: AlterArgs) -> Result<(), Stop> {
         let is_known = |key: &&String| known.iter().any(|config| config.name == **key);
         if let Some(unknown) = args.delete_config.iter().find(|key| !is_known(key)) {
             let hint = format!("`klamm topic describe {} --defaults` shows all", args.name);
-            return Err(Stop::failed(format!("topic {} has no configuration {unknown}; {hint}", args.name)));
+            return Err(CliError::failed(format!("topic {} has no configuration {unknown}; {hint}", args.name)));
         }
     }
     let mut text = String::new();
@@ -298,7 +298,7 @@ async fn alter(client: &Client, args: AlterArgs) -> Result<(), Stop> {
     printed
 }
 
-async fn delete(client: &Client, names: &[String]) -> Result<(), Stop> {
+async fn delete(client: &Client, names: &[String]) -> Result<(), CliError> {
     let (mut text, mut failed) = (String::new(), Vec::new());
     for (name, result) in client.delete_topics(names).await? {
         match result {
@@ -307,5 +307,5 @@ async fn delete(client: &Client, names: &[String]) -> Result<(), Stop> {
         }
     }
     let printed = print(&text);
-    if failed.is_empty() { printed } else { Err(Stop::failed(failed.join("\nklamm: "))) }
+    if failed.is_empty() { printed } else { Err(CliError::failed(failed.join("\nklamm: "))) }
 }

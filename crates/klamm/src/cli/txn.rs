@@ -5,8 +5,8 @@ use klamm_client::{Client, OpenTransaction};
 use serde_json::json;
 
 use super::{
-    Remote, Stop,
-    listing::{ListArgs, Listing, Shape, print, print_json},
+    Remote, CliError,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
 };
 
 /// The subcommands of `klamm txn`.
@@ -62,7 +62,7 @@ pub(crate) struct AbortArgs {
 }
 
 /// Runs `klamm txn`.
-pub(super) async fn run(command: TxnCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: TxnCommand, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         TxnCommand::List { topic: None, list } => self::list(&client, &list).await,
@@ -72,7 +72,7 @@ pub(super) async fn run(command: TxnCommand, remote: &Remote) -> Result<(), Stop
     }
 }
 
-async fn list(client: &Client, args: &ListArgs) -> Result<(), Stop> {
+async fn list(client: &Client, args: &ListArgs) -> Result<(), CliError> {
     let mut listing = Listing::new(&["id", "producer", "state"]);
     for transaction in client.transactions().await? {
         listing.push(vec![json!(transaction.id), json!(transaction.producer), json!(transaction.state)]);
@@ -84,7 +84,7 @@ fn seconds_since(client: &Client, time_ms: i64) -> i64 {
     (client.env().clock.wall_ms() - time_ms).max(0) / 1000
 }
 
-async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), Stop> {
+async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), CliError> {
     let open = client.open_transactions(topic).await?;
     let known = if open.is_empty() { Vec::new() } else { client.transactions().await? };
     let mut listing = Listing::new(&["partition", "offset", "producer", "id", "silent_s"]);
@@ -98,21 +98,21 @@ async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), Stop>
             json!(seconds_since(client, transaction.last_ms)),
         ]);
     }
-    if listing.is_empty() && args.output == Shape::Table {
+    if listing.is_empty() && args.output == OutputFormat::Table {
         return print(&format!("no transaction is open in topic {topic}\n"));
     }
     listing.print(args)
 }
 
-async fn describe(client: &Client, id: &str, args: &ListArgs) -> Result<(), Stop> {
+async fn describe(client: &Client, id: &str, args: &ListArgs) -> Result<(), CliError> {
     let Some(transaction) = client.describe_transaction(id).await? else {
         let message = format!("there is no transactional id {id}; `klamm txn list` lists them");
-        return Err(Stop::failed(message));
+        return Err(CliError::failed(message));
     };
     let partitions: Vec<_> = transaction.partitions.iter().map(ToString::to_string).collect();
     let is_open = transaction.started_ms >= 0 && !partitions.is_empty();
     let open_s = is_open.then(|| seconds_since(client, transaction.started_ms));
-    if args.output == Shape::Json {
+    if args.output == OutputFormat::Json {
         return print_json(&json!({
             "id": id, "state": transaction.state, "producer": transaction.producer, "epoch": transaction.epoch,
             "timeout_ms": transaction.timeout_ms, "open_s": open_s, "partitions": partitions,
@@ -130,19 +130,19 @@ async fn describe(client: &Client, id: &str, args: &ListArgs) -> Result<(), Stop
     ))
 }
 
-async fn abort(client: &Client, args: &AbortArgs) -> Result<(), Stop> {
+async fn abort(client: &Client, args: &AbortArgs) -> Result<(), CliError> {
     let (Some(topic), Some(partition), Some(producer)) = (&args.topic, args.partition, args.producer) else {
         let id = args.id.as_deref().unwrap_or_default();
         if client.describe_transaction(id).await?.is_none() {
             let message = format!("there is no transactional id {id}; `klamm txn list` lists them");
-            return Err(Stop::failed(message));
+            return Err(CliError::failed(message));
         }
         client.abort_transaction(id).await?;
         return print(&format!("{id} has no open transaction any more; its producer has to begin anew\n"));
     };
     let is_target = |transaction: &OpenTransaction| (transaction.partition, transaction.producer) == (partition, producer);
     let Some(open) = client.open_transactions(topic).await?.into_iter().find(is_target) else {
-        return Err(Stop::failed(format!(
+        return Err(CliError::failed(format!(
             "producer {producer} has no open transaction in {topic}[{partition}]; `klamm txn list --topic {topic}` lists them"
         )));
     };

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::{
-    Remote, Stop,
+    Remote, CliError,
     listing::{ListArgs, Listing, print},
 };
 
@@ -37,7 +37,7 @@ The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm ac
 }
 
 /// Runs `klamm user`.
-pub(super) async fn run(command: UserCommand, remote: &Remote) -> Result<(), Stop> {
+pub(super) async fn run(command: UserCommand, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         UserCommand::List(args) => {
@@ -55,19 +55,19 @@ pub(super) async fn run(command: UserCommand, remote: &Remote) -> Result<(), Sto
         UserCommand::Delete { name } => {
             let users = client.users().await?;
             let user = users.iter().find(|user| user.name == name);
-            let user = user.ok_or_else(|| Stop::failed(format!("there is no user {name}")))?;
+            let user = user.ok_or_else(|| CliError::failed(format!("there is no user {name}")))?;
             client.delete_user(user).await?;
             print(&format!("deleted user {name}\n"))
         }
     }
 }
 
-fn read_password() -> Result<String, Stop> {
+fn read_password() -> Result<String, CliError> {
     let mut text = String::new();
     let read = std::io::stdin().read_to_string(&mut text);
-    read.map_err(|error| Stop::failed(format!("can't read the password from standard input: {error}")))?;
+    read.map_err(|error| CliError::failed(format!("can't read the password from standard input: {error}")))?;
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(Stop::failed("there is no password on standard input")),
+        "" => Err(CliError::failed("there is no password on standard input")),
         password => Ok(password.to_owned()),
     }
 }

@@ -11,9 +11,9 @@ use klamm_model::ShardId;
 
 use super::{BalanceArgs, served::served_shards};
 use crate::cli::{
-    Stop,
+    CliError,
     listing::print,
-    say::{plural, say},
+    say::{plural, print_stderr},
 };
 
 /// The interval between polls of the reassignments' progress.
@@ -75,7 +75,7 @@ fn plan(leaders: &Leaders, brokers: &BTreeSet<i32>) -> Leaders {
     moves
 }
 
-pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop> {
+pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliError> {
     let mut brokers = BTreeMap::<String, BTreeSet<i32>>::new();
     for broker in client.refresh(Some(&[]), false).await?.brokers.keys() {
         let shards = served_shards(client, *broker).await.unwrap_or_default();
@@ -116,7 +116,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop>
         (topic_partition.clone(), std::iter::once(*leader).chain(others).take(replicas[topic_partition].len().max(1)).collect())
     });
     client.reassign(&replica_lists.collect()).await?;
-    say(PINNING_NOTICE);
+    print_stderr(PINNING_NOTICE);
     if args.no_wait {
         return print(&format!("{} of {total} move: {counts}\n", moves.len()));
     }
@@ -132,7 +132,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop>
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     if shows_progress {
-        say("");
+        print_stderr("");
     }
     print(&format!("{} of {total} moved: {counts}\n", moves.len()))
 }

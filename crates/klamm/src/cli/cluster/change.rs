@@ -10,10 +10,10 @@ use klamm_store_raft::{Operator, OperatorError, ClusterDisk, Settlement, Verific
 use tokio::time::sleep;
 
 use crate::cli::{
-    ServeArgs, Stop,
+    ServeArgs, CliError,
     listing::print,
     recovery::{self, RepairArgs},
-    say::{plural, say},
+    say::{plural, print_stderr},
 };
 
 /// The time between two polls of the cluster's state.
@@ -123,14 +123,14 @@ Examples:
 }
 
 /// Runs a membership change.
-pub(super) async fn run(change: MembershipChange) -> Result<(), Stop> {
+pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
     match change {
         MembershipChange::Init { expect, if_not_exists, at } => init(&operator(at).await?, expect, if_not_exists).await,
         MembershipChange::Join { broker, at } => {
             let operator = operator(at).await?;
-            operator.join(&broker).await.map_err(Stop::failed)?;
+            operator.join(&broker).await.map_err(CliError::failed)?;
             loop {
-                let disks = operator.disks().await.map_err(Stop::failed)?;
+                let disks = operator.disks().await.map_err(CliError::failed)?;
                 if let Some(new) = disks.iter().find(|member| member.address == broker) {
                     return print(&format!("broker {} at {broker} is in the cluster\n", new.broker));
                 }
@@ -146,12 +146,12 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), Stop> {
                 verify_other_replicas(&operator, &leaving, false).await?;
             }
             let leaving = leaving.disk;
-            operator.retire(leaving, false).await.map_err(Stop::failed)?;
-            say(format!(
+            operator.retire(leaving, false).await.map_err(CliError::failed)?;
+            print_stderr(format!(
                 "copying the replicas of broker {broker} to others; this continues if the command exits"
             ));
             let mut progress = Progress::default();
-            while operator.disks().await.map_err(Stop::failed)?.iter().any(|member| member.disk == leaving) {
+            while operator.disks().await.map_err(CliError::failed)?.iter().any(|member| member.disk == leaving) {
                 if let Ok(settlement) = operator.settlement().await {
                     progress.report(|| settlement_progress(&settlement));
                 }
@@ -166,7 +166,7 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), Stop> {
                 return no_such_broker(broker, if_exists);
             }
             let lost = retire_lost(&operator, disks, no_verify).await?;
-            say(format!(
+            print_stderr(format!(
                 "broker {broker} can rejoin with an empty data directory; its replicas will be restored"
             ));
             let is_new = |member: &ClusterDisk| member.broker == broker && !lost.contains(&member.disk);
@@ -174,12 +174,12 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), Stop> {
                 return Ok(());
             }
             let mut progress = Progress::default();
-            while !operator.disks().await.map_err(Stop::failed)?.iter().any(is_new) {
+            while !operator.disks().await.map_err(CliError::failed)?.iter().any(is_new) {
                 progress
                     .report(|| format!("waiting for broker {broker} to join with an empty data directory"));
                 sleep(POLL_INTERVAL).await;
             }
-            while let settlement = operator.settlement().await.map_err(Stop::failed)?
+            while let settlement = operator.settlement().await.map_err(CliError::failed)?
                 && !settlement.is_complete()
             {
                 progress.report(|| settlement_progress(&settlement));
@@ -192,7 +192,7 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), Stop> {
 }
 
 /// Bootstraps the cluster once `expect` brokers run, and waits until they have formed it.
-async fn init(operator: &Operator, expect: usize, if_not_exists: bool) -> Result<(), Stop> {
+async fn init(operator: &Operator, expect: usize, if_not_exists: bool) -> Result<(), CliError> {
     let mut failures = 0;
     let expected = loop {
         let delay = match operator.init(expect).await {
@@ -201,7 +201,7 @@ async fn init(operator: &Operator, expect: usize, if_not_exists: bool) -> Result
             Err(error @ OperatorError::AlreadyInitialized(_)) if if_not_exists => {
                 return print(&format!("{error}\n"));
             }
-            Err(error) if failures == INIT_RETRIES_MAX => return Err(Stop::failed(error)),
+            Err(error) if failures == INIT_RETRIES_MAX => return Err(CliError::failed(error)),
             Err(_) => {
                 failures += 1;
                 INIT_BACKOFF.delay(failures)
@@ -227,7 +227,7 @@ impl Progress {
     fn report(&mut self, line: impl FnOnce() -> String) {
         self.0 += 1;
         if self.0 % POLLS_PER_REPORT == POLLS_BEFORE_REPORT {
-            say(line());
+            print_stderr(line());
         }
     }
 }
@@ -241,16 +241,16 @@ fn settlement_progress(Settlement { shards, pending_shards, silent_brokers }: &S
 }
 
 /// Has the other brokers verify their replicas, and fails if the leaving disk may have the last intact copy of some data.
-async fn verify_other_replicas(operator: &Operator, leaving: &ClusterDisk, is_lost: bool) -> Result<(), Stop> {
+async fn verify_other_replicas(operator: &Operator, leaving: &ClusterDisk, is_lost: bool) -> Result<(), CliError> {
     let mut progress = Progress::default();
     let report = |done: &Verification| {
         let (mib, left) = (done.bytes >> 20, plural(done.pending_replicas as usize, "replica"));
         progress.report(|| format!("the other brokers have verified {mib} MiB; {left} left"));
     };
     let (result, unverified_brokers) =
-        operator.verify_without(leaving.disk, is_lost, report).await.map_err(Stop::failed)?;
+        operator.verify_without(leaving.disk, is_lost, report).await.map_err(CliError::failed)?;
     for broker in unverified_brokers {
-        say(format!(
+        print_stderr(format!(
             "note: broker {broker} has not verified its replicas; it is starting, or runs an earlier release"
         ));
     }
@@ -259,7 +259,7 @@ async fn verify_other_replicas(operator: &Operator, leaving: &ClusterDisk, is_lo
     if shards.is_empty() {
         return Ok(());
     }
-    Err(Stop::failed(format!(
+    Err(CliError::failed(format!(
         "no running broker has an intact copy of some data in {shards}, so broker {} stays in the cluster. Start all brokers whose \
          disks can be read, and try again. `klamm cluster check` names the records, and --no-verify gives them up",
         leaving.broker
@@ -267,7 +267,7 @@ async fn verify_other_replicas(operator: &Operator, leaving: &ClusterDisk, is_lo
 }
 
 /// Retires a broker's unresponsive disks, and returns their ids. A broker has two disks if its new disk joined before the old one left.
-async fn retire_lost(operator: &Operator, disks: Vec<ClusterDisk>, no_verify: bool) -> Result<Vec<u64>, Stop> {
+async fn retire_lost(operator: &Operator, disks: Vec<ClusterDisk>, no_verify: bool) -> Result<Vec<u64>, CliError> {
     let (mut lost, mut last_error) = (Vec::new(), None);
     for member in disks {
         if !no_verify {
@@ -279,33 +279,33 @@ async fn retire_lost(operator: &Operator, disks: Vec<ClusterDisk>, no_verify: bo
         }
     }
     match last_error {
-        Some(error) if lost.is_empty() => Err(Stop::failed(error)),
+        Some(error) if lost.is_empty() => Err(CliError::failed(error)),
         _ => Ok(lost),
     }
 }
 
-async fn disks_of(operator: &Operator, broker: i32) -> Result<Vec<ClusterDisk>, Stop> {
-    let mut disks = operator.disks().await.map_err(Stop::failed)?;
+async fn disks_of(operator: &Operator, broker: i32) -> Result<Vec<ClusterDisk>, CliError> {
+    let mut disks = operator.disks().await.map_err(CliError::failed)?;
     disks.retain(|member| member.broker == broker);
     Ok(disks)
 }
 
 /// Reports that the cluster has no disk of a broker, which is a failure without `--if-exists`.
-fn no_such_broker(broker: i32, if_exists: bool) -> Result<(), Stop> {
+fn no_such_broker(broker: i32, if_exists: bool) -> Result<(), CliError> {
     let message = format!("the cluster has no broker {broker}");
-    if if_exists { print(&format!("{message}\n")) } else { Err(Stop::failed(message)) }
+    if if_exists { print(&format!("{message}\n")) } else { Err(CliError::failed(message)) }
 }
 
-async fn operator(SeedArgs { seeds, config }: SeedArgs) -> Result<Operator, Stop> {
+async fn operator(SeedArgs { seeds, config }: SeedArgs) -> Result<Operator, CliError> {
     let env = Env::os();
     let config =
         ServeArgs { config, seeds, ..ServeArgs::default() }.load(&*env.disk, std::env::vars_os()).await?;
-    let env = klamm::between_brokers(&env, &config).await.map_err(Stop::failed)?;
+    let env = klamm::between_brokers(&env, &config).await.map_err(CliError::failed)?;
     let all = [config.cluster_seeds, config.cluster_brokers].join(",");
     let seeds: Vec<_> =
         all.split(',').map(|seed| seed.trim().to_owned()).filter(|seed| !seed.is_empty()).collect();
     if seeds.is_empty() {
-        return Err(Stop::failed("specify the peer address of a broker of the cluster: --seeds HOST:PORT"));
+        return Err(CliError::failed("specify the peer address of a broker of the cluster: --seeds HOST:PORT"));
     }
     Ok(Operator::new(env, seeds, &config.cluster_secret))
 }

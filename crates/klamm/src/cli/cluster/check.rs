@@ -8,9 +8,9 @@ use klamm_client::Client;
 use serde_json::json;
 
 use crate::cli::{
-    Stop,
-    listing::{ListArgs, Listing, Shape, print, print_json},
-    say::{plural, say},
+    CliError,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    say::{plural, print_stderr},
 };
 
 /// The time between two lines of progress.
@@ -26,7 +26,7 @@ pub(crate) struct CheckArgs {
     list: ListArgs,
 }
 
-pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), Stop> {
+pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), CliError> {
     let (mut total, clock) = (CheckPage::default(), &client.env().clock);
     let checked = |total: &CheckPage| {
         format!("checked {} and {} MiB", plural(total.partitions as usize, "partition"), total.bytes >> 20)
@@ -34,7 +34,7 @@ pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), Stop> {
     let mut reported_at = clock.monotonic();
     loop {
         let page =
-            check_page(client, args.topic.as_deref(), total.next.as_deref()).await.map_err(Stop::failed)?;
+            check_page(client, args.topic.as_deref(), total.next.as_deref()).await.map_err(CliError::failed)?;
         (total.partitions, total.bytes, total.next) =
             (total.partitions + page.partitions, total.bytes + page.bytes, page.next);
         total.findings.extend(page.findings);
@@ -43,10 +43,10 @@ pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), Stop> {
         }
         if clock.monotonic() >= reported_at + PROGRESS_INTERVAL {
             reported_at = clock.monotonic();
-            say(format!("{} so far, with {}", checked(&total), plural(total.findings.len(), "finding")));
+            print_stderr(format!("{} so far, with {}", checked(&total), plural(total.findings.len(), "finding")));
         }
     }
-    if args.list.output == Shape::Json {
+    if args.list.output == OutputFormat::Json {
         print_json(&json!({ "partitions": total.partitions, "bytes": total.bytes, "findings": total.findings }))?;
     } else if total.findings.is_empty() {
         print(&format!("{}; all records are intact\n", checked(&total)))?;
@@ -66,6 +66,6 @@ pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), Stop> {
     }
     match total.findings.len() {
         0 => Ok(()),
-        count => Err(Stop::failed(format!("{}, with {}", checked(&total), plural(count, "finding")))),
+        count => Err(CliError::failed(format!("{}, with {}", checked(&total), plural(count, "finding")))),
     }
 }

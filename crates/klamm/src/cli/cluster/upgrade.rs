@@ -8,9 +8,9 @@ use klamm_model::FormatLevel;
 use serde_json::json;
 
 use crate::cli::{
-    Stop,
-    listing::{ListArgs, Listing, Shape, print, print_json},
-    say::say,
+    CliError,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    say::print_stderr,
 };
 
 /// The arguments of `klamm cluster upgrade`.
@@ -37,10 +37,10 @@ fn supported_levels(broker: &BrokerFeature) -> Option<RangeInclusive<i16>> {
 }
 
 /// Runs `klamm cluster upgrade`.
-pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Stop> {
+pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), CliError> {
     for id in &args.unregister {
         client.unregister_broker(*id).await?;
-        say(format!("broker {id} is unregistered"));
+        print_stderr(format!("broker {id} is unregistered"));
     }
     let features = client.feature_levels(FormatLevel::FEATURE).await?;
     let before = features.finalized.unwrap_or(FormatLevel::FIRST.0);
@@ -60,8 +60,8 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Stop>
     };
     let brokers = listing(&features.brokers);
     match args.list.output {
-        Shape::Table => print(&format!("{}{line}\n", brokers.table()))?,
-        Shape::Json => print_json(&json!({
+        OutputFormat::Table => print(&format!("{}{line}\n", brokers.table()))?,
+        OutputFormat::Json => print_json(&json!({
             "result": result,
             "level": level,
             "previous_level": before,
@@ -69,7 +69,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Stop>
             "brokers": brokers.json(),
         }))?,
     }
-    refusal.map_or(Ok(()), |reason| Err(Stop::failed(reason)))
+    refusal.map_or(Ok(()), |reason| Err(CliError::failed(reason)))
 }
 
 /// Requests a format level from the controller. Returns the reason if the request is refused.
@@ -78,7 +78,7 @@ async fn raise(
     features: &FeatureLevels,
     level: i16,
     is_dry_run: bool,
-) -> Result<Option<String>, Stop> {
+) -> Result<Option<String>, CliError> {
     // A controller that does not know the feature can't list the brokers that lack it, so list them here.
     if features.controller_supports.is_none() {
         let is_behind = |broker: &&BrokerFeature| supported_levels(broker).is_some_and(|supported_levels| *supported_levels.end() < level);

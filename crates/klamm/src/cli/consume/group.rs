@@ -10,7 +10,7 @@ use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions,
 use tokio::time::{Interval, interval, timeout};
 
 use super::{ConsumeArgs, UnfinishedPartitions, FLUSH_GRACE, LEAVE_WAIT_MAX, Protocol, printer::Printer, start::StartPosition};
-use crate::cli::{Stop, say::say, signals::Signals};
+use crate::cli::{CliError, say::print_stderr, signals::Signals};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -19,7 +19,7 @@ pub(super) async fn run(
     client: Client,
     group: &str,
     printer: &mut Printer,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     let options = GroupOptions {
         group: group.to_owned(),
         topics: vec![args.topic.clone()],
@@ -47,11 +47,11 @@ pub(super) async fn run(
         _ = reader.signals.next() => None,
         leave_result = timeout(LEAVE_WAIT_MAX, reader.member.leave()) => leave_result.ok(),
     };
-    if let Err(Stop::Failed(_)) = result {
+    if let Err(CliError::Failed(_)) = result {
         return result;
     }
     let message = "the broker did not respond before exit; the last records may be delivered again";
-    leave_result.ok_or_else(|| Stop::failed(format!("group {group}: {message}")))??;
+    leave_result.ok_or_else(|| CliError::failed(format!("group {group}: {message}")))??;
     result
 }
 
@@ -65,7 +65,7 @@ struct GroupReader<'a> {
 }
 
 impl GroupReader<'_> {
-    async fn consume(&mut self, group: &str, protocol: GroupProtocol, exit_eof: bool) -> Result<(), Stop> {
+    async fn consume(&mut self, group: &str, protocol: GroupProtocol, exit_eof: bool) -> Result<(), CliError> {
         let mut unfinished = None;
         while !self.stopped && !self.printer.is_done()? {
             let event = tokio::select! { biased;
@@ -80,7 +80,7 @@ impl GroupReader<'_> {
                 GroupEvent::Assigned(partitions) => {
                     let list: Vec<_> = partitions.iter().map(ToString::to_string).collect();
                     let list = if list.is_empty() { "nothing".to_owned() } else { list.join(" ") };
-                    say(format_args!("group {group}: this member reads {list}"));
+                    print_stderr(format_args!("group {group}: this member reads {list}"));
                     // In the consumer protocol, a member may get its partitions after it has joined, so an empty assignment is not final.
                     let is_early = partitions.is_empty() && protocol == GroupProtocol::Consumer;
                     unfinished = (!is_early).then(|| UnfinishedPartitions::new(partitions));
@@ -102,7 +102,7 @@ impl GroupReader<'_> {
     }
 
     /// Delivers the records to the reader one at a time. Returns true if it has read all of them.
-    async fn deliver(&mut self, fetched: &Fetched) -> Result<bool, Stop> {
+    async fn deliver(&mut self, fetched: &Fetched) -> Result<bool, CliError> {
         for record in &fetched.records {
             // During a rebalance, the remaining records may go to another member.
             if self.stopped || self.printer.is_at_limit() || !self.member.is_settled() {
@@ -137,7 +137,7 @@ impl GroupReader<'_> {
         Ok(true)
     }
 
-    async fn commit(&mut self) -> Result<(), Stop> {
+    async fn commit(&mut self) -> Result<(), CliError> {
         tokio::select! { biased;
             _ = self.signals.next() => self.stopped = true,
             committed = self.member.commit() => committed?,
@@ -147,7 +147,7 @@ impl GroupReader<'_> {
 }
 
 /// Returns the position at which the group starts in partitions without a committed offset.
-fn offset_reset(args: &ConsumeArgs, group: &str) -> Result<At, Stop> {
+fn offset_reset(args: &ConsumeArgs, group: &str) -> Result<At, CliError> {
     Ok(match args.offset {
         _ if args.from_beginning => At::Earliest,
         None | Some(StartPosition::Stored | StartPosition::End) => At::Latest,
@@ -155,7 +155,7 @@ fn offset_reset(args: &ConsumeArgs, group: &str) -> Result<At, Stop> {
         Some(StartPosition::Time(ms)) => At::Time(ms),
         Some(StartPosition::Offset(_) | StartPosition::Back(_)) => {
             let hint = format!("`klamm group reset {group} --topic {} --to offset N` sets it", args.topic);
-            return Err(Stop::failed(format!(
+            return Err(CliError::failed(format!(
                 "a group resumes from its committed offsets, not from -o; {hint}"
             )));
         }

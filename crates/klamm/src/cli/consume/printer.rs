@@ -8,7 +8,7 @@ use klamm_client::{Fetched, Record, TopicPartition, json};
 use klamm_registry_client::Decoder;
 
 use super::outlet::StdoutWriter;
-use crate::cli::{Stop, format::Format, say::say};
+use crate::cli::{CliError, format::Format, say::print_stderr};
 
 /// The buffer is flushed when it reaches this size.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -66,7 +66,7 @@ impl Printer {
     }
 
     /// Writes the records up to the limit. The last ones may stay in the buffer until the next [`Printer::flush`].
-    pub(super) async fn print(&mut self, fetched: &Fetched) -> Result<(), Stop> {
+    pub(super) async fn print(&mut self, fetched: &Fetched) -> Result<(), CliError> {
         for record in &fetched.records {
             if self.is_at_limit() {
                 break;
@@ -89,7 +89,7 @@ impl Printer {
     }
 
     /// Buffers a record for `Printer::deliver`. Returns false if it can't be decoded. If the future is dropped, nothing is buffered.
-    pub(super) async fn add(&mut self, partition: &TopicPartition, record: &Record) -> Result<bool, Stop> {
+    pub(super) async fn add(&mut self, partition: &TopicPartition, record: &Record) -> Result<bool, CliError> {
         let decoded = match &self.decoder {
             Some(decoder) => Some(decoder.decode(record).await?),
             None => None,
@@ -99,7 +99,7 @@ impl Printer {
         match (decoded, &self.format) {
             (Some(decoded), _) if !decoded.failures.is_empty() => {
                 for (side, error) in &decoded.failures {
-                    say(format_args!(
+                    print_stderr(format_args!(
                         "klamm: {partition}, offset {}: can't decode the {}: {error}",
                         record.offset,
                         side.name()

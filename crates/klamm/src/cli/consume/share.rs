@@ -10,7 +10,7 @@ use klamm_client::{Acknowledgement, AcquireMode, Client, ShareConsumer, ShareOpt
 use tokio::time::{sleep, timeout};
 
 use super::{ConsumeArgs, FLUSH_GRACE, LEAVE_WAIT_MAX, printer::Printer};
-use crate::cli::{Stop, say::say, signals::Signals};
+use crate::cli::{CliError, say::print_stderr, signals::Signals};
 
 /// The lock timeout to assume if the broker reports none. It is Kafka's default.
 const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,13 +20,13 @@ pub(super) async fn run(
     client: Client,
     group: &str,
     printer: &mut Printer,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     if args.offset.is_some() || args.from_beginning {
         let hint = format!(
             "`klamm group reset {group} --share --topic {} --to earliest --execute` sets them",
             args.topic
         );
-        return Err(Stop::failed(format!(
+        return Err(CliError::failed(format!(
             "a share group resumes from its start offsets, not from -o or --from-beginning; {hint}"
         )));
     }
@@ -51,11 +51,11 @@ pub(super) async fn run(
         _ = reader.signals.next() => None,
         closed = timeout(LEAVE_WAIT_MAX, Box::pin(reader.member.close())) => closed.ok(),
     };
-    if let Err(Stop::Failed(_)) = result {
+    if let Err(CliError::Failed(_)) = result {
         return result;
     }
     let message = "the broker did not respond before exit; the last records may be delivered again";
-    closed.ok_or_else(|| Stop::failed(format!("group {group}: {message}")))??.check()?;
+    closed.ok_or_else(|| CliError::failed(format!("group {group}: {message}")))??.check()?;
     result
 }
 
@@ -72,7 +72,7 @@ struct ShareReader<'a> {
 }
 
 impl ShareReader<'_> {
-    async fn consume(&mut self, args: &ConsumeArgs, records_max: usize) -> Result<(), Stop> {
+    async fn consume(&mut self, args: &ConsumeArgs, records_max: usize) -> Result<(), CliError> {
         while !self.stopped && !self.printer.is_done()? {
             self.member.limit(records_max.min(self.printer.remaining()));
             let records = tokio::select! { biased;
@@ -110,7 +110,7 @@ impl ShareReader<'_> {
     }
 
     /// Delivers the buffered record, and returns true if the reader has read it. While it waits, it renews the locks of the `held` records.
-    async fn deliver(&mut self, held: &[ShareRecord]) -> Result<bool, Stop> {
+    async fn deliver(&mut self, held: &[ShareRecord]) -> Result<bool, CliError> {
         while !self.stopped {
             let until_renewal = self.renew_at.saturating_sub(self.client.env().clock.monotonic());
             if until_renewal.is_zero() {
@@ -147,14 +147,14 @@ impl ShareReader<'_> {
             _ = self.signals.next() => self.stopped = true,
             acknowledged = self.member.commit() => {
                 for error in acknowledged.partitions.into_values().filter_map(Result::err) {
-                    say(format_args!("group {}: records may be delivered again: {error}", self.group));
+                    print_stderr(format_args!("group {}: records may be delivered again: {error}", self.group));
                 }
             }
         }
     }
 
     /// Returns true if the group has finished all records of the topic, including those that other members hold.
-    async fn has_no_lag(&self, topic: &str) -> Result<bool, Stop> {
+    async fn has_no_lag(&self, topic: &str) -> Result<bool, CliError> {
         let offsets = self.client.share_offsets(self.group).await?;
         // The lag is `None` while a partition's leader does not respond.
         Ok(offsets.iter().all(|offset| offset.of.topic != topic || offset.lag == Some(0)))

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, str::FromStr};
 
 use klamm_client::{At, Client, Isolation, TopicPartition};
 
-use crate::cli::{InvalidValue, Stop, datetime};
+use crate::cli::{InvalidValue, CliError, datetime};
 
 /// The position at which consuming starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,13 +55,13 @@ impl StartPosition {
         client: &Client,
         partitions: &[TopicPartition],
         isolation: Isolation,
-    ) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+    ) -> Result<BTreeMap<TopicPartition, i64>, CliError> {
         let committed = isolation == Isolation::ReadCommitted;
         let at = match self {
             Self::Beginning => At::Earliest,
             Self::End => At::Latest,
             Self::Time(ms) => At::Time(ms),
-            Self::Stored => return Err(Stop::failed("-o stored needs a group: --group NAME")),
+            Self::Stored => return Err(CliError::failed("-o stored needs a group: --group NAME")),
             Self::Back(count) => {
                 return Ok(client
                     .offsets_of_last(partitions, count.unsigned_abs(), isolation, usize::MAX)
@@ -77,13 +77,13 @@ async fn at_offset(
     client: &Client,
     partitions: &[TopicPartition],
     offset: i64,
-) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+) -> Result<BTreeMap<TopicPartition, i64>, CliError> {
     let begins = client.offsets(partitions, At::Earliest, false).await?;
     let ends = client.offsets(partitions, At::Latest, false).await?;
     for (of, begin) in &begins {
         let end = ends[of];
         if !(*begin..=end).contains(&offset) {
-            return Err(Stop::failed(format!(
+            return Err(CliError::failed(format!(
                 "offset {offset} is outside {of}, which goes from {begin} to {end}; -p PARTITION reads one partition"
             )));
         }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::GroupArgs;
 use crate::cli::{
-    Stop, assignment,
+    CliError, assignment,
     listing::{Listing, print},
     say::plural,
 };
@@ -45,7 +45,7 @@ Examples:
 }
 
 /// Runs `klamm group config`.
-pub(super) async fn run(client: &Client, command: GroupConfigCommand) -> Result<(), Stop> {
+pub(super) async fn run(client: &Client, command: GroupConfigCommand) -> Result<(), CliError> {
     let (group, changes): (String, Vec<ConfigChange>) = match command {
         GroupConfigCommand::Show(args) => {
             let mut listing = Listing::new(&["key", "value", "set"]);

@@ -13,17 +13,17 @@ use klamm_tls::{
 };
 
 use super::report::printable;
-use crate::cli::{Stop, say::say};
+use crate::cli::{CliError, say::print_stderr};
 
 const KEY_PASSWORD: &str = "ssl.key.password";
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
 
 /// Reads the file. Returns the source's settings without addresses, and the file's `bootstrap.servers`.
-pub(super) async fn read(env: &Env, path: &Path) -> Result<(Source, Option<String>), Stop> {
+pub(super) async fn read(env: &Env, path: &Path) -> Result<(Source, Option<String>), CliError> {
     let text = decode(path, &bytes(env, path).await?)?;
-    let file = ClientFile::read(path, &text).map_err(Stop::failed)?;
-    file.notes.iter().for_each(|note| say(format_args!("note: {note}")));
+    let file = ClientFile::read(path, &text).map_err(CliError::failed)?;
+    file.notes.iter().for_each(|note| print_stderr(format_args!("note: {note}")));
     let tls = match file.has_tls {
         true => Some(tls(roots(env, &file).await?, key_pair(env, &file).await?)),
         false => None,
@@ -36,7 +36,7 @@ pub(super) async fn read(env: &Env, path: &Path) -> Result<(Source, Option<Strin
     Ok((Source { bootstrap: Vec::new(), tls, sasl }, file.get("bootstrap.servers").map(str::to_owned)))
 }
 
-async fn roots(env: &Env, file: &ClientFile) -> Result<Option<Vec<u8>>, Stop> {
+async fn roots(env: &Env, file: &ClientFile) -> Result<Option<Vec<u8>>, CliError> {
     match (file.get("ssl.truststore.location"), file.get("ssl.truststore.certificates")) {
         (None, text) => Ok(text.map(rewrap_pem)),
         (Some(store), None) => {
@@ -44,11 +44,11 @@ async fn roots(env: &Env, file: &ClientFile) -> Result<Option<Vec<u8>>, Stop> {
             let roots = open_trust_store(&bytes(env, Path::new(store)).await?, password);
             roots.map(Some).map_err(|error| store_error(store, &error, TRUSTSTORE_PASSWORD))
         }
-        _ => Err(Stop::failed("keep either ssl.truststore.location or ssl.truststore.certificates")),
+        _ => Err(CliError::failed("keep either ssl.truststore.location or ssl.truststore.certificates")),
     }
 }
 
-async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, Stop> {
+async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, CliError> {
     let [store, key] = [KEYSTORE_PASSWORD, KEY_PASSWORD].map(|key| file.get(key).unwrap_or_default());
     let sources = ["ssl.keystore.location", "ssl.keystore.certificate.chain", "ssl.keystore.key"];
     let (name, opened) = match sources.map(|key| file.get(key)) {
@@ -62,7 +62,7 @@ async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, Stop>
             ("ssl.keystore.key", decrypt_key(&rewrap_pem(text), key).map(pair))
         }
         _ => {
-            return Err(Stop::failed(
+            return Err(CliError::failed(
                 "set either ssl.keystore.location, or both ssl.keystore.certificate.chain and ssl.keystore.key",
             ));
         }
@@ -70,8 +70,8 @@ async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, Stop>
     opened.map(Some).map_err(|error| store_error(name, &error, KEYSTORE_PASSWORD))
 }
 
-async fn bytes(env: &Env, path: &Path) -> Result<Vec<u8>, Stop> {
-    let failed = |error| Stop::failed(printable(&format!("can't read {}: {error}", path.display())));
+async fn bytes(env: &Env, path: &Path) -> Result<Vec<u8>, CliError> {
+    let failed = |error| CliError::failed(printable(&format!("can't read {}: {error}", path.display())));
     env.disk.read_input(path).await.map_err(failed)
 }
 
@@ -94,8 +94,8 @@ fn only_certificates(pem: &str) -> String {
     sections.filter_map(|section| Some(format!("{}\n", &section[section.rfind("-----BEGIN ")?..]))).collect()
 }
 
-fn store_error(name: &str, error: &StoreError, store_password: &str) -> Stop {
+fn store_error(name: &str, error: &StoreError, store_password: &str) -> CliError {
     let key = error.password_to_correct(store_password, KEY_PASSWORD);
     let hint = key.map(|key| format!("; check {key}")).unwrap_or_default();
-    Stop::failed(format!("can't use {}: {error}{hint}", printable(name)))
+    CliError::failed(format!("can't use {}: {error}{hint}", printable(name)))
 }

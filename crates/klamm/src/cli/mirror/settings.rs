@@ -15,7 +15,7 @@ use klamm::Env;
 use klamm_mirror_api::{Part, Registry, Sasl, Secret, Settings, Source, Tls};
 
 use super::client_file;
-use crate::cli::{InvalidValue, Stop, remote::addresses, say::say, text, tls_files::MIRROR_PASSWORDS, units};
+use crate::cli::{InvalidValue, CliError, remote::addresses, say::print_stderr, text, tls_files::MIRROR_PASSWORDS, units};
 
 /// The environment variable with the password of `--from-user`.
 const PASSWORD_VARIABLE: &str = "KLAMM_MIRROR_PASSWORD";
@@ -106,7 +106,7 @@ fn sync_interval(text: &str) -> Result<Duration, InvalidValue> {
 }
 
 impl SettingsArgs {
-    pub(super) async fn read(self, env: &Env) -> Result<Settings, Stop> {
+    pub(super) async fn read(self, env: &Env) -> Result<Settings, CliError> {
         Ok(Settings {
             source: self.source(env).await?,
             registry: self.registry(env).await?,
@@ -118,7 +118,7 @@ impl SettingsArgs {
         })
     }
 
-    async fn source(&self, env: &Env) -> Result<Source, Stop> {
+    async fn source(&self, env: &Env) -> Result<Source, CliError> {
         let (source, in_file) = match &self.from_config {
             Some(path) => client_file::read(env, path).await?,
             None => (
@@ -130,29 +130,29 @@ impl SettingsArgs {
             (Some(text), _) => (text, "--from"),
             (None, Some(text)) => (text, "bootstrap.servers"),
             (None, None) => {
-                return Err(Stop::failed("the file has no bootstrap.servers; name the source with --from"));
+                return Err(CliError::failed("the file has no bootstrap.servers; name the source with --from"));
             }
         };
         let bootstrap = addresses(text).filter(|_| !text.contains('@')).ok_or_else(|| {
-            Stop::failed(format!(
+            CliError::failed(format!(
                 "{origin} expects HOST:PORT, or several with commas, such as kafka-1:9092,kafka-2:9092"
             ))
         })?;
         Ok(Source { bootstrap, ..source })
     }
 
-    async fn tls(&self, env: &Env) -> Result<Option<Tls>, Stop> {
+    async fn tls(&self, env: &Env) -> Result<Option<Tls>, CliError> {
         let key_pair =
             MIRROR_PASSWORDS.key_pair(env, self.from_tls_cert.as_deref(), self.from_tls_key.as_deref()).await?;
         let tls = client_file::tls(MIRROR_PASSWORDS.roots(env, self.from_tls_ca.as_deref()).await?, key_pair);
         Ok((self.from_tls || tls != Tls::default()).then_some(tls))
     }
 
-    async fn sasl(&self, env: &Env) -> Result<Option<Sasl>, Stop> {
+    async fn sasl(&self, env: &Env) -> Result<Option<Sasl>, CliError> {
         let in_variable = variable(PASSWORD_VARIABLE)?.map(Secret);
         let Some(user) = self.from_user.clone() else {
             if in_variable.is_some() {
-                say(format_args!("note: {PASSWORD_VARIABLE} is not used without --from-user"));
+                print_stderr(format_args!("note: {PASSWORD_VARIABLE} is not used without --from-user"));
             }
             let token = read_secret(env, self.from_token_file.as_deref()).await?;
             let mechanism = "OAUTHBEARER".to_owned();
@@ -160,7 +160,7 @@ impl SettingsArgs {
         };
         let password = read_secret(env, self.from_password_file.as_deref()).await?.or(in_variable);
         let password = password.ok_or_else(|| {
-            Stop::failed(format!(
+            CliError::failed(format!(
                 "--from-user needs a password, in {PASSWORD_VARIABLE} or in --from-password-file FILE"
             ))
         })?;
@@ -168,27 +168,27 @@ impl SettingsArgs {
         Ok(Some(Sasl { mechanism, user, password }))
     }
 
-    async fn registry(&self, env: &Env) -> Result<Option<Registry>, Stop> {
+    async fn registry(&self, env: &Env) -> Result<Option<Registry>, CliError> {
         let has_flag = self.registry.is_some() || self.registry_ca.is_some();
         let (url, origin) = match (&self.registry, variable(REGISTRY_VARIABLE)?) {
             _ if self.skip.contains(&Part::Schemas) && has_flag => {
-                return Err(Stop::failed("--skip schemas can't be used with --registry or --registry-ca"));
+                return Err(CliError::failed("--skip schemas can't be used with --registry or --registry-ca"));
             }
             _ if self.skip.contains(&Part::Schemas) => return Ok(None),
             (Some(url), _) => (url.clone(), "--registry"),
             (None, Some(url)) => (url, REGISTRY_VARIABLE),
             (None, None) if has_flag => {
-                return Err(Stop::failed(format!("--registry-ca needs --registry or {REGISTRY_VARIABLE}")));
+                return Err(CliError::failed(format!("--registry-ca needs --registry or {REGISTRY_VARIABLE}")));
             }
             (None, None) => return Ok(None),
         };
         klamm_registry_client::check_url(&url).map_err(|cause| {
-            Stop::failed(format!(
+            CliError::failed(format!(
                 "{origin} is malformed: {cause}; expected http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]"
             ))
         })?;
         if self.registry.is_some() && url.contains('@') {
-            say(format_args!(
+            print_stderr(format_args!(
                 "note: a password in --registry is visible in the process list; prefer {REGISTRY_VARIABLE}"
             ));
         }
@@ -197,25 +197,25 @@ impl SettingsArgs {
 }
 
 /// Reads an environment variable. An empty one counts as unset.
-fn variable(name: &str) -> Result<Option<String>, Stop> {
+fn variable(name: &str) -> Result<Option<String>, CliError> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     value
-        .map(|value| value.into_string().map_err(|_| Stop::failed(format!("{name} is not UTF-8"))))
+        .map(|value| value.into_string().map_err(|_| CliError::failed(format!("{name} is not UTF-8"))))
         .transpose()
 }
 
-async fn read(env: &Env, file: Option<&Path>) -> Result<Option<String>, Stop> {
+async fn read(env: &Env, file: Option<&Path>) -> Result<Option<String>, CliError> {
     let Some(file) = file else { return Ok(None) };
     let bytes = env.disk.read_input(file).await;
-    let bytes = bytes.map_err(|error| Stop::failed(format!("can't read {}: {error}", file.display())))?;
+    let bytes = bytes.map_err(|error| CliError::failed(format!("can't read {}: {error}", file.display())))?;
     match text::decode(&bytes) {
-        Ok(text) if text.trim().is_empty() => Err(Stop::failed(format!("{} is empty", file.display()))),
+        Ok(text) if text.trim().is_empty() => Err(CliError::failed(format!("{} is empty", file.display()))),
         Ok(text) => Ok(Some(text)),
-        Err(cause) => Err(Stop::failed(format!("{} {cause}", file.display()))),
+        Err(cause) => Err(CliError::failed(format!("{} {cause}", file.display()))),
     }
 }
 
 /// Reads a password or a token from a file, and removes the trailing line break.
-async fn read_secret(env: &Env, file: Option<&Path>) -> Result<Option<Secret>, Stop> {
+async fn read_secret(env: &Env, file: Option<&Path>) -> Result<Option<Secret>, CliError> {
     Ok(read(env, file).await?.map(|text| Secret(text.trim_end_matches(['\r', '\n']).to_owned())))
 }

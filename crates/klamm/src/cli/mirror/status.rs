@@ -11,9 +11,9 @@ use super::{
     report::{after_stop, command, count, labelled, printable, size, table},
 };
 use crate::cli::{
-    Stop,
-    listing::{ListArgs, Listing, Shape, print, print_json},
-    say::{plural, say},
+    CliError,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    say::{plural, print_stderr},
 };
 
 /// The reason why a mirror has not caught up.
@@ -31,7 +31,7 @@ pub(super) async fn run(
     name: Option<&str>,
     wait: Option<Duration>,
     list: &ListArgs,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     let mut progress = Progress::new(env, wait);
     let (all, failure) = loop {
         let all = match name {
@@ -49,19 +49,19 @@ pub(super) async fn run(
     };
     drop(progress);
     match list.output {
-        Shape::Json => print_json(&json!(all))?,
-        Shape::Table if all.is_empty() => {
+        OutputFormat::Json => print_json(&json!(all))?,
+        OutputFormat::Table if all.is_empty() => {
             print("there is no mirror; `klamm mirror start --from HOST:PORT` starts one\n")?;
         }
-        Shape::Table => {
+        OutputFormat::Table => {
             for (index, mirror) in all.iter().enumerate() {
                 let gap = if index == 0 { "" } else { "\n" };
                 print(&format!("{gap}{}", describe(mirror, env.clock.wall_ms())))?;
-                say(format_args!("next: {}", next_step(mirror)));
+                print_stderr(format_args!("next: {}", next_step(mirror)));
             }
         }
     }
-    failure.map_or(Ok(()), |reason| Err(Stop::failed(printable(&reason))))
+    failure.map_or(Ok(()), |reason| Err(CliError::failed(printable(&reason))))
 }
 
 fn lag_reason(mirror: &MirrorStatus) -> Option<LagReason> {

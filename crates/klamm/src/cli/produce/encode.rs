@@ -5,7 +5,7 @@ use klamm_registry_client::{Encoders, SchemaChoice};
 use klamm_schema::Side;
 
 use crate::cli::{
-    Remote, Stop,
+    Remote, CliError,
     registry::{RegistryArgs, Sides},
 };
 
@@ -44,7 +44,7 @@ impl EncodeArgs {
         topic: &str,
         has_keys: bool,
         remote: &Remote,
-    ) -> Result<Encoders, Stop> {
+    ) -> Result<Encoders, CliError> {
         let sides = self.encode.map_or(&[][..], Sides::list);
         let flags_of = |side| match side {
             Side::Key => (self.key_subject.clone(), self.key_schema_version, self.key_message.clone()),
@@ -55,14 +55,14 @@ impl EncodeArgs {
             (Side::Value, "--subject, --schema-version and --message"),
         ] {
             if !sides.contains(&side) && flags_of(side) != (None, None, None) {
-                return Err(Stop::failed(format!("{flags} need --encode {} or --encode both", side.name())));
+                return Err(CliError::failed(format!("{flags} need --encode {} or --encode both", side.name())));
             }
         }
         if sides.is_empty() && self.registry.is_given() {
-            return Err(Stop::failed("--registry-url and --registry-ca need --encode"));
+            return Err(CliError::failed("--registry-url and --registry-ca need --encode"));
         }
         if sides.contains(&Side::Key) && !has_keys {
-            return Err(Stop::failed("the lines have no keys to encode; pass -K SEP or --json"));
+            return Err(CliError::failed("the lines have no keys to encode; pass -K SEP or --json"));
         }
         let mut encoders = Encoders::default();
         if sides.is_empty() {
@@ -75,7 +75,7 @@ impl EncodeArgs {
                 SchemaChoice { subject: subject.unwrap_or_else(|| side.subject(topic)), version, message };
             encoders.add(&registry, *side, choice).await.map_err(|error| {
                 if error.is_not_found() {
-                    Stop::failed(format!("{error}; `klamm schema list` shows what there is, and `klamm schema register` adds to it"))
+                    CliError::failed(format!("{error}; `klamm schema list` shows what there is, and `klamm schema register` adds to it"))
                 } else {
                     error.into()
                 }

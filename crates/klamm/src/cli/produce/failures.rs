@@ -4,7 +4,7 @@ use std::{fmt::Display, io::Write as _, path::PathBuf};
 
 use klamm_client::Origin;
 
-use crate::cli::say::say;
+use crate::cli::say::print_stderr;
 
 /// Reports failed lines by file name and line number.
 #[derive(Debug, Clone)]
@@ -19,7 +19,7 @@ impl FailureReporter {
     /// Reports that `count` records failed, starting at the line `first`.
     pub(super) fn report(&self, first: Origin, count: usize, reason: impl Display) {
         self.clear_progress();
-        say(format_args!("klamm: {}: {reason}", self.location(first, count)));
+        print_stderr(format_args!("klamm: {}: {reason}", self.location(first, count)));
     }
 
     pub(super) fn clear_progress(&self) {

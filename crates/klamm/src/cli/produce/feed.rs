@@ -17,9 +17,9 @@ use tokio::{
 
 use super::{ProduceArgs, failures::FailureReporter};
 use crate::cli::{
-    Stop,
+    CliError,
     lines::{LineError, LineFormat, Splitter, TooLong},
-    say::say,
+    say::print_stderr,
     signals::Signals,
 };
 
@@ -83,7 +83,7 @@ impl Feed {
     }
 
     /// Reads all inputs. A signal stops the reading, but the records that were already read are still sent.
-    pub(super) async fn read_all(&mut self, files: &[PathBuf], signals: &mut Signals) -> Result<(), Stop> {
+    pub(super) async fn read_all(&mut self, files: &[PathBuf], signals: &mut Signals) -> Result<(), CliError> {
         let reading = async {
             if files.is_empty() {
                 return self.read_standard_input().await;
@@ -99,28 +99,28 @@ impl Feed {
             Ok(())
         };
         tokio::select! { biased;
-            _ = signals.next() => Err(Stop::failed("stopped by a signal; what was read before was sent")),
+            _ = signals.next() => Err(CliError::failed("stopped by a signal; what was read before was sent")),
             done = reading => done,
         }
     }
 
     /// Flushes the producer, and waits for the outcome of every record. Returns the totals and the elapsed time.
-    pub(super) async fn finish(self) -> Result<(Summary, Duration), Stop> {
+    pub(super) async fn finish(self) -> Result<(Summary, Duration), CliError> {
         let summary = self.producer.finish().await?;
         self.failures.clear_progress();
         let took = self.client.env().clock.monotonic() - self.started_at;
         Ok((Summary { failed: summary.failed + self.invalid_lines, ..summary }, took))
     }
 
-    async fn read_standard_input(&mut self) -> Result<(), Stop> {
+    async fn read_standard_input(&mut self) -> Result<(), CliError> {
         self.read_stream(tokio::io::stdin(), "standard input").await
     }
 
-    async fn read_stream(&mut self, mut input: impl AsyncRead + Unpin, name: &str) -> Result<(), Stop> {
+    async fn read_stream(&mut self, mut input: impl AsyncRead + Unpin, name: &str) -> Result<(), CliError> {
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let read = input.read(&mut chunk).await;
-            let read = read.map_err(|error| Stop::failed(format!("can't read {name}: {error}")))?;
+            let read = read.map_err(|error| CliError::failed(format!("can't read {name}: {error}")))?;
             if read == 0 {
                 return self.end_of_input().await;
             }
@@ -128,8 +128,8 @@ impl Feed {
         }
     }
 
-    async fn read_file(&mut self, path: &Path) -> Result<(), Stop> {
-        let unreadable = |error| Stop::failed(format!("can't read {}: {error}", path.display()));
+    async fn read_file(&mut self, path: &Path) -> Result<(), CliError> {
+        let unreadable = |error| CliError::failed(format!("can't read {}: {error}", path.display()));
         let disk = self.client.env().disk.clone();
         let file = disk.open(path, OpenMode::Read).await.map_err(unreadable)?;
         let mut position = 0;
@@ -150,7 +150,7 @@ impl Feed {
         }
     }
 
-    async fn push_chunk(&mut self, bytes: &[u8]) -> Result<(), Stop> {
+    async fn push_chunk(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         self.splitter.push(bytes);
         while let Some(piece) = self.splitter.next_piece() {
             self.send_line(piece).await?;
@@ -159,7 +159,7 @@ impl Feed {
         Ok(())
     }
 
-    async fn end_of_input(&mut self) -> Result<(), Stop> {
+    async fn end_of_input(&mut self) -> Result<(), CliError> {
         match self.splitter.take_remainder() {
             // Ignore a final line feed after a custom delimiter, as in `printf 'a;b;\n' | klamm produce -D ';'`.
             Some(Ok(rest)) if self.delimiter != b"\n" && rest == "\n" => Ok(()),
@@ -168,7 +168,7 @@ impl Feed {
         }
     }
 
-    async fn send_line(&mut self, piece: Result<Bytes, TooLong>) -> Result<(), Stop> {
+    async fn send_line(&mut self, piece: Result<Bytes, TooLong>) -> Result<(), CliError> {
         self.origin.line += 1;
         self.note_carriage_return(&piece);
         let now_ms = self.client.env().clock.wall_ms();
@@ -194,7 +194,7 @@ impl Feed {
     fn note_carriage_return(&self, piece: &Result<Bytes, TooLong>) {
         let is_text = self.delimiter == b"\n" && !self.format.has_json() && self.prints_hints;
         if is_text && self.origin.line == 1 && piece.as_ref().is_ok_and(|piece| piece.ends_with(b"\r")) {
-            say("the lines end with CR LF, and each record keeps its CR; -D '\\r\\n' leaves it out");
+            print_stderr("the lines end with CR LF, and each record keeps its CR; -D '\\r\\n' leaves it out");
         }
     }
 

@@ -11,7 +11,7 @@ use klamm_env::OpenMode;
 use klamm_registry_client::{Definition, Reference};
 use klamm_schema::SchemaType;
 
-use crate::cli::{InvalidValue, Stop, text};
+use crate::cli::{InvalidValue, CliError, text};
 
 /// The size limit of a schema file. No registry accepts more, and a data file given by mistake is rejected before it fills the memory.
 const FILE_BYTES_MAX: usize = 8 << 20;
@@ -54,24 +54,24 @@ impl SchemaFile {
         }
     }
 
-    pub(super) async fn read(&self) -> Result<Definition, Stop> {
+    pub(super) async fn read(&self) -> Result<Definition, CliError> {
         let name = self.name();
         let bytes =
-            self.bytes().await.map_err(|error| Stop::failed(format!("can't read {name}: {error}")))?;
+            self.bytes().await.map_err(|error| CliError::failed(format!("can't read {name}: {error}")))?;
         if bytes.len() > FILE_BYTES_MAX {
-            return Err(Stop::failed(format!(
+            return Err(CliError::failed(format!(
                 "{name} has more than {FILE_BYTES_MAX} bytes, which is too large for a schema"
             )));
         }
         let text =
-            text::decode(&bytes).map_err(|cause| Stop::failed(format!("{name} {cause}; save it as UTF-8")))?;
+            text::decode(&bytes).map_err(|cause| CliError::failed(format!("{name} {cause}; save it as UTF-8")))?;
         if text.trim().is_empty() {
-            return Err(Stop::failed(format!("{name} is empty")));
+            return Err(CliError::failed(format!("{name} is empty")));
         }
         // Normalize line endings, so that a file gives the same schema on every system. No format allows a line break inside a string.
         let schema = text.replace("\r\n", "\n").replace('\r', "\n");
         let kind = self.kind.or_else(|| kind_of(&self.file, &schema)).ok_or_else(|| {
-            Stop::failed(format!(
+            CliError::failed(format!(
                 "{name} has none of the extensions .avsc, .proto and .json; pass --type avro, protobuf or json"
             ))
         })?;

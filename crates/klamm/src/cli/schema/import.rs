@@ -11,10 +11,10 @@ use klamm_registry_client::{Import, RegistryClient, Report};
 use serde_json::json;
 
 use crate::cli::{
-    Stop,
-    listing::{ListArgs, Shape, print, print_json},
+    CliError,
+    listing::{ListArgs, OutputFormat, print, print_json},
     registry,
-    say::{plural, say},
+    say::{plural, print_stderr},
     signals::Signals,
 };
 
@@ -40,14 +40,14 @@ pub(super) struct ImportArgs {
     list: ListArgs,
 }
 
-pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(), Stop> {
+pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(), CliError> {
     let source = registry::at_url(&args.url, args.source_ca).await?;
     let import = Import::prepare(&source, target).await?;
     let report = if args.dry_run { import.preview() } else { copy(&import).await? };
     let Report { copied, present, deleted, configs, conflicts, failures, notes } = &report;
     match args.list.output {
-        Shape::Json => print_json(&json!(report))?,
-        Shape::Table if conflicts.is_empty() => print(&format!(
+        OutputFormat::Json => print_json(&json!(report))?,
+        OutputFormat::Table if conflicts.is_empty() => print(&format!(
             "{} {}, {} and {}; {} already here\n",
             if args.dry_run { "would copy" } else { "copied" },
             plural(*copied, "version"),
@@ -55,14 +55,14 @@ pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(),
             plural(*configs, "configuration"),
             plural(*present, "version"),
         ))?,
-        Shape::Table => {}
+        OutputFormat::Table => {}
     }
-    notes.iter().for_each(say);
-    conflicts.iter().chain(failures).for_each(|line| say(format_args!("klamm: {line}")));
+    notes.iter().for_each(print_stderr);
+    conflicts.iter().chain(failures).for_each(|line| print_stderr(format_args!("klamm: {line}")));
     match (conflicts.len(), failures.len()) {
         (0, 0) => Ok(()),
-        (0, _) => Err(Stop::failed("the import is incomplete")),
-        (count, _) => Err(Stop::failed(format!(
+        (0, _) => Err(CliError::failed("the import is incomplete")),
+        (count, _) => Err(CliError::failed(format!(
             "{}, so nothing was changed; import before any schema is registered here",
             plural(count, "conflict")
         ))),
@@ -70,14 +70,14 @@ pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(),
 }
 
 /// Runs the import. The first signal stops it gracefully, which restores the modes. The second signal stops it immediately.
-async fn copy(import: &Import) -> Result<Report, Stop> {
+async fn copy(import: &Import) -> Result<Report, CliError> {
     let (mut signals, stop) = (Signals::new()?, AtomicBool::new(false));
     let mut running = pin!(import.run(&stop));
     loop {
         tokio::select! { biased;
             _ = signals.next() => {
                 if stop.swap(true, Ordering::Relaxed) {
-                    return Err(Stop::failed("stopped by a signal; a subject may be in the mode IMPORT until the import is run again"));
+                    return Err(CliError::failed("stopped by a signal; a subject may be in the mode IMPORT until the import is run again"));
                 }
             }
             report = &mut running => return Ok(report),

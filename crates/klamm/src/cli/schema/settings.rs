@@ -5,7 +5,7 @@ use klamm_registry_client::{Api, Setting};
 use serde_json::json;
 
 use crate::cli::{
-    Stop,
+    CliError,
     listing::{ListArgs, Listing},
 };
 
@@ -28,10 +28,10 @@ struct Scope {
 
 impl Scope {
     /// Fails if the subject looks like a value whose flag was forgotten. Otherwise the command would silently set nothing.
-    fn reject_value_as_subject(&self, has_value: bool, values: &[&str], flag: &str) -> Result<(), Stop> {
+    fn reject_value_as_subject(&self, has_value: bool, values: &[&str], flag: &str) -> Result<(), CliError> {
         match self.subject.as_deref().filter(|_| !has_value && !self.unset) {
             Some(word) if values.iter().any(|value| value.eq_ignore_ascii_case(word)) => {
-                Err(Stop::failed(format!("`{flag} {word}` sets it; a subject of that name is `:.:{word}`")))
+                Err(CliError::failed(format!("`{flag} {word}` sets it; a subject of that name is `:.:{word}`")))
             }
             _ => Ok(()),
         }
@@ -71,12 +71,12 @@ pub(super) struct ModeArgs {
     force: bool,
 }
 
-pub(super) async fn level(args: LevelArgs, api: &Api) -> Result<(), Stop> {
+pub(super) async fn level(args: LevelArgs, api: &Api) -> Result<(), CliError> {
     args.scope.reject_value_as_subject(args.value.is_some(), &LEVELS, "--compatibility")?;
     run(api, (Setting::Config, "compatibility"), &args.scope, args.value, false).await
 }
 
-pub(super) async fn mode(args: ModeArgs, api: &Api) -> Result<(), Stop> {
+pub(super) async fn mode(args: ModeArgs, api: &Api) -> Result<(), CliError> {
     args.scope.reject_value_as_subject(args.value.is_some(), &MODES, "--set")?;
     run(api, (Setting::Mode, "mode"), &args.scope, args.value, args.force).await
 }
@@ -88,7 +88,7 @@ async fn run(
     scope: &Scope,
     value: Option<String>,
     force: bool,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     let subject = scope.subject.as_deref();
     if let Some(value) = value {
         api.set(setting, subject, &json!({key: value.to_ascii_uppercase()}), force).await?;
@@ -96,7 +96,7 @@ async fn run(
         api.unset(setting, subject).await?;
     }
     let value_of = async |subject, inherit| {
-        Ok::<_, Stop>(api.setting(setting, subject, inherit).await?.and_then(|mut values| values.remove(key)))
+        Ok::<_, CliError>(api.setting(setting, subject, inherit).await?.and_then(|mut values| values.remove(key)))
     };
     let own = value_of(subject, false).await?;
     let is_inherited = own.is_none();

@@ -6,9 +6,9 @@ use klamm_schema::SchemaId;
 use serde_json::json;
 
 use crate::cli::{
-    InvalidValue, Stop,
-    listing::{ListArgs, Listing, Shape, print, print_json},
-    say::say,
+    InvalidValue, CliError,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    say::print_stderr,
 };
 
 /// The arguments of `klamm schema list`.
@@ -58,7 +58,7 @@ fn schema_id(text: &str) -> Result<SchemaId, InvalidValue> {
     id.map_err(|_| InvalidValue::SchemaId)
 }
 
-pub(super) async fn list(args: ListSchemasArgs, api: &Api) -> Result<(), Stop> {
+pub(super) async fn list(args: ListSchemasArgs, api: &Api) -> Result<(), CliError> {
     let (deleted, only_latest) = (args.deleted, args.subject.is_none() && !args.deleted);
     let subjects = match &args.subject {
         Some(subject) => vec![subject.clone()],
@@ -85,11 +85,11 @@ pub(super) async fn list(args: ListSchemasArgs, api: &Api) -> Result<(), Stop> {
     }
 }
 
-pub(super) async fn show(args: ShowArgs, api: &Api) -> Result<(), Stop> {
+pub(super) async fn show(args: ShowArgs, api: &Api) -> Result<(), CliError> {
     let (mut shown, definition) = if let Some(id) = args.id {
         let definition = api.schema(args.schema_context.as_deref().unwrap_or_default(), id).await?;
         let definition =
-            definition.ok_or_else(|| Stop::failed(format!("there is no schema with the id {id}")))?;
+            definition.ok_or_else(|| CliError::failed(format!("there is no schema with the id {id}")))?;
         match id {
             SchemaId::Id(id) => (json!({"id": id}), definition),
             SchemaId::Guid(guid) => (json!({"guid": guid.to_string()}), definition),
@@ -103,7 +103,7 @@ pub(super) async fn show(args: ShowArgs, api: &Api) -> Result<(), Stop> {
             found.definition,
         )
     };
-    if args.list.output == Shape::Json {
+    if args.list.output == OutputFormat::Json {
         shown["type"] = json!(definition.type_name());
         shown["references"] = json!(definition.references);
         shown["metadata"] = json!(definition.metadata);
@@ -113,7 +113,7 @@ pub(super) async fn show(args: ShowArgs, api: &Api) -> Result<(), Stop> {
     }
     // References go to standard error, so that standard output is a valid file for `klamm schema register`.
     for Reference { name, subject, version } in &definition.references {
-        say(format_args!("reference: {name}={subject}:{version}"));
+        print_stderr(format_args!("reference: {name}={subject}:{version}"));
     }
     print(&format!("{}\n", definition.schema.trim_end()))
 }

@@ -11,7 +11,7 @@ use klamm_sql::{ResultFormat, Statement};
 use serde_json::{Value, json};
 use url::Url;
 
-use crate::cli::Stop;
+use crate::cli::CliError;
 
 /// The name of the header and of the trailer that carry a JSON array of warnings.
 const WARNINGS: &str = "klamm-warnings";
@@ -44,7 +44,7 @@ impl Server {
         statement: &Statement,
         format: ResultFormat,
         out: &mut impl Write,
-    ) -> Result<Vec<String>, Stop> {
+    ) -> Result<Vec<String>, CliError> {
         let options = http::Options {
             tls: self.options.tls.clone(),
             proxies: Proxies::from_env(),
@@ -66,10 +66,10 @@ impl Server {
         }
         warnings
             .map_or(Ok(Vec::new()), |json| serde_json::from_slice(json.as_bytes()))
-            .map_err(|error| Stop::failed(format!("the warnings from {} can't be read: {error}", self.url)))
+            .map_err(|error| CliError::failed(format!("the warnings from {} can't be read: {error}", self.url)))
     }
 
-    async fn request(&self, statement: &Statement, format: ResultFormat) -> Result<Request<Bytes>, Stop> {
+    async fn request(&self, statement: &Statement, format: ResultFormat) -> Result<Request<Bytes>, CliError> {
         let mut request = Request::post("/api/v1/sql")
             .header(header::TE, "trailers")
             .header(header::CONNECTION, "TE")
@@ -84,28 +84,28 @@ impl Server {
             );
         }
         let body = json!({"sql": statement.to_string(), "format": format.name()}).to_string();
-        request.body(Bytes::from(body)).map_err(Stop::failed)
+        request.body(Bytes::from(body)).map_err(CliError::failed)
     }
 
     /// Reads the message of a response whose status is not a success.
-    async fn error_response(&self, response: Response<Body>) -> Stop {
+    async fn error_response(&self, response: Response<Body>) -> CliError {
         let status = response.status();
         let body: Value = match response.into_body().read_to_end().await {
             Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
             Err(error) => return self.failure(error),
         };
         match body["error"].as_str() {
-            Some(message) => Stop::failed(message),
-            None => Stop::failed(format!(
+            Some(message) => CliError::failed(message),
+            None => CliError::failed(format!(
                 "{} responded with {status}; was that broker built with the feature sql?",
                 self.url
             )),
         }
     }
 
-    fn failure(&self, error: http::Error) -> Stop {
+    fn failure(&self, error: http::Error) -> CliError {
         let url = &self.url;
-        Stop::failed(match error {
+        CliError::failed(match error {
             http::Error::Connect(_) | http::Error::TlsHandshake(_) => {
                 format!("can't reach {url}: {error}; --server takes the address of the broker's --http")
             }

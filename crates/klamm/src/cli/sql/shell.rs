@@ -9,7 +9,7 @@ use rustyline::{
 };
 
 use super::StatementRunner;
-use crate::cli::{Stop, say::say};
+use crate::cli::{CliError, say::print_stderr};
 
 const HELP: &str = "\
 A statement ends with a semicolon. Tab completes names; Ctrl-C stops a query or clears the input; Ctrl-D exits.
@@ -50,9 +50,9 @@ const WORDS: [&str; 26] = [
 ];
 
 /// Completes the word before the cursor from a list of keywords, column names and table names.
-struct Words(Vec<String>);
+struct WordCompleter(Vec<String>);
 
-impl Completer for Words {
+impl Completer for WordCompleter {
     type Candidate = String;
 
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
@@ -64,29 +64,29 @@ impl Completer for Words {
     }
 }
 
-impl Hinter for Words {
+impl Hinter for WordCompleter {
     type Hint = String;
 }
 
-impl Highlighter for Words {}
-impl Validator for Words {}
-impl Helper for Words {}
+impl Highlighter for WordCompleter {}
+impl Validator for WordCompleter {}
+impl Helper for WordCompleter {}
 
-pub(super) async fn run(mut runner: StatementRunner) -> Result<(), Stop> {
-    let unusable = |error: ReadlineError| Stop::failed(format!("the terminal can't be used: {error}"));
-    let mut editor = Editor::<Words, FileHistory>::new().map_err(unusable)?;
+pub(super) async fn run(mut runner: StatementRunner) -> Result<(), CliError> {
+    let unusable = |error: ReadlineError| CliError::failed(format!("the terminal can't be used: {error}"));
+    let mut editor = Editor::<WordCompleter, FileHistory>::new().map_err(unusable)?;
     let history = history();
     if let Some(file) = &history {
         // The history file does not exist on the first run.
         let _ = editor.load_history(file);
     }
-    say("topics are tables; enter .help for help");
+    print_stderr("topics are tables; enter .help for help");
     let mut text = String::new();
     loop {
         if text.is_empty() {
             let tables = runner.first_column("SHOW TABLES").await;
             editor
-                .set_helper(Some(Words(WORDS.iter().map(|word| (*word).to_owned()).chain(tables).collect())));
+                .set_helper(Some(WordCompleter(WORDS.iter().map(|word| (*word).to_owned()).chain(tables).collect())));
         }
         let prompt = if text.is_empty() { "klamm> " } else { "  ...> " };
         match busy(|| editor.readline(prompt)) {
@@ -119,23 +119,23 @@ pub(super) async fn run(mut runner: StatementRunner) -> Result<(), Stop> {
         let folder = Env::os().disk.create_folder(file.parent().unwrap_or(file)).await;
         let saved = folder.map_err(ReadlineError::from).and_then(|()| editor.save_history(file));
         if let Err(error) = saved {
-            say(format_args!("the history was not saved to {}: {error}", file.display()));
+            print_stderr(format_args!("the history was not saved to {}: {error}", file.display()));
         }
     }
     Ok(())
 }
 
 /// Runs a dot command such as `.tables`. Returns false if the shell should exit.
-async fn run_dot_command(runner: &mut StatementRunner, line: &str) -> Result<bool, Stop> {
+async fn run_dot_command(runner: &mut StatementRunner, line: &str) -> Result<bool, CliError> {
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         [".quit" | ".exit"] => return Ok(false),
         [".tables"] => runner.execute_or_report("SHOW TABLES").await?,
         [".topics"] => runner.execute_or_report("SHOW TOPICS").await?,
         [".mode", format] => match format.parse() {
             Ok(format) => runner.format = format,
-            Err(error) => say(error),
+            Err(error) => print_stderr(error),
         },
-        _ => say(HELP),
+        _ => print_stderr(HELP),
     }
     Ok(true)
 }

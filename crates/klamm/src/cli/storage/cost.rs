@@ -21,10 +21,10 @@ use serde_json::{Number, json};
 use tokio::sync::oneshot;
 
 use crate::cli::{
-    InvalidValue, Stop,
-    listing::{ListArgs, Listing, Shape, print, print_json},
+    InvalidValue, CliError,
+    listing::{ListArgs, Listing, OutputFormat, print, print_json},
     log,
-    say::say,
+    say::print_stderr,
     signals::Signals,
     units::{number, rate},
 };
@@ -71,9 +71,9 @@ fn record_bytes(text: &str) -> Result<usize, InvalidValue> {
 }
 
 /// Runs `klamm storage cost`.
-pub(super) async fn run(args: CostArgs) -> Result<(), Stop> {
+pub(super) async fn run(args: CostArgs) -> Result<(), CliError> {
     let CostArgs { store, rate: bytes_per_s, time, record_bytes, list } = args;
-    log::start(&Config { klamm_log: "error".to_owned(), ..Config::default() }).map_err(Stop::failed)?;
+    log::start(&Config { klamm_log: "error".to_owned(), ..Config::default() }).map_err(CliError::failed)?;
     let load = Load { store, bytes_per_s, time, record_bytes };
     let (env, progress, mut signals) = (Env::os(), Progress::new(), Signals::new()?);
     let (stop, stopped) = oneshot::channel::<()>();
@@ -84,14 +84,14 @@ pub(super) async fn run(args: CostArgs) -> Result<(), Stop> {
         tokio::select! { biased;
             _ = signals.next() => {
                 if stop.take().is_none() {
-                    return Err(Stop::failed("aborted without cleanup; remove the test data manually"));
+                    return Err(CliError::failed("aborted without cleanup; remove the test data manually"));
                 }
             }
             measured = &mut measured => break measured,
         }
     };
     progress.clear();
-    show(&costs.map_err(Stop::failed)?, &list)
+    show(&costs.map_err(CliError::failed)?, &list)
 }
 
 /// Scales a value to 1 GiB of records, and rounds it to `digits` decimal places.
@@ -105,7 +105,7 @@ fn rounded(value: f64, digits: i32) -> Option<Number> {
     if digits == 0 { Some((value as u64).into()) } else { Number::from_f64(value) }
 }
 
-fn show(Costs { written, read }: &Costs, list: &ListArgs) -> Result<(), Stop> {
+fn show(Costs { written, read }: &Costs, list: &ListArgs) -> Result<(), CliError> {
     let mut requests = Listing::new(&["request", "writing 1 GiB", "MiB sent", "reading 1 GiB", "MiB read"]);
     for (at, request) in Request::ALL.into_iter().enumerate() {
         let [(writes, sent), (reads, got)] = [written, read].map(|part| {
@@ -136,13 +136,13 @@ fn show(Costs { written, read }: &Costs, list: &ListArgs) -> Result<(), Stop> {
             json!(price.date),
         ]);
     }
-    if list.output == Shape::Json {
+    if list.output == OutputFormat::Json {
         return print_json(&json!({"requests": requests.json(), "prices": prices.json()}));
     }
     requests.print(list)?;
     print("\n")?;
     prices.print(list)?;
-    say(format_args!(
+    print_stderr(format_args!(
         "\nUS dollars, without tax, discounts and traffic. A month means writing {:.0} kB/s continuously.",
         bytes / 1000.0 / seconds
     ));
@@ -163,7 +163,7 @@ impl Progress {
     fn report(&self, step: &Step) {
         let (label, bytes) = match step {
             Step::Begun(location) => {
-                return say(format_args!("measuring in {location}"));
+                return print_stderr(format_args!("measuring in {location}"));
             }
             Step::Writing(bytes) => ("writing", Some(bytes)),
             Step::Sealing(_) => ("waiting for the last segment, about a minute", None),
@@ -178,7 +178,7 @@ impl Progress {
             if self.is_terminal {
                 let _ = write!(std::io::stderr(), "\r{line}\x1b[K");
             } else {
-                say(&line);
+                print_stderr(&line);
             }
             self.shown.replace(line);
         }

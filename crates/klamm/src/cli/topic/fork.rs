@@ -3,23 +3,23 @@
 use klamm_client::{Client, NewTopic};
 
 use super::ForkArgs;
-use crate::cli::{Stop, datetime, listing::print, say::plural};
+use crate::cli::{CliError, datetime, listing::print, say::plural};
 
 /// Converts `SOURCE[@OFFSET|@TIME]` to the value of `klamm.fork`, which takes a time in milliseconds.
-fn fork_source(text: &str) -> Result<String, Stop> {
+fn fork_source(text: &str) -> Result<String, CliError> {
     let Some((name, until)) = text.split_once('@') else { return Ok(text.to_owned()) };
     if until.parse::<u64>().is_ok() {
         return Ok(text.to_owned());
     }
     match datetime::parse(until) {
         Some(millis) if millis >= 0 => Ok(format!("{name}@time={millis}")),
-        _ => Err(Stop::failed(format!(
+        _ => Err(CliError::failed(format!(
             "{until} is neither an offset nor a time; write {name}@1200 or {name}@2026-11-21T10:00"
         ))),
     }
 }
 
-pub(super) async fn run(client: &Client, args: super::ForkArgs) -> Result<(), Stop> {
+pub(super) async fn run(client: &Client, args: super::ForkArgs) -> Result<(), CliError> {
     let ForkArgs { source: text, name, config: mut configs } = args;
     configs.push(("klamm.fork".to_owned(), fork_source(&text)?));
     client.create_topic(&NewTopic { name: name.clone(), partitions: None, replicas: None, configs }).await?;

@@ -8,7 +8,7 @@ use std::{
 use klamm_client::{Client, ConfigChange, ConfigOwner, Place};
 
 use super::MoveArgs;
-use crate::cli::{Stop, listing::print, say::say};
+use crate::cli::{CliError, listing::print, say::print_stderr};
 
 /// The interval between polls of the move's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ fn progress(places: &[Place], partitions: usize) -> (bool, String) {
     (arriving.is_empty() && served.len() == partitions && is_same_location, line)
 }
 
-pub(super) async fn run(client: &Client, args: &MoveArgs) -> Result<(), Stop> {
+pub(super) async fn run(client: &Client, args: &MoveArgs) -> Result<(), CliError> {
     let MoveArgs { name, class, no_wait } = args;
     let change = ConfigChange::Set("klamm.storage.class".to_owned(), class.clone());
     let partitions = client.topic(name, false).await?.partitions.len();
@@ -43,7 +43,7 @@ pub(super) async fn run(client: &Client, args: &MoveArgs) -> Result<(), Stop> {
         let (done, line) = progress(&client.places(Some(name)).await?, partitions);
         if done {
             if shows_progress {
-                say("");
+                print_stderr("");
             }
             return print(&format!("topic {name} is in {class} now\n"));
         }
