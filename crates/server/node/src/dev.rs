@@ -1,7 +1,7 @@
-//! `klamm dev`: brokers in memory, in one process, with controls for tests (docs/start/testing.md, ADR 0048).
+//! `klamm dev`: in-memory brokers in one process, with an HTTP control API for tests (docs/start/testing.md, ADR 0048).
 //!
-//! Code map: `layout` configures the brokers, `cluster` and `broker` run them, `ports` is their network, and `control` serves the controls.
-//! The crate's `faults` fails and delays requests.
+//! Code map: `layout` configures the brokers, `cluster` and `broker` run them, `ports` is their network, and `control` serves the control
+//! API. The crate's `faults` module fails and delays requests.
 
 mod broker;
 mod cluster;
@@ -22,15 +22,15 @@ use tokio::{
 use self::{cluster::Cluster, control::Controls};
 use crate::{Config, StartError, config::is_loopback, faults::Faults};
 
-/// What to start, besides the brokers' configuration.
+/// The options of `klamm dev`, in addition to the brokers' configuration.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct DevOptions {
-    /// How many brokers: 1 to 9.
+    /// The number of brokers: 1 to 9.
     pub brokers: usize,
     /// Topics that exist from the start, and after each reset.
     pub topics: Vec<NewTopic>,
-    /// Where the controls are served by HTTP, `host:port`; None for nowhere.
+    /// The `host:port` of the HTTP control API. `None` disables it.
     pub control: Option<String>,
 }
 
@@ -40,11 +40,11 @@ impl Default for DevOptions {
     }
 }
 
-/// Where everything is served. As JSON, it is the ready line of `klamm dev --json`.
+/// The addresses of all services, and the state of the brokers. As JSON, it is the ready line of `klamm dev --json`.
 #[derive(Debug, Clone, Default, Serialize)]
 #[non_exhaustive]
 pub struct DevState {
-    /// The addresses of all brokers, with commas between.
+    /// The comma-separated addresses of all brokers.
     pub bootstrap: String,
     /// The brokers, by id.
     pub brokers: Vec<BrokerState>,
@@ -52,12 +52,12 @@ pub struct DevState {
     pub http: Option<String>,
     /// The URL of the schema registry.
     pub registry: Option<String>,
-    /// The URL of the controls.
+    /// The URL of the control API.
     pub control: Option<String>,
     /// The URL of the web console.
     #[serde(skip)]
     pub console: Option<String>,
-    /// The process.
+    /// The process id.
     pub pid: u32,
 }
 
@@ -65,37 +65,37 @@ pub struct DevState {
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct BrokerState {
-    /// Its id.
+    /// The broker's id.
     pub id: i32,
-    /// Where clients of its first listener connect.
+    /// The address of the broker's first Kafka listener.
     pub address: SocketAddr,
-    /// False while a control has stopped it.
+    /// False while the broker is stopped through the control API.
     pub running: bool,
 }
 
-/// What the program around the brokers has to act on.
+/// An event that the program hosting the brokers must handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DevEvent {
-    /// A broker can't go on, for this reason.
+    /// A broker failed and can't continue, for this reason.
     Failed(String),
-    /// Somebody asked by HTTP that the configuration is read again.
+    /// A reload of the configuration was requested over HTTP.
     ReloadAsked,
-    /// `klamm.log` has this value now.
+    /// The current value of `klamm.log`, sent at the start and after each change.
     LogFilter(String),
 }
 
-/// Why the brokers do not start, or a control has no effect.
+/// The error of starting the brokers, or of a control operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DevError {
-    /// What was asked for makes no sense.
+    /// The options or the request are invalid.
     #[error("{0}")]
     Invalid(String),
     /// There is no such broker, partition or route.
     #[error("{0}")]
     NotFound(String),
-    /// It is not possible in the present state.
+    /// The operation is not possible in the current state.
     #[error("{0}")]
     Conflict(String),
     /// A broker did not start.
@@ -104,12 +104,12 @@ pub enum DevError {
     /// A broker refused a request.
     #[error(transparent)]
     Client(#[from] klamm_client::Error),
-    /// It was tried, and failed.
+    /// The operation was attempted, and failed.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Running brokers and their controls.
+/// The running brokers of `klamm dev`, and their control API.
 pub struct DevCluster {
     cluster: Arc<Mutex<Cluster>>,
     events: mpsc::UnboundedReceiver<DevEvent>,
@@ -117,17 +117,18 @@ pub struct DevCluster {
 }
 
 impl DevCluster {
-    /// When this returns, clients are served and the topics have leaders. Several brokers need `store=memory:` in `config`.
+    /// Starts the brokers. When this returns, clients are served and the topics have leaders. Several brokers need `store=memory:` in
+    /// `config`.
     pub async fn start(config: &Config, options: &DevOptions, env: Env) -> Result<Self, DevError> {
         let mut listener = None;
         if let Some(address) = &options.control {
-            let refused = |error| StartError::Listen { address: address.clone(), error };
+            let listen_error = |error| StartError::Listen { address: address.clone(), error };
             if !is_loopback(address) && !config.insecure {
-                let why = "the controls have no login; choose a loopback HOST:PORT, or add -c insecure=true";
-                return Err(DevError::Invalid(format!("--control {address}: {why}")));
+                let reason = "the controls have no login; choose a loopback HOST:PORT, or add -c insecure=true";
+                return Err(DevError::Invalid(format!("--control {address}: {reason}")));
             }
-            let bound = env.net.listen(address).await.map_err(refused)?;
-            listener = Some((bound.local_address().map_err(refused)?, bound));
+            let bound = env.net.listen(address).await.map_err(listen_error)?;
+            listener = Some((bound.local_address().map_err(listen_error)?, bound));
         }
         let (faults, (sender, events)) = (Arc::<Faults>::default(), mpsc::unbounded_channel());
         let mut cluster = Cluster::start(config, options, env, Arc::clone(&faults), sender).await?;
@@ -141,25 +142,26 @@ impl DevCluster {
         Ok(Self { cluster, events, control })
     }
 
-    /// Where everything is served, and which brokers run.
+    /// Returns the services' addresses, and which brokers are running.
     pub async fn state(&self) -> DevState {
         self.cluster.lock().await.state()
     }
 
-    /// Waits for the next event. Dropping the future loses none.
+    /// Waits for the next event. This is cancel safe: dropping the future loses no event.
     pub async fn next_event(&mut self) -> DevEvent {
         self.events.recv().await.expect("the cluster has a sender")
     }
 
-    /// As [`Klamm::reload`](crate::Klamm::reload), for each broker.
+    /// Calls [`Klamm::reload`](crate::Klamm::reload) on each broker.
     pub async fn reload(&self, config: &Config) -> Result<(), DevError> {
         self.cluster.lock().await.reload(config).await
     }
 
-    /// Ends the brokers: at once if they keep everything in memory, else in good order.
+    /// Stops the brokers: immediately if they store everything in memory, and gracefully otherwise.
     pub async fn stop(mut self) {
         self.control.abort_all();
-        // A control under way may wait for long. Its brokers end when it drops the last reference to them.
+        // A control operation in progress may hold the lock for a long time. The brokers then stop when it drops the last reference to
+        // them.
         if let Ok(mut cluster) = self.cluster.try_lock() {
             cluster.shut_down().await;
         }

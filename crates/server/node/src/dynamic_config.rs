@@ -1,4 +1,5 @@
-//! What holds while the broker runs: the configuration from its start, or that was read again since, and over it what clients set.
+//! The effective configuration of a running broker: the static configuration from its start or latest reload, overridden by the values that
+//! clients set.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,7 @@ use crate::{
     stores::Stores,
 };
 
-/// What Kafka's tools know by another name: Kafka's name, ours, what stands before the value there, and what it is there.
+/// The keys that Kafka's tools know by another name: Kafka's name, Klamm's name, the prefix that Kafka's value has, and Kafka's type.
 const KAFKA_NAMES: [(&str, &str, &str, ConfigType); 4] = [
     ("broker.id", "node.id", "", ConfigType::Int),
     ("listeners", "listen", "PLAINTEXT://", ConfigType::List),
@@ -26,91 +27,92 @@ const KAFKA_NAMES: [(&str, &str, &str, ConfigType); 4] = [
     ("log.dirs", "data", "", ConfigType::List),
 ];
 
-/// Applies what changes. Dropping this ends it.
-pub(crate) struct Tuning {
-    tuned: Arc<Tuned>,
+/// Applies configuration changes to the running broker. Dropping this stops its task.
+pub(crate) struct DynamicConfig {
+    state: Arc<DynamicConfigState>,
     task: JoinHandle<()>,
 }
 
-struct Tuned {
+struct DynamicConfigState {
     id: BrokerId,
-    /// With what the broker started, or what was read since.
-    started: Mutex<Config>,
+    /// The static configuration: the one from the broker's start, updated by reloads.
+    static_config: Mutex<Config>,
     parts: LocalShards,
     broker: Weak<Broker>,
     server: Weak<Server>,
     stores: Weak<Stores>,
 }
 
-/// What clients set.
+/// The broker configurations that clients set, as stored in the cluster's metadata.
 #[derive(PartialEq)]
-struct ByClients {
-    for_all: Arc<Configs>,
-    for_this: Arc<Configs>,
-    /// For each broker that has something, this one too. The controller throttles their copies.
+struct ClientOverrides {
+    cluster_wide: Arc<Configs>,
+    this_broker: Arc<Configs>,
+    /// The overrides of each broker that has any, including this one. The controller needs them to throttle each broker's replication.
     by_broker: BTreeMap<BrokerId, Arc<Configs>>,
 }
 
-impl ByClients {
+impl ClientOverrides {
     fn of(parts: &LocalShards, id: BrokerId) -> Self {
         let image = parts.image.load();
         let of = |id: BrokerId| image.configs_of(&ConfigOwner::Broker(id));
         let ids = image.brokers().map(|broker| broker.registration.id).chain([id]);
         let by_broker = ids.map(|id| (id, of(id))).filter(|(_, configs)| !configs.is_empty()).collect();
-        Self { for_all: image.configs_of(&ConfigOwner::Brokers), for_this: of(id), by_broker }
+        Self { cluster_wide: image.configs_of(&ConfigOwner::Brokers), this_broker: of(id), by_broker }
     }
 
-    /// The configuration with it, and what of it has an effect: what does not fit, any more or yet, is left out. Values are in the form of
-    /// [`Config::get`], without units.
-    fn over(&self, started: &Config) -> (Config, Self) {
-        let mut config = started.clone();
-        let mut fitting = |configs: &Configs| {
-            let mut fitting = Configs::default();
+    /// Applies the overrides to `static_config`. Returns the resulting configuration, and the overrides that took effect; those that are
+    /// currently invalid are left out. Their values are in the form of [`Config::get`], without units.
+    fn apply_to(&self, static_config: &Config) -> (Config, Self) {
+        let mut config = static_config.clone();
+        let mut effective = |configs: &Configs| {
+            let mut effective = Configs::default();
             for (name, value) in configs {
                 match config.change(name, value) {
-                    Ok(()) => drop(fitting.insert(name.clone(), config.get(name).unwrap_or_default())),
+                    Ok(()) => drop(effective.insert(name.clone(), config.get(name).unwrap_or_default())),
                     Err(error) => {
                         tracing::warn!(%error, "a client's configuration of this broker has no effect");
                     }
                 }
             }
-            Arc::new(fitting)
+            Arc::new(effective)
         };
-        let (for_all, for_this) = (fitting(&self.for_all), fitting(&self.for_this));
-        (config, Self { for_all, for_this, by_broker: self.by_broker.clone() })
+        let (cluster_wide, this_broker) = (effective(&self.cluster_wide), effective(&self.this_broker));
+        (config, Self { cluster_wide, this_broker, by_broker: self.by_broker.clone() })
     }
 
-    /// The limits for copies. What other brokers were started with is not known here, so this one's stands in for it.
-    fn copy_rates(&self, started: &Config) -> CopyRates {
+    /// Returns the replication throttles of all brokers. The static configuration of other brokers is not known here, so this broker's is
+    /// used in its place.
+    fn copy_rates(&self, static_config: &Config) -> CopyRates {
         let start = CopyRate {
-            follower: started.follower_replication_throttled_rate,
-            leader: started.leader_replication_throttled_rate,
-            local: started.replica_alter_log_dirs_io_max_bytes_per_second,
+            follower: static_config.follower_replication_throttled_rate,
+            leader: static_config.leader_replication_throttled_rate,
+            local: static_config.replica_alter_log_dirs_io_max_bytes_per_second,
         };
-        let default = copy_rate(&self.for_all, start);
+        let default = copy_rate(&self.cluster_wide, start);
         let by_broker =
             self.by_broker.iter().map(|(id, configs)| (*id, copy_rate(configs, default))).collect();
         CopyRates { default, by_broker }
     }
 
-    fn set(&self, name: &str) -> impl Iterator<Item = (ConfigSource, Option<String>)> {
+    fn values_of(&self, name: &str) -> impl Iterator<Item = (ConfigSource, Option<String>)> {
         let set = |configs: &Configs, by| configs.get(name).map(|value| (by, Some(value.clone())));
-        [set(&self.for_this, ConfigSource::DynamicBroker), set(&self.for_all, ConfigSource::DynamicDefault)]
+        [set(&self.this_broker, ConfigSource::DynamicBroker), set(&self.cluster_wide, ConfigSource::DynamicDefault)]
             .into_iter()
             .flatten()
     }
 }
 
-impl Tuning {
-    /// What holds at the start.
-    pub(crate) fn tunables(started: &Config, id: BrokerId, parts: &LocalShards) -> Tunables {
-        let (config, by_clients) = ByClients::of(parts, id).over(started);
-        tunables(started, &config, id, &by_clients)
+impl DynamicConfig {
+    /// Returns the dynamic settings that apply when the broker starts.
+    pub(crate) fn tunables(static_config: &Config, id: BrokerId, parts: &LocalShards) -> Tunables {
+        let (config, overrides) = ClientOverrides::of(parts, id).apply_to(static_config);
+        tunables(static_config, &config, id, &overrides)
     }
 
-    /// Applies what clients change from now on.
+    /// Starts a task that applies clients' configuration changes from now on.
     pub(crate) fn start(
-        started: Config,
+        static_config: Config,
         id: BrokerId,
         parts: LocalShards,
         broker: &Arc<Broker>,
@@ -119,67 +121,67 @@ impl Tuning {
     ) -> Self {
         let (broker, server, stores) =
             (Arc::downgrade(broker), Arc::downgrade(server), Arc::downgrade(stores));
-        let tuned = Arc::new(Tuned { id, started: Mutex::new(started), parts, broker, server, stores });
-        let mut changes = tuned.parts.image.changes();
-        let mut known = ByClients::of(&tuned.parts, id);
-        tuned.apply(&known);
-        let watched = Arc::clone(&tuned);
+        let state = Arc::new(DynamicConfigState { id, static_config: Mutex::new(static_config), parts, broker, server, stores });
+        let mut changes = state.parts.image.changes();
+        let mut known = ClientOverrides::of(&state.parts, id);
+        state.apply(&known);
+        let watched = Arc::clone(&state);
         let task = tokio::spawn(async move {
             while changes.changed().await.is_ok() {
-                let now = ByClients::of(&watched.parts, watched.id);
+                let now = ClientOverrides::of(&watched.parts, watched.id);
                 if now != known {
                     watched.apply(&now);
                     known = now;
                 }
             }
         });
-        Self { tuned, task }
+        Self { state, task }
     }
 
-    /// The configuration was read again. What can't change while the broker runs stays as it was.
+    /// Applies a reloaded configuration. Keys that can't change while the broker runs keep their values.
     pub(crate) fn reload(&self, new: &Config) {
-        let left_out = self.tuned.started.lock().reload(new);
-        if !left_out.is_empty() {
-            tracing::warn!(keys = left_out.join(","), "these keys changed, and need a restart");
+        let not_applied = self.state.static_config.lock().reload(new);
+        if !not_applied.is_empty() {
+            tracing::warn!(keys = not_applied.join(","), "these keys changed, and need a restart");
         }
-        self.tuned.apply(&ByClients::of(&self.tuned.parts, self.tuned.id));
+        self.state.apply(&ClientOverrides::of(&self.state.parts, self.state.id));
         tracing::info!("the configuration was read again");
     }
 }
 
-impl Drop for Tuning {
+impl Drop for DynamicConfig {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Tuned {
-    fn apply(&self, by_clients: &ByClients) {
+impl DynamicConfigState {
+    fn apply(&self, overrides: &ClientOverrides) {
         let (Some(broker), Some(server)) = (self.broker.upgrade(), self.server.upgrade()) else { return };
-        let started = self.started.lock().clone();
-        let (config, by_clients) = by_clients.over(&started);
+        let static_config = self.static_config.lock().clone();
+        let (config, overrides) = overrides.apply_to(&static_config);
         server.set_connections_max(config.max_connections, config.max_connections_per_ip);
         broker.loggers.configure(&config.klamm_log);
         if let Some(stores) = self.stores.upgrade() {
             stores.set_copy_rate(config.follower_replication_throttled_rate);
         }
-        broker.set_tunables(tunables(&started, &config, self.id, &by_clients));
+        broker.set_tunables(tunables(&static_config, &config, self.id, &overrides));
     }
 }
 
-fn tunables(started: &Config, config: &Config, id: BrokerId, by_clients: &ByClients) -> Tunables {
-    let mut settings: Vec<_> = KEYS.iter().map(|key| setting(key, started, by_clients)).collect();
-    // What the cluster chose is told like what was configured.
+fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &ClientOverrides) -> Tunables {
+    let mut settings: Vec<_> = KEYS.iter().map(|key| describe_key(key, static_config, overrides)).collect();
+    // Report the id that the cluster assigned as if it had been configured.
     for setting in settings.iter_mut().filter(|setting| setting.name == "node.id") {
         setting.values = vec![(ConfigSource::Static, Some(id.to_string()))];
     }
-    for (name, key, before, kind) in KAFKA_NAMES {
+    for (name, key, prefix, kind) in KAFKA_NAMES {
         let Some(own) = settings.iter().find(|setting| setting.name == key).cloned() else { continue };
-        let told = |value: Option<String>| {
-            value.map(|value| if value.contains("://") { value } else { format!("{before}{value}") })
+        let reported = |value: Option<String>| {
+            value.map(|value| if value.contains("://") { value } else { format!("{prefix}{value}") })
         };
-        let values = own.values.into_iter().map(|(by, value)| (by, told(value))).collect();
-        settings.push(Setting { name, values, default: told(own.default), kind, ..own });
+        let values = own.values.into_iter().map(|(by, value)| (by, reported(value))).collect();
+        settings.push(Setting { name, values, default: reported(own.default), kind, ..own });
     }
     Tunables {
         auto_create_topics: config.auto_create_topics_enable,
@@ -196,39 +198,39 @@ fn tunables(started: &Config, config: &Config, id: BrokerId, by_clients: &ByClie
             interval: Duration::from_millis(config.klamm_balance_interval_ms),
             bytes_per_s_min: config.klamm_balance_min_bytes,
         },
-        copy_rates: by_clients.copy_rates(started),
+        copy_rates: overrides.copy_rates(static_config),
         settings,
     }
 }
 
-/// The limits that these configurations set, and those of `below` for the rest.
-fn copy_rate(configs: &Configs, below: CopyRate) -> CopyRate {
+/// Returns the throttles that `configs` sets, with those of `fallback` for the rest.
+fn copy_rate(configs: &Configs, fallback: CopyRate) -> CopyRate {
     let read = |name: &str| match Key::named(name)?.kind.read(configs.get(name)?)? {
         Value::Int(rate) => u64::try_from(rate).ok(),
         Value::Bool(_) | Value::Text(_) => None,
     };
     CopyRate {
-        follower: read("follower.replication.throttled.rate").unwrap_or(below.follower),
-        leader: read("leader.replication.throttled.rate").unwrap_or(below.leader),
-        local: read("replica.alter.log.dirs.io.max.bytes.per.second").unwrap_or(below.local),
+        follower: read("follower.replication.throttled.rate").unwrap_or(fallback.follower),
+        leader: read("leader.replication.throttled.rate").unwrap_or(fallback.leader),
+        local: read("replica.alter.log.dirs.io.max.bytes.per.second").unwrap_or(fallback.local),
     }
 }
 
-/// A key as clients are told of it.
-fn setting(key: &Key, started: &Config, by_clients: &ByClients) -> Setting {
+/// Describes a key for DescribeConfigs responses.
+fn describe_key(key: &Key, static_config: &Config, overrides: &ClientOverrides) -> Setting {
     static DEFAULTS: LazyLock<Config> = LazyLock::new(Config::default);
-    let told = |config: &Config| {
+    let reported = |config: &Config| {
         let value = config.get(key.name).unwrap_or_default();
-        let nothing = value.is_empty() && matches!(key.kind, Kind::Optional(_) | Kind::OptionalAddress);
-        (!nothing).then_some(value)
+        let is_unset = value.is_empty() && matches!(key.kind, Kind::Optional(_) | Kind::OptionalAddress);
+        (!is_unset).then_some(value)
     };
-    let (value, default) = (told(started), told(&DEFAULTS));
-    // A program that embeds the broker sets fields, which have no source.
-    let is_set = started.sources.of(key.name).is_set() || value != default;
+    let (value, default) = (reported(static_config), reported(&DEFAULTS));
+    // A program that embeds the broker sets the fields directly, so they have no source.
+    let is_set = static_config.sources.of(key.name).is_set() || value != default;
     let at_start = is_set.then_some((ConfigSource::Static, value));
     Setting {
         name: key.name,
-        values: by_clients.set(key.name).chain(at_start).collect(),
+        values: overrides.values_of(key.name).chain(at_start).collect(),
         default,
         is_dynamic: key.is_dynamic(),
         kind: if key.name == CLEANABLE_RATIO { ConfigType::Double } else { config_type(&key.kind) },
@@ -237,7 +239,7 @@ fn setting(key: &Key, started: &Config, by_clients: &ByClients) -> Setting {
     }
 }
 
-/// What clients are told a value is.
+/// Returns the Kafka type that clients see for a kind of value.
 fn config_type(kind: &Kind) -> ConfigType {
     let within_int = |max: i64| i32::try_from(max).is_ok();
     match *kind {
@@ -262,18 +264,18 @@ fn config_type(kind: &Kind) -> ConfigType {
 
 #[cfg(test)]
 #[test]
-fn the_strongest_throttle_of_each_broker_holds() {
+fn most_specific_throttle_of_each_broker_wins() {
     let configs = |name: &str, value: &str| Arc::new(Configs::from([(name.to_owned(), value.to_owned())]));
     let (follower, leader) = ("follower.replication.throttled.rate", "leader.replication.throttled.rate");
     assert_eq!([follower, leader].map(|name| Config::check_change(name, "1")), [Ok(()), Ok(())]);
     let own = configs(leader, "7");
-    let by_clients = ByClients {
-        for_all: configs(follower, "1MiB"),
-        for_this: Arc::clone(&own),
+    let overrides = ClientOverrides {
+        cluster_wide: configs(follower, "1MiB"),
+        this_broker: Arc::clone(&own),
         by_broker: [(1, own), (2, configs(follower, "5"))].into(),
     };
-    let started = Config { leader_replication_throttled_rate: 9, ..Config::default() };
-    let rates = by_clients.copy_rates(&started);
+    let static_config = Config { leader_replication_throttled_rate: 9, ..Config::default() };
+    let rates = overrides.copy_rates(&static_config);
     let all = [rates.default, rates.by_broker[&1], rates.by_broker[&2]];
     assert_eq!(all.map(|rate| (rate.follower, rate.leader)), [(1 << 20, 9), (1 << 20, 7), (5, 9)]);
     assert_eq!(rates.default.local, CopyRate::default().local);

@@ -1,4 +1,4 @@
-//! A broker for programs that are written in Rust: messages go to its shards in the same process, without sockets. Kafka clients on the network
+//! An embedded broker for Rust programs: messages go to its shards in the same process, without sockets. Kafka clients on the network
 //! see the same topics.
 //!
 //! ```
@@ -30,8 +30,8 @@
 //! # }
 //! ```
 //!
-//! Code map: here, a broker's life and its sessions. `config` has its settings, `error` what can go wrong, `messages` and `topics` the calls. They
-//! speak Kafka's protocol with the broker's handlers, as clients on the network do: the rules are the same.
+//! Code map: this file has the broker's lifecycle and sessions, `config` its settings, and `error` its errors. The calls in `messages` and
+//! `topics` send Kafka requests to the broker's handlers, so the same rules apply as for clients on the network.
 
 mod config;
 mod error;
@@ -51,10 +51,10 @@ pub use self::{
 };
 use crate::{Env, Klamm};
 
-/// A session that did nothing for so long is forgotten. Its next call begins another one.
-const IDLE_MAX: Duration = Duration::from_secs(600);
+/// A session is dropped after being idle for this long. Its next call starts a new one.
+const SESSION_IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// Who calls. The calls of a session are answered in order, and do not wait for those of others. Any number names one.
+/// Identifies a caller; any number is valid. The calls of a session complete in order, and do not wait for those of other sessions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
@@ -67,45 +67,45 @@ pub struct MessageBroker {
 
 struct Running {
     klamm: Klamm,
-    began: Duration,
-    /// For what belongs to no session.
+    started_at: Duration,
+    /// The client for calls that belong to no session.
     client: Client,
     sessions: Mutex<BTreeMap<SessionId, Session>>,
 }
 
 struct Session {
     client: Client,
-    used: Duration,
+    last_used: Duration,
 }
 
 impl MessageBroker {
-    /// A broker that does not run yet.
+    /// Creates a broker, without starting it.
     pub fn new(config: BrokerConfig) -> Self {
         Self { config, env: Env::os(), running: RwLock::default() }
     }
 
-    /// Starts it; when this returns, it answers. Does nothing if it runs.
+    /// Starts the broker. When this returns, it serves requests. Does nothing if it is already running.
     ///
     /// # Errors
-    /// [`Error::Config`] for settings that can't be, [`Error::Start`] for an address in use, a folder that is locked, and the like.
+    /// [`Error::Config`] for invalid settings, and [`Error::Start`] for an address in use, a locked data directory, and the like.
     pub async fn start(&self) -> Result<(), Error> {
         let mut running = self.running.write().await;
         if running.is_none() {
             let klamm = Klamm::start(self.config.resolve()?, self.env.clone()).await?;
-            let began = self.env.clock.monotonic();
-            *running = Some(Running { client: klamm.client(), klamm, began, sessions: Mutex::default() });
+            let started_at = self.env.clock.monotonic();
+            *running = Some(Running { client: klamm.client(), klamm, started_at, sessions: Mutex::default() });
         }
         Ok(())
     }
 
-    /// Stops it in good order: what was acknowledged is durable, as far as the topics' storage is. It can be started again.
+    /// Stops the broker gracefully. Acknowledged messages are durable if their topic's storage is. The broker can be started again.
     pub async fn stop(&self) {
         if let Some(running) = self.running.write().await.take() {
             running.klamm.stop().await;
         }
     }
 
-    /// Where Kafka clients connect, with commas between several addresses.
+    /// Returns the address that Kafka clients connect to, or several separated by commas.
     ///
     /// # Errors
     /// [`Error::NotRunning`].
@@ -113,7 +113,7 @@ impl MessageBroker {
         self.running.read().await.as_ref().map(|running| running.klamm.listens_on()).ok_or(Error::NotRunning)
     }
 
-    /// A Kafka client that needs no network, for all that this API does not have: see [`klamm_client`].
+    /// Returns an in-process Kafka client, for operations that this API lacks: see [`klamm_client`].
     ///
     /// # Errors
     /// [`Error::NotRunning`].
@@ -127,12 +127,12 @@ impl MessageBroker {
         let now = self.env.clock.monotonic();
         let mut sessions = running.sessions.lock();
         if let Some(session) = sessions.get_mut(&id) {
-            session.used = now;
+            session.last_used = now;
             return Ok(session.client.clone());
         }
-        sessions.retain(|_, session| session.used + IDLE_MAX > now);
+        sessions.retain(|_, session| session.last_used + SESSION_IDLE_MAX > now);
         let client = running.client.apart();
-        sessions.insert(id, Session { client: client.clone(), used: now });
+        sessions.insert(id, Session { client: client.clone(), last_used: now });
         Ok(client)
     }
 }

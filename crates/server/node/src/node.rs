@@ -27,7 +27,7 @@ use crate::sql::{DatabaseEngine, served::Served};
 use crate::{
     certificates::Certificates,
     config::Config,
-    dynamic_config::Tuning,
+    dynamic_config::DynamicConfig,
     jwks::Issuer,
     stores::Stores,
     watch::{Watch, log_left_out},
@@ -68,7 +68,7 @@ pub struct Klamm {
     tiering: Option<Tiering>,
     scrub: Option<Scrub>,
     issuers: Vec<Issuer>,
-    tuning: Tuning,
+    tuning: DynamicConfig,
     watch: Watch,
     /// Tasks that end by themselves, or with this value.
     tasks: JoinSet<()>,

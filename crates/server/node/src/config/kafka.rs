@@ -186,7 +186,7 @@ fn fate(name: &str, value: &str) -> Fate {
     }
     // Kafka also has `listener.name.NAME.MECHANISM.KEY`, which must not be mistaken for a listener named `NAME.MECHANISM`.
     let is_whole_listener_name =
-        |listener: &str| klamm_key.split('.').nth(2).is_some_and(|name| overrides::normalize_listener_name(name) == listener);
+        |listener: &str| klamm_key.split('.').nth(2).is_some_and(|name| overrides::normalize_name(name) == listener);
     let overridden = overrides::split(klamm_key).filter(|(listener, _)| is_whole_listener_name(listener));
     match Key::named(overridden.map_or(klamm_key, |(_, key)| key)) {
         Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: klamm_key.to_owned(), value },

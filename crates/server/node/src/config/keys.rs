@@ -85,7 +85,7 @@ const ASSIGNORS: Kind = Kind::Words(&[
 ]);
 
 keys! {
-    /// Where Kafka clients connect; several as NAME://HOST:PORT,… Port 0 chooses a free one.
+    /// Where Kafka clients connect: HOST:PORT, or several as NAME://HOST:PORT,… Port 0 chooses a free port.
     listen: String, "listen" = "127.0.0.1:9092", Kind::Listeners;
     /// The address advertised to clients; several as in listen. Empty: the address they connected to.
     advertised_address: Option<String>, "advertised.address" = "", Kind::OptionalAddress;
@@ -101,7 +101,7 @@ keys! {
     ssl_ca_location: String, "ssl.ca.location" = "", Kind::Text;
     /// The broker's key and certificates in PKCS12, JKS or PEM; instead of ssl.certificate.location.
     ssl_keystore_location: String, "ssl.keystore.location" = "", Kind::Text;
-    /// The key store's type, as in Kafka. Each of these is recognized by its content.
+    /// The key store's type, as in Kafka. Klamm detects the actual type from the content.
     ssl_keystore_type: String, "ssl.keystore.type" = "JKS", STORE_TYPES;
     /// The key store's password.
     ssl_keystore_password: String, "ssl.keystore.password" = "", Kind::Secret;
@@ -113,7 +113,7 @@ keys! {
     ssl_keystore_key: String, "ssl.keystore.key" = "", Kind::Secret;
     /// The trusted certificates in PKCS12, JKS or PEM; instead of ssl.ca.location.
     ssl_truststore_location: String, "ssl.truststore.location" = "", Kind::Text;
-    /// The trust store's type, as in Kafka. Each of these is recognized by its content.
+    /// The trust store's type, as in Kafka. Klamm detects the actual type from the content.
     ssl_truststore_type: String, "ssl.truststore.type" = "JKS", STORE_TYPES;
     /// The trust store's password. Empty: its integrity is not checked.
     ssl_truststore_password: String, "ssl.truststore.password" = "", Kind::Secret;
@@ -130,13 +130,13 @@ keys! {
     /// The SASL mechanisms that clients may use.
     sasl_enabled_mechanisms: String, "sasl.enabled.mechanisms" = "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
         Kind::Words(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"]);
-    /// A super user, created if there is none yet: NAME:PASSWORD.
+    /// A super user, created if the cluster has no users yet: NAME:PASSWORD.
     sasl_first_user: String, "sasl.first.user" = "", Kind::Secret;
-    /// Users as NAME:PASSWORD,…, created if there is none yet. They have no special rights.
+    /// Users as NAME:PASSWORD,…, created if the cluster has no users yet. They have no special permissions.
     sasl_initial_users: String, "sasl.initial.users" = "", Kind::Secret;
-    /// The only users of PLAIN: NAME:PASSWORD,… Empty: those of sasl.jaas.location, else the cluster's.
+    /// The only PLAIN users: NAME:PASSWORD,… Empty: those in sasl.jaas.location, else the cluster's users.
     sasl_plain_users: String, "sasl.plain.users" = "", Kind::Secret;
-    /// A JAAS file of Kafka's, whose PlainLoginModule names the only users of PLAIN.
+    /// A Kafka JAAS file, whose PlainLoginModule defines the only PLAIN users.
     sasl_jaas_location: String, "sasl.jaas.location" = "", Kind::Text;
     /// The JWKS URL of the OAUTHBEARER token issuer: https://… or file:///…. Empty: OAUTHBEARER is disabled.
     sasl_oauthbearer_jwks_endpoint_url: String, "sasl.oauthbearer.jwks.endpoint.url" = "", Kind::Text;
@@ -161,7 +161,7 @@ keys! {
     super_users: String, "super.users" = "", Kind::Text;
     /// Whether resources without any ACL are open to everyone.
     allow_everyone_if_no_acl_found: bool, "allow.everyone.if.no.acl.found" = "false", Kind::Bool;
-    /// A topic that gets the audit events in OCSF, and that no client can change. Empty: only the log.
+    /// A topic that receives the audit events in OCSF; clients can't change it. Empty: events are only logged.
     audit_topic: String, "audit.topic" = "", Kind::Text;
     /// The HTTP address for health, metrics and administration. Disabled if empty, or if the default is in use.
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
@@ -169,7 +169,7 @@ keys! {
     http_allowed_hosts: String, "http.allowed.hosts" = "", Kind::Text;
     /// The web console at the HTTP address. read-only: it makes no changes.
     http_console: String, "http.console" = "on", Kind::Word(&["on", "read-only", "off"]);
-    /// A path below which HTTP is served, too, for a proxy that passes it on: /kafka.
+    /// An additional path prefix for HTTP, for a reverse proxy that does not strip it: /kafka.
     http_path_prefix: String, "http.path.prefix" = "", Kind::Text;
     /// Proxies whose X-Forwarded-For names the client: addresses or CIDR ranges, comma-separated.
     http_trusted_proxies: String, "http.trusted.proxies" = "", Kind::Text;
@@ -179,15 +179,15 @@ keys! {
     http_oidc_client_id: String, "http.oidc.client.id" = "", Kind::Text;
     /// The console's client secret. Empty: the console is a public client.
     http_oidc_client_secret: String, "http.oidc.client.secret" = "", Kind::Secret;
-    /// The scopes that a single sign-on asks for.
+    /// The scopes that single sign-on requests.
     http_oidc_scopes: String, "http.oidc.scopes" = "openid,profile,email", Kind::Text;
     /// The console's public URL, for the redirect from the provider. Empty: taken from each request.
     http_oidc_console_url: String, "http.oidc.console.url" = "", Kind::Text;
-    /// How long the session of a single sign-on lasts. Its groups are those of the login.
+    /// How long a single sign-on session lasts. It keeps the groups that the user had at login.
     http_oidc_session_ms: u64, "http.oidc.session.ms" = "3600000", Kind::Millis { min: 1000, max: 43_200_000 };
-    /// A further HTTP address with only the schema registry, such as 127.0.0.1:8081. Empty: disabled.
+    /// An additional HTTP address for only the schema registry, such as 127.0.0.1:8081. Empty: disabled.
     registry: String, "registry" = "", Kind::Optional(&Kind::Address);
-    /// Another schema registry for REST's records and for SQL: http(s)://USER:PASSWORD@HOST:PORT.
+    /// An external schema registry for REST records and for SQL: http(s)://USER:PASSWORD@HOST:PORT.
     registry_url: String, "registry.url" = "", Kind::Secret;
     /// The CA certificates that verify registry.url; PEM. Empty: the system's.
     registry_ca: String, "registry.ca" = "", Kind::Text;
@@ -231,7 +231,7 @@ keys! {
     cluster_bootstrap_expect: usize, "cluster.bootstrap.expect" = "0", Kind::Int { min: 0, max: 1000 };
     /// The shared secret of a cluster on local disks. Empty: anyone who reaches its brokers can join.
     cluster_secret: String, "cluster.secret" = "", Kind::Secret;
-    /// Whether this process is only a seed: it tells brokers of each other on peer.listen, and serves no clients.
+    /// Whether this process is only a seed: brokers discover each other at its peer.listen. It serves no clients.
     cluster_seed_only: bool, "cluster.seed.only" = "false", Kind::Bool;
     /// This broker's id. Empty: its position in cluster.brokers, else its previous id, else a new one.
     node_id: Option<i64>, "node.id" = "", Kind::Optional(&Kind::Int { min: 0, max: INT_MAX });
@@ -240,7 +240,7 @@ keys! {
     /// Lets consumers with client.rack fetch from a broker in their rack. Empty: they fetch from leaders.
     replica_selector_class: String, "replica.selector.class" = "",
         Kind::Optional(&Kind::Word(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]));
-    /// Where other brokers connect, if there are some. Empty: the host of listen, and a free port.
+    /// Where other brokers connect, if there are any. Empty: the host of listen, and a free port.
     peer_listen: String, "peer.listen" = "", Kind::Optional(&Kind::Address);
     /// The host advertised to other brokers. Empty: the one advertised to clients.
     peer_host: String, "peer.host" = "", Kind::Text;
@@ -248,9 +248,9 @@ keys! {
     peer_ssl: bool, "peer.ssl" = "false", Kind::Bool;
     /// Whether the controller moves shards from busy brokers to less busy ones.
     auto_leader_rebalance_enable: bool, "auto.leader.rebalance.enable" = "true", Kind::Bool;
-    /// How long a measurement of the load takes. A shard moves after four in a row that call for it.
+    /// The window in which load is measured. A shard moves after four unbalanced windows in a row.
     klamm_balance_interval_ms: u64, "klamm.balance.interval.ms" = "30000", Kind::Millis { min: 1000, max: MILLIS_MAX };
-    /// No shard moves for load from a broker to which less is written, in bytes per second.
+    /// The write rate, in bytes per second, below which no shard is moved off a broker to balance load.
     klamm_balance_min_bytes: u64, "klamm.balance.min.bytes" = "4MiB", Kind::Bytes { min: 1, max: i64::MAX };
     /// Whether a topic is created when a client asks for one that does not exist.
     auto_create_topics_enable: bool, "auto.create.topics.enable" = "true", Kind::Bool;
@@ -274,7 +274,7 @@ keys! {
     compression_lz4_level: i32, "compression.lz4.level" = "9", Kind::Int { min: 1, max: 17 };
     /// The level of zstd, if compression.type is zstd.
     compression_zstd_level: i32, "compression.zstd.level" = "3", Kind::Int { min: -131_072, max: 22 };
-    /// What happens to old records: delete, by age and size; compact, to the last of each key; or both.
+    /// What happens to old records: delete, by age and size; compact, to the latest for each key; or both.
     log_cleanup_policy: String, "log.cleanup.policy" = "delete", Kind::Words(&["delete", "compact"]);
     /// How long records are kept; -1 for no limit. Empty: log.retention.minutes applies.
     log_retention_ms: Option<i64>, "log.retention.ms" = "", Kind::Optional(&Kind::Millis { min: -1, max: i64::MAX });
@@ -288,11 +288,11 @@ keys! {
     log_retention_check_interval_ms: u64, "log.retention.check.interval.ms" = "300000", Kind::Millis { min: 1, max: MILLIS_MAX };
     /// The pause between two rounds of log compaction.
     log_cleaner_backoff_ms: u64, "log.cleaner.backoff.ms" = "15000", Kind::Millis { min: 1, max: MILLIS_MAX };
-    /// Memory for the keys of partitions that are compacted; about 48 bytes each.
+    /// The memory for record keys during log compaction; each key takes about 48 bytes.
     log_cleaner_dedupe_buffer_size: usize, "log.cleaner.dedupe.buffer.size" = "134217728", Kind::Bytes { min: MIB, max: i64::MAX };
     /// How long compaction keeps a tombstone.
     log_cleaner_delete_retention_ms: i64, "log.cleaner.delete.retention.ms" = "86400000", Kind::Millis { min: 0, max: i64::MAX };
-    /// The share of a partition that must be new before it is compacted: a number from 0 to 1.
+    /// The fraction of a partition that must be uncompacted before compaction runs: a number from 0 to 1.
     log_cleaner_min_cleanable_ratio: String, "log.cleaner.min.cleanable.ratio" = "0.5", Kind::Text;
     /// Records younger than this are not compacted.
     log_cleaner_min_compaction_lag_ms: i64, "log.cleaner.min.compaction.lag.ms" = "0", Kind::Millis { min: 0, max: i64::MAX };
@@ -339,7 +339,7 @@ keys! {
     producer_id_expiration_ms: u64, "producer.id.expiration.ms" = "86400000", Kind::Millis { min: 1, max: INT_MAX };
     /// The longest transaction.timeout.ms that a producer may ask for.
     transaction_max_timeout_ms: i32, "transaction.max.timeout.ms" = "900000", Kind::Millis { min: 1, max: INT_MAX };
-    /// After this time without a transaction, a transactional id is forgotten.
+    /// After this time without a transaction, a transactional id expires.
     transactional_id_expiration_ms: i64, "transactional.id.expiration.ms" = "604800000", Kind::Millis { min: 1, max: INT_MAX };
     /// The largest fetch response.
     fetch_max_bytes: usize, "fetch.max.bytes" = "57671680", Kind::Bytes { min: 1024, max: INT_MAX };
@@ -378,7 +378,7 @@ keys! {
     /// Whether groups with members may change from the classic to the consumer protocol (upgrade), and back.
     group_consumer_migration_policy: String, "group.consumer.migration.policy" = "bidirectional",
         Kind::Word(&["bidirectional", "upgrade", "downgrade", "disabled"]);
-    /// The default least time between two assignments of a large consumer group.
+    /// The default minimum time between two assignments of a large consumer group.
     group_consumer_assignment_interval_ms: i32, "group.consumer.assignment.interval.ms" = "1000",
         Kind::Millis { min: 0, max: INT_MAX };
     /// The shortest consumer.assignment.interval.ms that a group may be given.
@@ -413,7 +413,7 @@ keys! {
     /// The longest share.record.lock.duration.ms that a group may be given.
     group_share_max_record_lock_duration_ms: i32, "group.share.max.record.lock.duration.ms" = "60000",
         Kind::Millis { min: 30_000, max: 3_600_000 };
-    /// How often a share group delivers a record at most, by default.
+    /// The default maximum number of times that a share group delivers a record.
     group_share_delivery_count_limit: i32, "group.share.delivery.count.limit" = "5", Kind::Int { min: 2, max: 10 };
     /// The lowest share.delivery.count.limit that a group may be given.
     group_share_min_delivery_count_limit: i32, "group.share.min.delivery.count.limit" = "2", Kind::Int { min: 2, max: 5 };
@@ -430,9 +430,9 @@ keys! {
         Kind::Int { min: 2_000, max: 10_000 };
     /// How many members a share group may have.
     group_share_max_size: i32, "group.share.max.size" = "200", Kind::Int { min: 1, max: 1_000 };
-    /// How many share sessions a broker keeps. A member has one with each of its leaders.
+    /// The maximum number of share sessions on a broker. A member has one with each leader that it reads from.
     group_share_max_share_sessions: i32, "group.share.max.share.sessions" = "2000", Kind::Int { min: 1, max: INT_MAX };
-    /// What the name of a share group's dead-letter topic must begin with.
+    /// The required prefix of the name of a share group's dead-letter topic.
     errors_deadletterqueue_topic_name_prefix: String, "errors.deadletterqueue.topic.name.prefix" = "dlq.", Kind::Text;
     /// The longest metadata that a client may commit with an offset, in UTF-16 units.
     offset_metadata_max_bytes: usize, "offset.metadata.max.bytes" = "4096", Kind::Int { min: 0, max: INT_MAX };
@@ -444,23 +444,23 @@ keys! {
     klamm_storage_class: Option<StorageClass>, "klamm.storage.class" = "", Kind::Optional(&Kind::Word(&StorageClass::NAMES));
     /// The format level of a new cluster. Empty: the highest that this broker supports.
     klamm_format_level_initial: Option<i64>, "klamm.format.level.initial" = "", Kind::Optional(&FORMAT_LEVELS);
-    /// The highest format level that this broker supports; it blocks a raise beyond. Empty: the newest.
+    /// The highest format level that this broker supports; the cluster can't exceed it. Empty: the newest.
     klamm_format_level_max: Option<i64>, "klamm.format.level.max" = "", Kind::Optional(&FORMAT_LEVELS);
-    /// The cores that the number of shards follows. Empty: those that the process may use; 1 in an embedded broker.
+    /// The core count that sets the number of shards. Empty: the cores available; 1 in an embedded broker.
     klamm_cores: Option<i64>, "klamm.cores" = "", Kind::Optional(&Kind::Int { min: 1, max: 4096 });
-    /// Shards of each durable class for each broker. Empty: on local disks one for 4 cores, up to 8; else 1.
+    /// Shards of each durable class per broker. Empty: on local disks one per 4 cores, up to 8; else 1.
     klamm_shards_per_broker: Option<i64>, "klamm.shards.per.broker" = "", Kind::Optional(&Kind::Int { min: 1, max: 64 });
-    /// The fewest shards of each durable storage class in a cluster. Empty: 3, or 1 on local disks.
+    /// The minimum number of shards of each durable storage class in a cluster. Empty: 3, or 1 on local disks.
     klamm_shards_min: Option<i64>, "klamm.shards.min" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });
-    /// The memory that buffers are sized for. Empty: the cgroup's limit, or 1/32 of the machine, from 1 GiB.
+    /// The memory budget for buffers. Empty: the cgroup's limit, or 1/32 of the machine's memory, at least 1 GiB.
     klamm_memory_bytes: Option<i64>, "klamm.memory.bytes" = "", Kind::Optional(&Kind::Bytes { min: 128 * MIB, max: 1 << 50 });
     /// Below this free disk space, records are refused. Empty: 8 journal files, at most 1/4 of the disk.
     klamm_disk_min_free_bytes: Option<i64>, "klamm.disk.min.free.bytes" = "", Kind::Optional(&Kind::Bytes { min: 0, max: 1 << 50 });
     /// The pause between two scrubs, which verify this broker's disks and repair its replicas; 0 for none.
     klamm_scrub_interval_ms: u64, "klamm.scrub.interval.ms" = "604800000", Kind::Millis { min: 0, max: MILLIS_MAX };
-    /// How many bytes a second a scrub reads.
+    /// The read rate of a scrub, in bytes per second.
     klamm_scrub_bytes_per_second: u64, "klamm.scrub.bytes.per.second" = "8MiB", Kind::Bytes { min: 1024, max: i64::MAX };
-    /// The most partitions, and the most committed offsets and groups, that have series in /metrics.
+    /// The maximum number of partitions, and of committed offsets and groups, that have series in /metrics.
     klamm_metrics_partitions_max: usize, "klamm.metrics.partitions.max" = "20000", Kind::Int { min: 0, max: INT_MAX };
     /// Memory for recent records, from which readers are served.
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
@@ -468,7 +468,7 @@ keys! {
     klamm_cache_bytes: u64, "klamm.cache.bytes" = "128MiB", Kind::Bytes { min: 16 * MIB, max: 1 << 40 };
     /// The size of a journal file. In a local shard with over 256 files it grows, up to 16-fold and 1 GiB.
     klamm_journal_file_bytes: u64, "klamm.journal.file.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 16 << 30 };
-    /// What is logged: a level, or levels by module, such as info,klamm_net=debug.
+    /// The log level, or levels by module, such as info,klamm_net=debug.
     klamm_log: String, "klamm.log" = "info", Kind::LogFilter;
     /// The log format: text, or json with one object per line.
     klamm_log_format: String, "klamm.log.format" = "text", Kind::Word(&["text", "json"]);

@@ -8,7 +8,7 @@ use klamm_tls::CipherSuites;
 use super::{
     Config, ConfigError,
     address::{DEFAULT_LISTENER_NAME, entries, is_loopback},
-    overrides::normalize_listener_name,
+    overrides::normalize_name,
 };
 
 /// A listener's security protocol, as in Kafka.
@@ -92,7 +92,7 @@ impl Config {
             let protocol = protocol.ok_or_else(|| {
                 bad_value("listen", name, format!("PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL, or a name of {MAP}"))
             })?;
-            if listeners.iter().any(|listener| normalize_listener_name(&listener.name) == normalize_listener_name(name)) {
+            if listeners.iter().any(|listener| normalize_name(&listener.name) == normalize_name(name)) {
                 return Err(bad_value("listen", name, "each name once".to_owned()));
             }
             // If there is only one listener, an advertised address without a name belongs to it, whatever the listener's name.

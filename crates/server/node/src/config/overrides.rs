@@ -76,8 +76,8 @@ impl Overrides {
     }
 }
 
-/// Normalizes a listener's name, because environment variables can't express lower case, dots or dashes.
-pub(super) fn normalize_listener_name(listener: &str) -> String {
+/// Normalizes the name of a listener or mechanism, because environment variables can't express lower case, dots or dashes.
+pub(super) fn normalize_name(listener: &str) -> String {
     listener.to_ascii_lowercase().replace(['.', '-'], "_")
 }
 
@@ -88,7 +88,7 @@ pub(super) fn join(listener: &str, key: &str) -> String {
 /// Splits `listener.name.NAME.KEY` into the normalized listener name and the key. Returns `None` for any other key.
 pub(super) fn split(name: &str) -> Option<(String, &'static str)> {
     let rest = name.strip_prefix(PREFIX)?;
-    LISTENER_KEYS.into_iter().find_map(|key| Some((normalize_listener_name(rest.strip_suffix(key)?.strip_suffix('.')?), key)))
+    LISTENER_KEYS.into_iter().find_map(|key| Some((normalize_name(rest.strip_suffix(key)?.strip_suffix('.')?), key)))
 }
 
 /// Returns the key that a `KLAMM_LISTENER_NAME_…` variable sets.
@@ -107,10 +107,10 @@ pub(super) fn nearest_key(name: &str) -> Option<String> {
 impl Config {
     /// Returns the effective configuration of a listener, with its overrides applied.
     pub fn of_listener(&self, name: &str) -> Self {
-        let (mut config, name) = (self.clone(), normalize_listener_name(name));
+        let (mut config, name) = (self.clone(), normalize_name(name));
         let overrides = self.overrides.0.iter().filter(|((listener, _), _)| *listener == name);
         for ((_, key), _) in overrides.clone().filter(|(_, setting)| !setting.value.is_empty()) {
-            config.clear_tls_sources_beside(key);
+            config.clear_other_tls_sources(key);
         }
         for (_, setting) in overrides {
             config.set(setting.clone()).expect("the override was validated when it was stored");
@@ -126,7 +126,7 @@ impl Config {
                 source: setting.source.clone(),
                 why: reason,
             };
-            let Some(configured) = listeners.iter().find(|configured| normalize_listener_name(&configured.name) == *listener) else {
+            let Some(configured) = listeners.iter().find(|configured| normalize_name(&configured.name) == *listener) else {
                 let known: Vec<_> = listeners.iter().map(|configured| configured.name.as_str()).collect();
                 return Err(refuse(format!("there is no such listener; name one of {}", known.join(", "))));
             };

@@ -1,4 +1,4 @@
-//! Layers of the configuration, and what is refused.
+//! Tests of the configuration's layers and errors.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ fn refusal(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> 
 }
 
 #[test]
-fn the_table_is_sound() {
+fn key_table_is_consistent() {
     let config = Config::default();
     assert_eq!(Config::load(&Inputs::default()).unwrap(), config);
     let mut names = BTreeSet::new();
@@ -45,7 +45,7 @@ fn the_table_is_sound() {
 }
 
 #[test]
-fn later_layers_win_and_are_remembered() {
+fn later_layers_win_and_sources_are_recorded() {
     let file = "num.partitions = 2\nnode.id = 5\n\n[klamm]\nlog = 'debug'\n";
     let environment = [("KLAMM_NUM_PARTITIONS", "3"), ("KLAMM_TAIL_BYTES", "10 MiB"), ("PATH", "x")];
     let config = load(file, &environment, &[("num.partitions", "4"), ("num.partitions", "5")]).unwrap();
@@ -59,7 +59,7 @@ fn later_layers_win_and_are_remembered() {
 }
 
 #[test]
-fn how_long_records_are_kept() {
+fn parses_and_validates_retention_keys() {
     let config =
         load("log.retention.minutes = 5\nlog.retention.bytes = '1 GiB'", &[], &[("log.retention.ms", "7d")]);
     let config = config.unwrap();
@@ -69,8 +69,8 @@ fn how_long_records_are_kept() {
     assert_eq!(load("", &[], &[("log.retention.ms", "-1")]).unwrap().log_retention_ms, Some(-1));
     for key in ["log.retention.ms", "log.retention.minutes", "log.retention.hours", "compression.gzip.level"]
     {
-        let why = refusal("", &[], &[(key, "0")]);
-        assert!(why.contains(key) && why.contains("-1, or 1 and above"), "{why}");
+        let error = refusal("", &[], &[(key, "0")]);
+        assert!(error.contains(key) && error.contains("-1, or 1 and above"), "{error}");
     }
     assert_eq!(
         load("log.cleanup.policy = 'compact, delete'", &[], &[]).unwrap().log_cleanup_policy,
@@ -80,9 +80,9 @@ fn how_long_records_are_kept() {
 }
 
 #[test]
-fn the_keys_of_consumer_groups_fit_together() {
+fn consumer_group_keys_must_be_consistent() {
     let with = |lines: &str| load(&format!("[group.consumer]\n{lines}"), &[], &[]);
-    for (lines, key, told) in [
+    for (lines, key, expected) in [
         ("session.timeout.ms = 44999", "session.timeout.ms", "below group.consumer.min.session.timeout.ms"),
         ("session.timeout.ms = 60001", "session.timeout.ms", "above group.consumer.max.session.timeout.ms"),
         ("heartbeat.interval.ms = 4999", "heartbeat.interval.ms", "below group.consumer.min.heartbeat"),
@@ -97,18 +97,18 @@ fn the_keys_of_consumer_groups_fit_together() {
         ("assignors = 'range,sticky'", "assignors", "list of uniform, range"),
         ("migration.policy = 'sideways'", "migration.policy", "one of bidirectional"),
     ] {
-        let why = with(lines).expect_err(lines);
-        assert!(why.starts_with(&format!("group.consumer.{key} ")) && why.contains(told), "{why}");
+        let error = with(lines).expect_err(lines);
+        assert!(error.starts_with(&format!("group.consumer.{key} ")) && error.contains(expected), "{error}");
     }
     assert!(with("session.timeout.ms = '1min'\nheartbeat.interval.ms = '15s'").is_ok());
     assert!(with("min.session.timeout.ms = 1\nsession.timeout.ms = 5001").is_ok());
 }
 
 #[test]
-fn the_keys_of_compaction_and_of_tls_fit_together() {
+fn compaction_and_tls_keys_must_be_consistent() {
     let config = load("log.cleaner.min.cleanable.ratio = 0.01", &[], &[]).unwrap();
     assert_eq!(config.log_cleaner_min_cleanable_ratio, "0.01");
-    for (file, told) in [
+    for (file, expected) in [
         ("log.cleaner.min.cleanable.ratio = 1.5", "expected a number from 0 to 1"),
         ("log.cleaner.min.cleanable.ratio = nan", "expected a number from 0 to 1"),
         ("[log.cleaner]\nmin.compaction.lag.ms = 6\nmax.compaction.lag.ms = 5", "must not be above"),
@@ -118,25 +118,25 @@ fn the_keys_of_compaction_and_of_tls_fit_together() {
             "no client could connect",
         ),
     ] {
-        let why = refusal(file, &[], &[]);
-        assert!(why.contains(told), "{why}");
+        let error = refusal(file, &[], &[]);
+        assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
 fn a_key_of_kafka_is_refused_with_its_reason() {
-    for (key, told) in [
+    for (key, expected) in [
         ("num.io.threads", "would have no effect: Klamm uses all processors; remove it"),
         ("log.dirs", "did you mean data?"),
         ("replica.selector.clas", "did you mean replica.selector.class?"),
     ] {
-        let why = refusal("", &[], &[(key, "1")]);
-        assert!(why.ends_with(told), "{why}");
+        let error = refusal("", &[], &[(key, "1")]);
+        assert!(error.ends_with(expected), "{error}");
     }
 }
 
 #[test]
-fn toml_in_all_its_forms() {
+fn all_toml_notations_are_accepted() {
     for file in [
         "num.partitions = 3",
         "\"num.partitions\" = 3",
@@ -153,7 +153,7 @@ fn toml_in_all_its_forms() {
 }
 
 #[test]
-fn refusals_say_what_where_and_what_to_do() {
+fn errors_name_problem_source_and_fix() {
     let check = |file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)], expected: &str| {
         assert_eq!(refusal(file, environment, flags), expected);
     };
@@ -218,7 +218,7 @@ fn refusals_say_what_where_and_what_to_do() {
 }
 
 #[test]
-fn values() {
+fn parses_each_kind_of_value() {
     const BYTES: Kind = Kind::Bytes { min: 0, max: i64::MAX };
     let check = |kind: Kind, text: &str, expected: Option<i64>| {
         assert_eq!(kind.read(text), expected.map(Value::Int), "{text}");
@@ -252,7 +252,7 @@ fn values() {
 }
 
 #[test]
-fn clients_are_not_sent_to_an_unspecified_address() {
+fn wildcard_advertised_address_is_refused() {
     for address in ["0.0.0.0:9092", "0.0.0.0:0", "[::]:9092", "[0:0::0]:1", "[::ffff:0.0.0.0]:9092", "0:9092"]
     {
         assert_eq!(
@@ -269,7 +269,7 @@ fn clients_are_not_sent_to_an_unspecified_address() {
 }
 
 #[test]
-fn what_kubernetes_sets_is_passed_over() {
+fn kubernetes_service_variables_are_ignored() {
     let environment = [
         ("KLAMM_SERVICE_HOST", "10.0.0.1"),
         ("KLAMM_SERVICE_PORT", "9092"),
@@ -285,7 +285,7 @@ fn what_kubernetes_sets_is_passed_over() {
 }
 
 #[test]
-fn what_tools_read_is_passed_over() {
+fn tool_variables_are_ignored() {
     let names = [
         "KLAMM_BOOTSTRAP",
         "KLAMM_BIN",
@@ -310,9 +310,9 @@ fn no_protocol_is_open_to_the_network_by_mistake() {
     for key in
         ["listen", "http", "registry", "grpc"].into_iter().chain(cfg!(feature = "sql").then_some("postgres"))
     {
-        let doors = load("", &[], &[(key, "0.0.0.0:1")])
+        let listeners = load("", &[], &[(key, "0.0.0.0:1")])
             .and_then(|config| config.listeners().map_err(|error| error.to_string()));
-        assert!(doors.is_err_and(|why| why.contains("--insecure")), "{key}");
+        assert!(listeners.is_err_and(|why| why.contains("--insecure")), "{key}");
     }
 }
 
@@ -327,7 +327,7 @@ ssl.client.auth = "required"
 "#;
 
 #[test]
-fn listeners_have_values_of_their_own() {
+fn listener_overrides_apply() {
     let environment = [("KLAMM_LISTENER_NAME_IN_HOUSE_SASL_ENABLED_MECHANISMS", "PLAIN")];
     let flags =
         [("listener.name.SSL.ssl.key.location", "later.key"), ("sasl.enabled.mechanisms", "SCRAM-SHA-512")];
@@ -343,8 +343,8 @@ fn listeners_have_values_of_their_own() {
 }
 
 #[test]
-fn mistakes_about_listeners_are_refused() {
-    for (key, value, told) in [
+fn invalid_listener_overrides_are_refused() {
+    for (key, value, expected) in [
         ("tls.ssl.client.auth", "required", "no such listener; name one of IN-HOUSE, SSL"),
         ("in-house.ssl.client.auth", "required", "IN-HOUSE has no TLS; change its protocol"),
         ("in-house.num.partitions", "3", "lists all keys"),
@@ -355,6 +355,6 @@ fn mistakes_about_listeners_are_refused() {
         ("ssl.ssl.principal.mapping.rules", "RULE:(", "ssl.principal.mapping.rules is"),
     ] {
         let refusal = refusal(TWO_LISTENERS, &[], &[(&format!("listener.name.{key}"), value)]);
-        assert!(refusal.contains(told), "{refusal}");
+        assert!(refusal.contains(expected), "{refusal}");
     }
 }

@@ -1,10 +1,11 @@
-//! Where the broker's key and the trusted certificates come from: Klamm's PEM files, one of Kafka's stores, or Kafka's PEM values.
+//! The sources of the broker's key and of the trusted certificates: Klamm's PEM files, Kafka's key and trust stores, or Kafka's inline PEM
+//! values.
 //!
-//! Invariant: a configuration has at most one source of each. A listener that names a source does not inherit the others.
+//! Invariant: a configuration has at most one source of each. A listener that sets a source does not inherit the other sources.
 
 use super::{Config, ConfigError, Key, Value};
 
-/// The sources of one thing, each with its keys.
+/// The alternative sources of the broker's identity or of the trusted certificates, each as a list of its keys.
 type Alternatives = [&'static [&'static str]; 3];
 
 const IDENTITY: Alternatives = [
@@ -16,10 +17,10 @@ const TRUST: Alternatives =
     [&["ssl.ca.location"], &["ssl.truststore.location"], &["ssl.truststore.certificates"]];
 
 impl Config {
-    /// Refuses TLS without the certificates that it needs. `why` says who uses it.
-    pub(super) fn check_tls_sources(&self, why: &str, calls_others: bool) -> Result<(), ConfigError> {
-        let (identity, trust) = (self.source_among(IDENTITY)?, self.source_among(TRUST)?);
-        let needs_trust = calls_others || self.ssl_client_auth != "none";
+    /// Fails if a certificate or key that TLS needs is not configured. `reason` tells the user why TLS is needed.
+    pub(super) fn check_tls_sources(&self, reason: &str, connects_to_peers: bool) -> Result<(), ConfigError> {
+        let (identity, trust) = (self.configured_source(IDENTITY)?, self.configured_source(TRUST)?);
+        let needs_trust = connects_to_peers || self.ssl_client_auth != "none";
         let needed = identity
             .unwrap_or(IDENTITY[0])
             .iter()
@@ -27,11 +28,11 @@ impl Config {
         let Some(key) = needed.copied().find(|key| !self.has(key)) else { return Ok(()) };
         let expected = match key {
             "ssl.certificate.location" if identity.is_none() => {
-                format!("a PEM file: {why}. Or set ssl.keystore.location")
+                format!("a PEM file: {reason}. Or set ssl.keystore.location")
             }
-            "ssl.ca.location" => format!("a PEM file: {why}. Or set ssl.truststore.location"),
-            _ if key.ends_with(".location") => format!("a PEM file: {why}"),
-            _ => format!("PEM text: {why}"),
+            "ssl.ca.location" => format!("a PEM file: {reason}. Or set ssl.truststore.location"),
+            _ if key.ends_with(".location") => format!("a PEM file: {reason}"),
+            _ => format!("PEM text: {reason}"),
         };
         Err(ConfigError::BadValue {
             key,
@@ -41,8 +42,8 @@ impl Config {
         })
     }
 
-    /// Empties the sources that a listener's `key` replaces.
-    pub(super) fn clear_tls_sources_beside(&mut self, key: &str) {
+    /// Clears the alternative sources that a listener's override of `key` replaces.
+    pub(super) fn clear_other_tls_sources(&mut self, key: &str) {
         let is_named = |keys: &&[&str]| keys.contains(&key);
         for alternatives in [IDENTITY, TRUST].iter().filter(|alternatives| alternatives.iter().any(is_named))
         {
@@ -53,8 +54,8 @@ impl Config {
         }
     }
 
-    /// The keys of the source that is used, if one is.
-    fn source_among(
+    /// Returns the keys of the source that is configured, if any. Fails if there are several.
+    fn configured_source(
         &self,
         alternatives: Alternatives,
     ) -> Result<Option<&'static [&'static str]>, ConfigError> {

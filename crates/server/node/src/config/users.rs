@@ -2,16 +2,16 @@
 
 use super::{Config, ConfigError, secrets::HIDDEN};
 
-/// Names and passwords.
+/// Pairs of user name and password.
 pub(crate) type Users = Vec<(String, String)>;
 
-/// A list without users. An empty value is no list.
-const NOBODY: &str = "none";
+/// The value for a list without users. An empty value means that the list is not set.
+const NO_USERS: &str = "none";
 
-/// The users of a list; None if it is malformed.
+/// Parses a list of users. Returns `None` if it is malformed.
 fn read(text: &str) -> Option<Users> {
     let mut users = Users::new();
-    if text == NOBODY {
+    if text == NO_USERS {
         return Some(users);
     }
     let (mut name, mut word, mut chars) = (None, String::new(), text.chars());
@@ -35,7 +35,7 @@ fn read(text: &str) -> Option<Users> {
     }
 }
 
-/// Writes what [`read`] reads. Names and passwords must not be empty.
+/// Formats a list that [`read`] can parse. Names and passwords must not be empty.
 pub(super) fn write(users: &[(String, String)]) -> String {
     let escaped = |text: &str| {
         let escape = |c: char| (matches!(c, '\\' | ',' | ':') || c.is_whitespace()).then_some('\\');
@@ -44,21 +44,21 @@ pub(super) fn write(users: &[(String, String)]) -> String {
     let entries: Vec<_> =
         users.iter().map(|(name, password)| format!("{}:{}", escaped(name), escaped(password))).collect();
     match entries.join(",") {
-        list if list.is_empty() => NOBODY.to_owned(),
-        // Values are trimmed.
+        list if list.is_empty() => NO_USERS.to_owned(),
+        // Values are trimmed, so protect trailing white space with a comma.
         list if list.ends_with(char::is_whitespace) => list + ",",
         list => list,
     }
 }
 
 impl Config {
-    /// The users of `sasl.plain.users`; None if the key is empty.
+    /// Returns the users of `sasl.plain.users`, or `None` if the key is empty.
     pub(crate) fn plain_users(&self) -> Result<Option<Users>, ConfigError> {
         let text = &self.sasl_plain_users;
         (!text.is_empty()).then(|| self.users("sasl.plain.users", text)).transpose()
     }
 
-    /// The users that a cluster without any begins with.
+    /// Returns the users to create in a cluster that has none yet.
     pub(crate) fn initial_users(&self) -> Result<Users, ConfigError> {
         let mut users = self.users("sasl.initial.users", &self.sasl_initial_users)?;
         if !self.sasl_first_user.is_empty() {
@@ -108,7 +108,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_users_can_be_written(users in prop::collection::vec((r"[a:,\\ ü]{1,4}", r"[a:,\\ \n]{1,4}"), 0..4)) {
+        fn user_lists_round_trip(users in prop::collection::vec((r"[a:,\\ ü]{1,4}", r"[a:,\\ \n]{1,4}"), 0..4)) {
             prop_assert_eq!(read(write(&users).trim()), Some(users));
         }
     }

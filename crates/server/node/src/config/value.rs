@@ -6,75 +6,75 @@ use klamm_model::StorageClass;
 
 use super::address::{is_listener_list, entries, is_address, is_unspecified};
 
-/// What a key's value may be. `Display` says what is expected.
+/// The type and range of a key's value. `Display` describes the accepted values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// `true` or `false`.
     Bool,
     /// A whole number.
     Int {
-        /// The smallest.
+        /// The minimum, inclusive.
         min: i64,
-        /// The largest.
+        /// The maximum, inclusive.
         max: i64,
     },
     /// A number of bytes.
     Bytes {
-        /// The smallest.
+        /// The minimum, inclusive.
         min: i64,
-        /// The largest.
+        /// The maximum, inclusive.
         max: i64,
     },
     /// A number of milliseconds.
     Millis {
-        /// The smallest.
+        /// The minimum, inclusive.
         min: i64,
-        /// The largest.
+        /// The maximum, inclusive.
         max: i64,
     },
-    /// `host:port`; port 0 is free to choose.
+    /// `host:port`; port 0 chooses a free port.
     Address,
-    /// The same, or several with names before them.
+    /// `host:port`, or a comma-separated list of `NAME://host:port`.
     Listeners,
-    /// `host:port` that other machines can connect to, or several with names before them, or empty.
+    /// A `host:port` that other machines can connect to, a list of `NAME://host:port`, or empty.
     OptionalAddress,
-    /// A path of a folder.
+    /// The path of a directory.
     Folder,
     /// Any text.
     Text,
-    /// URLs of stores, with commas between, or nothing. They may hold secrets.
+    /// Comma-separated store URLs, or empty. They may contain secrets.
     Stores,
-    /// Any text, which is not shown.
+    /// Any text, which is never displayed.
     Secret,
-    /// One of some words.
+    /// One of these words.
     Word(&'static [&'static str]),
-    /// Some of some words, with commas between.
+    /// A comma-separated list of these words.
     Words(&'static [&'static str]),
-    /// Of another kind, or nothing.
+    /// A value of the inner kind, or empty.
     Optional(&'static Kind),
     /// A log level, or levels by module.
     LogFilter,
 }
 
-/// A value. `Display` gives a text that [`Kind::read`] reads.
+/// A parsed value. `Display` produces text that [`Kind::read`] accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
     /// A boolean.
     Bool(bool),
     /// A number: plain, bytes or milliseconds.
     Int(i64),
-    /// A text.
+    /// A string.
     Text(String),
 }
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 impl Kind {
-    /// Reads a value; `None` if it is not of this kind.
+    /// Parses a value. Returns `None` if it is not valid for this kind.
     pub fn read(&self, text: &str) -> Option<Value> {
         let text = text.trim();
         let within = |value: i64, min, max| (min..=max).contains(&value).then_some(Value::Int(value));
-        let keep = |good: bool| good.then(|| Value::Text(text.to_owned()));
+        let text_if = |is_valid: bool| is_valid.then(|| Value::Text(text.to_owned()));
         match *self {
             Self::Bool => match text.to_ascii_lowercase().as_str() {
                 "true" => Some(Value::Bool(true)),
@@ -82,35 +82,35 @@ impl Kind {
                 _ => None,
             },
             Self::Int { min, max } => within(text.parse().ok()?, min, max),
-            Self::Bytes { min, max } => within(scaled(text, bytes_in)?, min, max),
-            Self::Millis { min, max } => within(scaled(text, millis_in)?, min, max),
-            Self::Address => keep(is_address(text, 0)),
-            Self::Listeners => keep(is_listener_list(text, 0)),
+            Self::Bytes { min, max } => within(parse_with_unit(text, bytes_per_unit)?, min, max),
+            Self::Millis { min, max } => within(parse_with_unit(text, millis_per_unit)?, min, max),
+            Self::Address => text_if(is_address(text, 0)),
+            Self::Listeners => text_if(is_listener_list(text, 0)),
             Self::OptionalAddress => {
                 let is_reachable = || entries(text).all(|(_, address)| !is_unspecified(address));
-                keep(text.is_empty() || is_listener_list(text, 1) && is_reachable())
+                text_if(text.is_empty() || is_listener_list(text, 1) && is_reachable())
             }
-            Self::Folder => keep(!text.is_empty() && !text.contains('\0')),
-            Self::Text | Self::Stores | Self::Secret => keep(!text.contains('\0')),
-            Self::Word(words) => keep(words.contains(&text)),
+            Self::Folder => text_if(!text.is_empty() && !text.contains('\0')),
+            Self::Text | Self::Stores | Self::Secret => text_if(!text.contains('\0')),
+            Self::Word(words) => text_if(words.contains(&text)),
             Self::Words(words) => {
-                keep(text.is_empty() || text.split(',').all(|word| words.contains(&word.trim())))
+                text_if(text.is_empty() || text.split(',').all(|word| words.contains(&word.trim())))
             }
             Self::Optional(_) if text.is_empty() => Some(Value::Text(String::new())),
             Self::Optional(kind) => kind.read(text),
-            Self::LogFilter => keep(text.split(',').all(is_directive)),
+            Self::LogFilter => text_if(text.split(',').all(is_directive)),
         }
     }
 }
 
-/// A number with a unit behind it.
-fn scaled(text: &str, unit: fn(&str) -> Option<i64>) -> Option<i64> {
+/// Parses a number with an optional unit suffix, which `unit` converts to a multiplier.
+fn parse_with_unit(text: &str, unit: fn(&str) -> Option<i64>) -> Option<i64> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(text.len());
     let (number, name) = text.split_at(end);
     number.parse::<i64>().ok()?.checked_mul(unit(&name.trim_start().to_ascii_lowercase())?)
 }
 
-fn bytes_in(unit: &str) -> Option<i64> {
+fn bytes_per_unit(unit: &str) -> Option<i64> {
     match unit {
         "" | "b" => Some(1),
         "k" | "kib" => Some(1 << 10),
@@ -120,7 +120,7 @@ fn bytes_in(unit: &str) -> Option<i64> {
     }
 }
 
-fn millis_in(unit: &str) -> Option<i64> {
+fn millis_per_unit(unit: &str) -> Option<i64> {
     match unit {
         "" | "ms" => Some(1),
         "s" => Some(1000),
@@ -133,8 +133,8 @@ fn millis_in(unit: &str) -> Option<i64> {
 
 fn is_directive(text: &str) -> bool {
     let (module, level) = text.split_once('=').unwrap_or(("klamm", text));
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
-    !module.is_empty() && module.chars().all(good) && LEVELS.contains(&level)
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
+    !module.is_empty() && module.chars().all(is_valid) && LEVELS.contains(&level)
 }
 
 impl fmt::Display for Kind {
@@ -176,7 +176,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// A type of a field of the configuration.
+/// A field type of `Config`, which converts to and from a `Value`.
 pub(super) trait Field: Sized {
     fn from_value(value: Value) -> Option<Self>;
     fn to_value(&self) -> Value;

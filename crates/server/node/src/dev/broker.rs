@@ -1,4 +1,4 @@
-//! One broker of `klamm dev`, through its stops and starts.
+//! One broker of `klamm dev`, which keeps its ports across stops and restarts.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -9,11 +9,11 @@ use tokio::{sync::mpsc, task::JoinHandle};
 use super::{DevError, DevEvent, ports::Ports};
 use crate::{Config, Klamm, faults::Faults, stores};
 
-/// What the brokers of a process have in common.
+/// The state that all brokers of the process share.
 pub(super) struct Shared {
     pub(super) env: Env,
     pub(super) faults: Arc<Faults>,
-    /// The store of several brokers; None for a single one.
+    /// The in-memory store that several brokers share. `None` for a single broker.
     pub(super) store: Option<Arc<dyn Backend>>,
     pub(super) events: mpsc::UnboundedSender<DevEvent>,
 }
@@ -21,18 +21,18 @@ pub(super) struct Shared {
 pub(super) struct DevBroker {
     pub(super) config: Config,
     pub(super) ports: Arc<Ports>,
-    /// Known from the first start on, as are the addresses.
+    /// The broker's id. Like `addresses`, it is known only after the first start.
     pub(super) id: i32,
-    /// Those of its Kafka listeners.
+    /// The addresses of the broker's Kafka listeners.
     pub(super) addresses: Vec<SocketAddr>,
-    /// Whether clients reach it.
+    /// Whether clients can reach the broker.
     pub(super) is_running: bool,
     process: Option<Process>,
 }
 
 struct Process {
     klamm: Arc<Klamm>,
-    /// Has the only other reference to `klamm`.
+    /// The task that forwards the broker's events. It holds the only other reference to `klamm`.
     watcher: Watcher,
 }
 
@@ -67,17 +67,17 @@ impl DevBroker {
             let klamm = Klamm::start_with_faults(self.config.clone(), env, &connect, faults).await?;
             let klamm = Arc::new(klamm);
             (self.id, self.addresses) = (klamm.id(), klamm.addresses().to_vec());
-            let watcher = Watcher(tokio::spawn(watch(Arc::clone(&klamm), shared.events.clone())));
+            let watcher = Watcher(tokio::spawn(forward_events(Arc::clone(&klamm), shared.events.clone())));
             self.process = Some(Process { klamm, watcher });
         }
         self.is_running = true;
         Ok(())
     }
 
-    /// Hands its partitions over and ends. A single broker has the only copy of its data, so it just closes its ports.
+    /// Hands the broker's partitions over and stops it. A single broker has the only copy of its data, so it just closes its ports.
     pub(super) async fn stop(&mut self, shared: &Shared) {
         if shared.store.is_some()
-            && let Some(klamm) = self.take().await
+            && let Some(klamm) = self.take_broker().await
         {
             klamm.hand_over().await;
             klamm.abort().await;
@@ -86,33 +86,33 @@ impl DevBroker {
         self.is_running = false;
     }
 
-    /// Ends at once. New connections wait for the next start.
+    /// Stops the broker immediately. Its ports stay open, so new connections wait for the next start.
     pub(super) async fn abort(&mut self) {
-        if let Some(klamm) = self.take().await {
+        if let Some(klamm) = self.take_broker().await {
             klamm.abort().await;
         }
         self.ports.drop_connections(|_| true);
         self.is_running = false;
     }
 
-    /// Ends in good order.
+    /// Stops the broker gracefully.
     pub(super) async fn shut_down(&mut self) {
-        if let Some(klamm) = self.take().await {
+        if let Some(klamm) = self.take_broker().await {
             klamm.stop().await;
         }
     }
 
-    async fn take(&mut self) -> Option<Klamm> {
+    async fn take_broker(&mut self) -> Option<Klamm> {
         let Process { klamm, mut watcher } = self.process.take()?;
         watcher.0.abort();
-        // An error says that it was aborted.
+        // An error only means that the task was aborted.
         let _ = (&mut watcher.0).await;
         Arc::into_inner(klamm)
     }
 }
 
-/// Reports what the program around a broker has to act on.
-async fn watch(klamm: Arc<Klamm>, events: mpsc::UnboundedSender<DevEvent>) {
+/// Forwards a broker's failure, reload requests and log filter changes as `DevEvent`s.
+async fn forward_events(klamm: Arc<Klamm>, events: mpsc::UnboundedSender<DevEvent>) {
     let mut filter = klamm.log_filter();
     let mut event = DevEvent::LogFilter(filter.borrow_and_see().clone());
     loop {
@@ -121,7 +121,7 @@ async fn watch(klamm: Arc<Klamm>, events: mpsc::UnboundedSender<DevEvent>) {
             return;
         }
         event = tokio::select! { biased;
-            why = klamm.failed() => DevEvent::Failed(why),
+            reason = klamm.failed() => DevEvent::Failed(reason),
             () = klamm.reload_asked() => DevEvent::ReloadAsked,
             Ok(()) = filter.changed() => DevEvent::LogFilter(filter.borrow_and_see().clone()),
         };

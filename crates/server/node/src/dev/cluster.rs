@@ -1,4 +1,4 @@
-//! The brokers of `klamm dev`, and what the controls do to them. Each control returns once clients see its effect.
+//! The brokers of `klamm dev`, and the control operations on them. Each operation returns once clients can see its effect.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,16 +19,16 @@ use super::{
 use crate::{Config, Klamm, faults::Faults, stores};
 
 /// The longest wait for the brokers to agree on a change.
-const SETTLE_MAX: Duration = Duration::from_secs(60);
-const SETTLE_POLL: Duration = Duration::from_millis(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) struct Cluster {
     shared: Shared,
     brokers: Vec<DevBroker>,
-    /// Created at the start and at each reset.
+    /// The topics to create at the start and at each reset.
     topics: Vec<NewTopic>,
     is_in_memory: bool,
-    /// The addresses besides those of the brokers.
+    /// The URLs of the HTTP services. `state` adds the brokers' addresses.
     pub(super) urls: DevState,
 }
 
@@ -121,7 +121,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The position of the broker with this id.
+    /// Returns the index in `brokers` of the broker with this id.
     pub(super) fn find(&self, id: i32) -> Result<usize, DevError> {
         self.brokers.iter().position(|broker| broker.id == id).ok_or_else(|| {
             let ids: Vec<_> = self.brokers.iter().map(|broker| broker.id.to_string()).collect();
@@ -144,7 +144,7 @@ impl Cluster {
         self.settle().await
     }
 
-    /// Drops the connections of Kafka clients, and counts them.
+    /// Drops the Kafka client connections of one broker or of all, and returns their number.
     pub(super) fn drop_connections(&self, only: Option<i32>) -> Result<usize, DevError> {
         only.map(|id| self.find(id)).transpose()?;
         let chosen = self.brokers.iter().filter(|broker| only.is_none_or(|id| id == broker.id));
@@ -158,26 +158,26 @@ impl Cluster {
         self.wait_until(&format!("topic {} to get leaders", topic.name), Some(&topic.name), is_led).await
     }
 
-    pub(super) async fn move_leader(&self, of: TopicPartition, to: i32) -> Result<(), DevError> {
+    pub(super) async fn move_leader(&self, target: TopicPartition, to: i32) -> Result<(), DevError> {
         if !self.brokers[self.find(to)?].is_running {
             return Err(DevError::Conflict(format!("broker {to} is stopped; start it first")));
         }
         let client = self.client()?;
         let partition = |metadata: &Metadata| {
-            let topic = metadata.topics.get(&of.topic)?;
-            topic.partitions.iter().find(|partition| partition.index == of.partition).cloned()
+            let topic = metadata.topics.get(&target.topic)?;
+            topic.partitions.iter().find(|partition| partition.index == target.partition).cloned()
         };
-        let what = format!("partition {} of topic {}", of.partition, of.topic);
-        let metadata = client.refresh(Some(std::slice::from_ref(&of.topic)), false).await?;
-        let now = partition(&metadata).ok_or_else(|| DevError::NotFound(format!("there is no {what}")))?;
+        let description = format!("partition {} of topic {}", target.partition, target.topic);
+        let metadata = client.refresh(Some(std::slice::from_ref(&target.topic)), false).await?;
+        let current = partition(&metadata).ok_or_else(|| DevError::NotFound(format!("there is no {description}")))?;
         if self.brokers.len() == 1 {
             return Ok(());
         }
-        // Also if it leads already: a reassignment keeps the controller from moving the leader.
-        let replicas = [to].into_iter().chain(now.replicas.into_iter().filter(|id| *id != to)).collect();
-        client.reassign(&BTreeMap::from([(of.clone(), replicas)])).await?;
+        // Reassign even if `to` is already the leader, because a reassignment stops the controller from moving the leader.
+        let replicas = [to].into_iter().chain(current.replicas.into_iter().filter(|id| *id != to)).collect();
+        client.reassign(&BTreeMap::from([(target.clone(), replicas)])).await?;
         let leads = |metadata: &Metadata| partition(metadata).is_some_and(|partition| partition.leader == to);
-        self.wait_until(&format!("broker {to} to lead {what}"), Some(&of.topic), leads).await?;
+        self.wait_until(&format!("broker {to} to lead {description}"), Some(&target.topic), leads).await?;
         self.settle().await
     }
 
@@ -197,13 +197,13 @@ impl Cluster {
         self.brokers.iter().filter(|broker| broker.is_running).filter_map(DevBroker::klamm)
     }
 
-    /// A client without sockets, which meets no faults.
+    /// Returns an in-process client, which injected faults do not affect.
     fn client(&self) -> Result<Client, DevError> {
         let stopped = || DevError::Conflict("all brokers are stopped; start one first".to_owned());
         self.running().next().map(Klamm::client).ok_or_else(stopped)
     }
 
-    /// Whether the controller has spread the shards, and all brokers know their owners.
+    /// Whether the controller has balanced the shards, and all brokers agree on their owners.
     fn is_balanced(&self) -> bool {
         let members = || self.running().map(Klamm::member);
         let owners = members().find(|member| member.has_balanced()).map(Member::owners);
@@ -226,28 +226,28 @@ impl Cluster {
         self.wait_until("the running brokers to lead all partitions", None, is_settled).await
     }
 
-    /// Waits until the metadata of each running broker fulfils a condition.
+    /// Waits until the metadata of each running broker satisfies `condition`.
     async fn wait_until(
         &self,
-        what: &str,
+        description: &str,
         topic: Option<&String>,
-        holds: impl Fn(&Metadata) -> bool,
+        condition: impl Fn(&Metadata) -> bool,
     ) -> Result<(), DevError> {
         let brokers: Vec<_> = self.running().collect();
         let all = async {
             for klamm in brokers {
-                // A new client asks its own broker.
+                // Use a new client each time, because it sends its first request to its own broker.
                 while !klamm
                     .client()
                     .refresh(topic.map(std::slice::from_ref), false)
                     .await
-                    .is_ok_and(|now| holds(&now))
+                    .is_ok_and(|now| condition(&now))
                 {
-                    sleep(SETTLE_POLL).await;
+                    sleep(SETTLE_POLL_INTERVAL).await;
                 }
             }
         };
-        let late = |_| DevError::Failed(format!("waited {} s for {what}", SETTLE_MAX.as_secs()));
-        timeout(SETTLE_MAX, all).await.map_err(late)
+        let timed_out = |_| DevError::Failed(format!("waited {} s for {description}", SETTLE_TIMEOUT.as_secs()));
+        timeout(SETTLE_TIMEOUT, all).await.map_err(timed_out)
     }
 }

@@ -1,6 +1,6 @@
-//! The controls of `klamm dev` by HTTP, on a port of their own that stays open while brokers stop. docs/start/testing.md has the routes.
+//! The HTTP control API of `klamm dev`. It has its own port, which stays open while brokers stop. docs/start/testing.md lists the routes.
 //!
-//! There is no login. Requests of web pages are refused.
+//! There is no authentication. Requests from web pages, which have an `Origin` header, are refused.
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
@@ -25,12 +25,12 @@ use crate::faults::{FaultSpec, Faults};
 
 const CONNECTIONS_MAX: usize = 256;
 const BODY_BYTES_MAX: usize = 64 << 10;
-const BODY_MAX: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const ROUTES: &str = "GET /state; GET, POST and DELETE /faults; POST /connections/drop, /leader, /brokers/ID/stop, \
                       /brokers/ID/start, /compaction, /retention, /topics and /reset";
 
-/// What the routes act on. One control at a time has the cluster.
+/// The state that the routes act on. Only one operation at a time holds the cluster's lock.
 #[derive(Clone)]
 pub(super) struct Controls {
     pub(super) cluster: Arc<Mutex<Cluster>>,
@@ -81,7 +81,7 @@ impl TopicBody {
     }
 }
 
-/// Never ends; dropping the future closes all connections.
+/// Serves the control API forever. Dropping the future closes all connections.
 #[klamm_env::boxed]
 pub(super) async fn serve(listener: Box<dyn Listener>, controls: Controls) {
     let failed = |error| tracing::warn!(%error, "cannot accept connections to the controls; trying again");
@@ -94,7 +94,7 @@ async fn serve_connection(connection: Box<dyn Connection>, controls: Controls) {
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new());
     if let Err(error) = server.serve_connection(TokioIo::new(connection), service).await {
-        tracing::debug!(%error, "a connection to the controls broke off");
+        tracing::debug!(%error, "a connection to the control API failed");
     }
 }
 
@@ -104,7 +104,7 @@ async fn respond(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (status, body) = match handle(controls, request).await {
         Ok(body) => (StatusCode::OK, body),
-        Err((status, why)) => (status, json!({ "error": why })),
+        Err((status, reason)) => (status, json!({ "error": reason })),
     };
     let mut response = Response::new(Full::from(format!("{body}\n")));
     *response.status_mut() = status;
@@ -132,13 +132,13 @@ async fn handle(controls: Controls, request: Request<Incoming>) -> Result<Value,
     if head.uri.query().is_some() {
         return Err((StatusCode::BAD_REQUEST, "the controls take a JSON body, and no query".to_owned()));
     }
-    let Ok(Ok(body)) = timeout(BODY_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await else {
+    let Ok(Ok(body)) = timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await else {
         return Err((
             StatusCode::BAD_REQUEST,
             format!("the body is incomplete, or has over {BODY_BYTES_MAX} bytes"),
         ));
     };
-    // In a task, so that a caller who hangs up leaves nothing half done.
+    // Run in a separate task, so that a caller that disconnects does not cancel an operation halfway.
     let done =
         tokio::spawn(
             async move { controls.route(head.method.as_str(), head.uri.path(), &body.to_bytes()).await },
@@ -161,10 +161,10 @@ fn status_of(error: &DevError) -> StatusCode {
     }
 }
 
-/// An empty body is an empty object.
+/// Parses a JSON request body. An empty body counts as an empty object.
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, DevError> {
     let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
-    let bad = |why: String| DevError::Invalid(format!("bad request body: {why}"));
+    let bad = |reason: String| DevError::Invalid(format!("bad request body: {reason}"));
     if !body.trim_ascii_start().starts_with(b"{") {
         return Err(bad("expected a JSON object".to_owned()));
     }
@@ -175,7 +175,7 @@ impl Controls {
     async fn route(&self, method: &str, path: &str, body: &[u8]) -> Result<Value, DevError> {
         let segments: Vec<_> = path.split('/').skip(1).collect();
         let empty = || parse::<Empty>(body);
-        // These need no broker, and so wait for no other control.
+        // These routes need no broker, so they do not wait for other operations.
         match (method, segments.as_slice()) {
             ("GET", ["faults"]) => return Ok(json!({ "faults": self.faults.list() })),
             ("DELETE", ["faults"]) => return empty().map(|_| self.faults.clear()).map(|()| json!({})),

@@ -1,23 +1,23 @@
-//! The configuration of each broker of `klamm dev`. Pure.
+//! Derives the configuration of each broker of `klamm dev`. This module does no I/O.
 
 use super::DevError;
 use crate::Config;
 
 const BROKERS_MAX: usize = 9;
-/// The store that several brokers share. The URL only gives the storage class: the store is in memory.
+/// The URL of the store that several brokers share. It only selects the storage class: the store is in memory.
 const SHARED_STORE: &str = "s3://in-memory";
 
-/// Whether everything is kept in memory, and so ends with the broker.
+/// Whether all data is stored in memory, and so is lost when the broker stops.
 pub(super) fn is_in_memory(config: &Config) -> bool {
-    let others = [&config.store_meta, &config.store_log, &config.store_index];
+    let other_stores = [&config.store_meta, &config.store_log, &config.store_index];
     let cluster = [&config.cluster_brokers, &config.cluster_seeds];
-    config.store == "memory:" && others.into_iter().chain(cluster).all(String::is_empty)
+    config.store == "memory:" && other_stores.into_iter().chain(cluster).all(String::is_empty)
 }
 
-/// The configurations of `count` brokers. The first has the addresses of `config`. The others listen on the following ports, or on
-/// free ones after port 0.
+/// Returns the configurations of `count` brokers. The first has the addresses of `config`. The others listen on the following ports, or on
+/// free ones if the port is 0.
 pub(super) fn brokers(config: &Config, count: usize) -> Result<Vec<Config>, DevError> {
-    let refuse = |why: &str| Err(DevError::Invalid(why.to_owned()));
+    let refuse = |reason: &str| Err(DevError::Invalid(reason.to_owned()));
     match count {
         1 => return Ok(vec![config.clone()]),
         2..=BROKERS_MAX => {}
@@ -39,23 +39,23 @@ pub(super) fn brokers(config: &Config, count: usize) -> Result<Vec<Config>, DevE
         return refuse(&format!("{count} brokers need {count} ports from {port} on; choose a lower one"));
     }
     let broker = |index: u16| {
-        let mut own = Config {
+        let mut broker_config = Config {
             store: SHARED_STORE.to_owned(),
             node_id: Some(i64::from(index) + 1),
             listen: format!("{host}:{}", if port == 0 { 0 } else { port + index }),
             klamm_shards_min: config.klamm_shards_min.or(Some(count as i64)),
             ..config.clone()
         };
-        // Else SQL would look for the bucket.
-        if own.sql_store.trim().is_empty() {
-            "memory:".clone_into(&mut own.sql_store);
+        // Otherwise SQL would try to open the fake bucket.
+        if broker_config.sql_store.trim().is_empty() {
+            "memory:".clone_into(&mut broker_config.sql_store);
         }
         if index > 0 {
-            [&mut own.http, &mut own.registry, &mut own.grpc, &mut own.postgres]
+            [&mut broker_config.http, &mut broker_config.registry, &mut broker_config.grpc, &mut broker_config.postgres]
                 .into_iter()
                 .for_each(String::clear);
         }
-        own
+        broker_config
     };
     Ok((0..count as u16).map(broker).collect())
 }
@@ -74,7 +74,7 @@ mod tests {
             brokers(&config(listen), 3)
                 .unwrap()
                 .into_iter()
-                .map(|own| (own.node_id.unwrap(), own.listen))
+                .map(|broker_config| (broker_config.node_id.unwrap(), broker_config.listen))
                 .collect()
         };
         assert_eq!(listens("[::1]:9092")[2], (3, "[::1]:9094".to_owned()));

@@ -1,5 +1,5 @@
 //! The network of one broker of `klamm dev`. Its ports outlive the broker, so that it restarts on the same ones. They can be closed and
-//! opened again, and their connections can be dropped.
+//! reopened, and their connections can be dropped.
 
 use std::{
     io::{self, IoSlice},
@@ -25,9 +25,9 @@ pub(super) struct Ports {
 }
 
 struct Slot {
-    /// The address that the broker asked for, perhaps with port 0.
+    /// The address that the broker requested, possibly with port 0.
     requested: String,
-    /// Whether the running broker has it.
+    /// Whether the running broker is using this port.
     is_claimed: bool,
     port: Arc<Port>,
 }
@@ -37,7 +37,7 @@ impl Ports {
         Self { net, slots: Mutex::default() }
     }
 
-    /// The next broker gets these ports. It asks for them in the same order as the last one.
+    /// Makes the ports available to the next broker instance, which requests them in the same order as the previous one.
     pub(super) fn release(&self) {
         self.slots.lock().iter_mut().for_each(|slot| slot.is_claimed = false);
     }
@@ -46,7 +46,7 @@ impl Ports {
         self.slots.lock().iter().map(|slot| Arc::clone(&slot.port)).collect()
     }
 
-    /// Drops the connections to the addresses that `is_chosen`, and counts them.
+    /// Drops the connections to the addresses for which `is_chosen` is true, and returns their number.
     pub(super) fn drop_connections(&self, is_chosen: impl Fn(SocketAddr) -> bool) -> usize {
         self.all().iter().filter(|port| is_chosen(port.address)).map(|port| port.drop_connections()).sum()
     }
@@ -102,7 +102,7 @@ impl Net for Ports {
 
 struct Port {
     address: SocketAddr,
-    /// True only while there is a listener. When it turns false, `accept` gives up its lock of the socket.
+    /// True only while there is a listener. When it turns false, `accept` releases its lock on the socket.
     is_open: watch::Sender<bool>,
     socket: RwLock<Socket>,
     links: Mutex<Vec<Weak<Link>>>,
@@ -110,7 +110,7 @@ struct Port {
 
 struct Socket {
     listener: Option<Box<dyn Listener>>,
-    /// Keeps other tests from getting a closed port.
+    /// Stops other tests from binding the port while it is closed.
     reserved: Option<ReservedPort>,
 }
 
@@ -119,7 +119,7 @@ impl Port {
         if self.is_open.send_replace(false) {
             let mut socket = self.socket.write().await;
             socket.listener = None;
-            // Without a reservation, `open` may still succeed, and reports it if not.
+            // Ignore a failed reservation: `open` may still succeed, and reports an error if not.
             socket.reserved = ReservedPort::bind(self.address).ok();
         }
         self.drop_connections();
@@ -152,7 +152,7 @@ impl Port {
         let connection = Mutex::new(Some(connection));
         let link = Arc::new(Link { connection, reader: AtomicWaker::new(), writer: AtomicWaker::new() });
         let mut links = self.links.lock();
-        // Before the list grows, so that it costs a constant time for each connection.
+        // Remove closed connections only when the list would grow, so that the amortized cost per connection is constant.
         if links.len() == links.capacity() {
             links.retain(|link| link.strong_count() > 0);
             let live = links.len();
@@ -185,7 +185,7 @@ impl Listener for PortListener {
     }
 }
 
-/// A connection, until it is severed.
+/// A connection that the control API can sever. After that, all I/O on it fails with a reset.
 struct Link {
     connection: Mutex<Option<Box<dyn Connection>>>,
     reader: AtomicWaker,

@@ -1,4 +1,4 @@
-//! What an embedded broker is told.
+//! The settings of an embedded broker.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -10,7 +10,7 @@ use crate::{
     config::{Flag, Inputs},
 };
 
-/// The settings of an embedded broker. By default it keeps everything in memory, and Kafka clients of this machine reach it on a free port.
+/// The settings of an embedded broker. By default it stores everything in memory, and listens on a free loopback port.
 ///
 /// ```
 /// let config = klamm::embedded::BrokerConfig::from_toml(r#"
@@ -27,24 +27,24 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BrokerConfig {
-    /// How it is reached.
+    /// The addresses that the broker listens on.
     pub network: NetworkConfig,
-    /// Where it keeps its data.
+    /// Where the broker stores its data.
     pub storage: StorageConfig,
-    /// The cluster that it belongs to.
+    /// The cluster that the broker belongs to.
     pub cluster: ClusterConfig,
     /// Any other key of `klamm.toml`, as `klamm config print` shows them.
     pub settings: BTreeMap<String, String>,
 }
 
-/// How a broker is reached.
+/// The addresses that a broker listens on.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkConfig {
     /// Where Kafka clients connect; port 0 chooses a free one.
     pub listen: String,
-    /// Where health, metrics and administration are served by HTTP; nowhere if it is empty. The schema registry is there, too;
-    /// the key `registry` in [`BrokerConfig::settings`] gives it an address of its own.
+    /// The HTTP address for health, metrics and administration; empty disables HTTP. It also serves the schema registry. The key `registry`
+    /// in [`BrokerConfig::settings`] gives the registry an address of its own.
     pub http: String,
 }
 
@@ -54,13 +54,14 @@ impl Default for NetworkConfig {
     }
 }
 
-/// Where a broker keeps its data.
+/// Where a broker stores its data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StorageConfig {
-    /// A folder.
+    /// The data directory.
     pub data: Option<PathBuf>,
-    /// The URL of a store, such as `s3://bucket/prefix`. Without this and a folder, everything is in memory, and gone at the end.
+    /// The URL of a store, such as `s3://bucket/prefix`. If neither this nor `data` is set, everything is stored in memory and lost when
+    /// the broker stops.
     pub store: Option<String>,
 }
 
@@ -68,23 +69,23 @@ pub struct StorageConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// The broker's id; a new one if it is not given.
+    /// The broker's id. If it is `None`, one is assigned.
     pub node_id: Option<i32>,
-    /// The addresses of all brokers, for a cluster that keeps everything on the brokers' own disks. None for a single broker, and for brokers
-    /// that share a store.
+    /// The peer addresses of all brokers, for a cluster that stores everything on the brokers' own disks. Empty for a single broker, and
+    /// for brokers that share a store.
     pub brokers: Vec<String>,
 }
 
 impl BrokerConfig {
-    /// Reads a configuration. Tables have the names of the fields.
+    /// Parses a configuration from TOML, whose tables have the names of this struct's fields.
     ///
     /// # Errors
-    /// [`Error::Config`], with the line.
+    /// [`Error::Config`], with the line of the error.
     pub fn from_toml(text: &str) -> Result<Self, Error> {
         toml::from_str(text).map_err(|error| Error::Config(error.to_string()))
     }
 
-    /// The configuration of the broker below.
+    /// Converts these settings into the full broker configuration.
     pub(super) fn resolve(&self) -> Result<Config, Error> {
         let Self { network, storage, cluster, settings } = self;
         let mut flags: Vec<(&str, String)> =

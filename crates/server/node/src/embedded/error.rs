@@ -1,16 +1,16 @@
-//! What can go wrong with an embedded broker.
+//! The errors of an embedded broker.
 
 use klamm_client::ErrorCode;
 
 use crate::StartError;
 
-/// Why a call failed.
+/// The error of a call to an embedded broker.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The broker was not started, or has stopped.
     #[error("the broker is not running; call start()")]
     NotRunning,
-    /// The settings can't be.
+    /// The settings are invalid.
     #[error("{0}")]
     Config(String),
     /// The broker could not start.
@@ -19,13 +19,13 @@ pub enum Error {
     /// There is no such topic.
     #[error("there is no topic {0}")]
     TopicNotFound(String),
-    /// A topic has this name already.
+    /// A topic with this name already exists.
     #[error("topic {0} already exists")]
     TopicExists(String),
-    /// The topic does not have so many partitions.
+    /// The topic has no partition with this index.
     #[error("there is no partition {partition}; the last one is {max}")]
     InvalidPartition {
-        /// What was asked for.
+        /// The requested partition.
         partition: i32,
         /// The topic's last partition.
         max: i32,
@@ -33,15 +33,15 @@ pub enum Error {
     /// The offset was deleted, or does not exist yet.
     #[error("the partition does not have this offset; it has {begin} to {end}")]
     OffsetOutOfRange {
-        /// The first offset that is there.
+        /// The first available offset.
         begin: i64,
         /// The offset after the last one.
         end: i64,
     },
-    /// The store did not take a write or did not give what it has: a full disk, a store that does not answer.
+    /// The store failed a write or a read, for example because the disk is full or the store does not respond.
     #[error("storage: {0}")]
     Storage(String),
-    /// The broker refused it for another reason; [`klamm_client::Error::code`] tells Kafka's code.
+    /// The broker refused the request for another reason. [`klamm_client::Error::code`] returns Kafka's error code.
     #[error(transparent)]
     Refused(klamm_client::Error),
 }

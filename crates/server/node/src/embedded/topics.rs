@@ -93,12 +93,12 @@ impl MessageBroker {
         let running = self.running.read().await;
         let running = running.as_ref().ok_or(Error::NotRunning)?;
         let now = self.env.clock.monotonic();
-        let active = |session: &&super::Session| session.used + super::IDLE_MAX > now;
+        let active = |session: &&super::Session| session.last_used + super::SESSION_IDLE_MAX > now;
         Ok(Stats {
             sessions: running.sessions.lock().values().filter(active).count(),
             topics: topics.len(),
             partitions: topics.iter().map(|topic| topic.partitions.len()).sum(),
-            uptime: now.saturating_sub(running.began),
+            uptime: now.saturating_sub(running.started_at),
         })
     }
 

@@ -193,7 +193,7 @@ fn listener(
         tokens,
         plain_users: verifiers.users.of(&door.name),
         login_valid_for: Some(valid_for).filter(|valid_for| !valid_for.is_zero()),
-        principal_mapper: config.names()?,
+        principal_mapper: config.principal_mapper()?,
     })
 }
 

@@ -17,7 +17,7 @@ use crate::sql::served::Served;
 use crate::{
     certificates::Certificates,
     config::{Config, Door},
-    dynamic_config::Tuning,
+    dynamic_config::DynamicConfig,
     faults::{Faults, Injector},
     logins::{self, Verifiers},
     oidc::Provider,
@@ -152,7 +152,7 @@ impl Klamm {
         folder_format::start(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts);
         let first_door = doors.first().map(|door| (*door).clone());
-        let tunables = Tuning::tunables(config, id, &parts);
+        let tunables = DynamicConfig::tunables(config, id, &parts);
         let (issuers, tokens) = logins::issuers(&env, config, &doors, &parts.image.load())
             .map_err(|error| StartError::Tokens(error.to_string()))?;
         let broker_config = start.broker(id, &doors, &Verifiers { users, tokens })?;
@@ -212,7 +212,7 @@ impl Klamm {
         }
         let cluster = parts.image.load().id().map_or(0, u128::from_be_bytes);
         let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, provider));
-        let tuning = Tuning::start(config.clone(), id, parts, &broker, &server, &stores);
+        let tuning = DynamicConfig::start(config.clone(), id, parts, &broker, &server, &stores);
         let seen = Seen::default();
         broker.set_host(storage_metrics::host(&server, &seen, first_door.as_ref()));
         let below = Arc::new(OfBroker {

@@ -41,7 +41,7 @@ pub(super) fn expected_instead(key: &str, value: &str) -> Option<&'static str> {
         ),
         "log.flush.interval.messages" => (
             is("1"),
-            "no value, because an answer to acks=1 does not wait for the sync; produce with acks=all, which always does",
+            "no value, because a response to acks=1 does not wait for the sync; produce with acks=all, which always does",
         ),
         "log.message.timestamp.difference.max.ms" => (
             is_below(i64::MAX),

@@ -82,7 +82,7 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
         "a directory can't be cordoned; `klamm cluster drain` takes the partitions off a broker",
     ),
     (&["log.dir.failure."], "the failure of a disk has no timeout"),
-    (&["log.flush."], "each answer to acks=all waits for a sync"),
+    (&["log.flush."], "each response to acks=all waits for a sync"),
     (
         &["log.segment.", "log.roll.", "log.index.", "log.preallocate"],
         "partitions share files, whose size is klamm.journal.file.bytes",

@@ -9,7 +9,7 @@ use super::{Fate, Translated, fate, jaas};
 use crate::config::{
     LISTENER_KEYS, Setting, Source,
     address::entries,
-    overrides::{join, normalize_listener_name},
+    overrides::{join, normalize_name},
     users,
 };
 
@@ -19,13 +19,13 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 const JAAS: &str = "sasl.jaas.config";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const REAUTH: &str = "connections.max.reauth.ms";
-/// The mechanism names that may follow a listener's name in a key, in the spelling of [`normalize_listener_name`].
+/// The mechanism names that may follow a listener's name in a key, in the spelling of [`normalize_name`].
 const MECHANISM_PREFIXES: [&str; 5] = ["plain", "scram_sha_256", "scram_sha_512", "oauthbearer", "gssapi"];
 
 /// The Kafka settings of one broker, and its client listeners.
 pub(super) struct Sasl<'a> {
     all: &'a [Setting],
-    /// Each listener's name, in the spelling of [`normalize_listener_name`], and its protocol. `None` if Kafka's settings have no `listeners`.
+    /// Each listener's name, in the spelling of [`normalize_name`], and its protocol. `None` if Kafka's settings have no `listeners`.
     listeners: Option<Vec<(String, String)>>,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Sasl<'a> {
         };
         let listeners = this.get("listeners").map(|text| {
             let names = entries(text).map(|(name, _)| name).filter(is_for_clients);
-            names.map(|name| (normalize_listener_name(name), protocol(name))).collect()
+            names.map(|name| (normalize_name(name), protocol(name))).collect()
         });
         this.listeners = listeners;
         this
@@ -100,7 +100,7 @@ impl<'a> Sasl<'a> {
         {
             let with_tls = listeners.iter().filter(|(_, protocol)| protocol == "SASL_SSL");
             let mut keys: Vec<_> = with_tls.map(|(name, _)| join(name, CLIENT_AUTH)).collect();
-            keys.retain(|key| !self.all.iter().chain(klamm_settings).any(|one| normalize_listener_name(&one.key) == normalize_listener_name(key)));
+            keys.retain(|key| !self.all.iter().chain(klamm_settings).any(|one| normalize_name(&one.key) == normalize_name(key)));
             if !keys.is_empty() {
                 let reason = "as in Kafka, a SASL_SSL listener asks for certificates only by its listener.name.NAME.ssl.client.auth; \
                            the other listeners obey it";
@@ -171,11 +171,11 @@ impl<'a> Sasl<'a> {
         let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.") || *key == REAUTH);
         let (scope, key) =
             keys.chain([JAAS]).find_map(|key| Some((rest.strip_suffix(key)?.strip_suffix('.')?, key)))?;
-        let is_listener = self.listeners.iter().flatten().any(|(name, _)| *name == normalize_listener_name(scope));
-        let mut split = scope.match_indices('.').map(|(at, _)| (&scope[..at], normalize_listener_name(&scope[at + 1..])));
+        let is_listener = self.listeners.iter().flatten().any(|(name, _)| *name == normalize_name(scope));
+        let mut split = scope.match_indices('.').map(|(at, _)| (&scope[..at], normalize_name(&scope[at + 1..])));
         Some(match split.find(|(_, mechanism)| MECHANISM_PREFIXES.contains(&mechanism.as_str())) {
-            Some((name, of)) if !is_listener => ScopedKey { listener: normalize_listener_name(name), mechanism: Some(of), key },
-            _ => ScopedKey { listener: normalize_listener_name(scope), mechanism: None, key },
+            Some((name, of)) if !is_listener => ScopedKey { listener: normalize_name(name), mechanism: Some(of), key },
+            _ => ScopedKey { listener: normalize_name(scope), mechanism: None, key },
         })
     }
 
@@ -187,11 +187,11 @@ impl<'a> Sasl<'a> {
         })
     }
 
-    /// Returns a listener's mechanisms in the spelling of [`normalize_listener_name`], or `None` if no setting lists them.
+    /// Returns a listener's mechanisms in the spelling of [`normalize_name`], or `None` if no setting lists them.
     fn enabled_mechanisms(&self, listener: &str) -> Option<Vec<String>> {
         let image_default = self.is_bitnami().then_some(bitnami::MECHANISMS);
         let list = self.own_mechanisms(listener).or(self.get(MECHANISMS)).or(image_default)?;
-        Some(list.split(',').map(|name| normalize_listener_name(name.trim())).collect())
+        Some(list.split(',').map(|name| normalize_name(name.trim())).collect())
     }
 
     fn own_mechanisms(&self, listener: &str) -> Option<&'a str> {

@@ -3,7 +3,7 @@
 //!
 //! Left out: the image's default password. A user without an explicit password is not created.
 
-use super::{Fate, JAAS, JAAS_FILE, Sasl, Source, fate, join, normalize_listener_name, blocking, users};
+use super::{Fate, JAAS, JAAS_FILE, Sasl, Source, fate, join, normalize_name, blocking, users};
 
 /// The image's default of `sasl.enabled.mechanisms`.
 pub(super) const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
@@ -62,7 +62,7 @@ impl Sasl<'_> {
         if self.get(JAAS_FILE).is_some_and(|options| options.contains("/kafka_jaas.conf")) {
             return Vec::new();
         }
-        let between_brokers = normalize_listener_name(self.get("inter.broker.listener.name").unwrap_or("INTERNAL"));
+        let between_brokers = normalize_name(self.get("inter.broker.listener.name").unwrap_or("INTERNAL"));
         let has_jaas = |name: &str| self.scoped_values(name, JAAS).any(|(of, _)| of.as_deref() == Some("plain"));
         let listeners = self.sasl_listeners().filter(|name| self.offers(name, "plain") && !has_jaas(name));
         let of_listener = |name: &str| {
